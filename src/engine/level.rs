@@ -27,8 +27,10 @@ impl Level {
     /// Release 0.2.0: nodes say which interfaces carry nothing and that they are about to end; who failed is tried again
     /// after a growing pause; resources have checks, run on every node, or are of another kind than the first four.
     pub const SECOND: Self = Self(2);
+    /// Release 0.3.0: nodes report whether resources are contained; resources with processes can be `unfenced`.
+    pub const THIRD: Self = Self(3);
     /// This program's.
-    pub const PROGRAM: Self = Self::SECOND;
+    pub const PROGRAM: Self = Self::THIRD;
 
     /// Whether it is that of state and programs that know of no levels.
     pub fn is_first(&self) -> bool {
@@ -40,6 +42,7 @@ impl Level {
         match self {
             Self::FIRST => "pkgctl 0.1.0".to_owned(),
             Self::SECOND => "pkgctl 0.2.0".to_owned(),
+            Self::THIRD => "pkgctl 0.3.0".to_owned(),
             Self(later) => format!("the pkgctl that the other members run (level {later})"),
         }
     }
