@@ -107,6 +107,15 @@ pub fn reached<'m>(table: &'m [Mounted], path: &str) -> Option<&'m Mounted> {
     Some(current)
 }
 
+/// Whether a filesystem type, as named in mountinfo, stores its data on another machine. The kernel or a daemon queues writes
+/// to such a filesystem, so they can reach the server after the writer has been killed.
+pub(crate) fn is_network_filesystem(fstype: &str) -> bool {
+    const KERNEL: &str = "nfs nfs4 cifs smb3 smbfs ceph 9p virtiofs afs coda lustre beegfs gpfs pvfs2 glusterfs davfs";
+    const FUSE: &str = "sshfs glusterfs ceph ceph-fuse nfs smbnetfs s3fs rclone gcsfuse juicefs mfs moosefs seaweedfs";
+    let (known, name) = fstype.strip_prefix("fuse.").map_or((KERNEL, fstype), |name| (FUSE, name));
+    known.split(' ').any(|one| one == name)
+}
+
 /// Mounts a filesystem.
 ///
 /// # Errors
@@ -213,5 +222,11 @@ mod tests {
         let (read, rest) = flags(&options);
         assert_eq!((read, rest.as_str()), (MsFlags::MS_NOATIME | MsFlags::MS_NOSUID, "data=ordered,barrier=1"));
         assert_eq!(flags(&["ro".to_owned(), "rw".to_owned()]).0, MsFlags::empty());
+    }
+
+    #[test]
+    fn network_filesystems_are_recognized_by_type() {
+        assert!(["nfs", "nfs4", "cifs", "9p", "fuse.sshfs", "fuse.glusterfs"].into_iter().all(is_network_filesystem));
+        assert!(!["ext4", "nfsd", "fuse", "fuse.lxcfs", "fuseblk", ""].into_iter().any(is_network_filesystem));
     }
 }
