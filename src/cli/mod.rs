@@ -166,7 +166,13 @@ pub fn report(args: &Args, failed: &Failed) -> ExitCode {
 
 /// Runs a verb that talks to an agent, for another one.
 pub async fn perform(args: &Args) -> Result<(), Failed> {
-    dispatch(args, &Out::new(args.json)).await
+    boxed_dispatch(args).await
+}
+
+/// Erases the future's type. Otherwise every caller of [`perform`] compiles its own copy of all subcommands.
+#[inline(never)]
+fn boxed_dispatch(args: &Args) -> futures::future::LocalBoxFuture<'_, Result<(), Failed>> {
+    Box::pin(async move { dispatch(args, &Out::new(args.json)).await })
 }
 
 /// How often an agent that is about to start is asked.

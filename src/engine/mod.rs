@@ -1,6 +1,6 @@
 //! Every decision of the cluster, pure: facts and time come in as arguments, values go out.
 //!
-//! No clock, no I/O, no task, no chance, no hash map order; `tests/tidy.rs` and clippy hold that line.
+//! No clock, no I/O, no task, no chance, no hash map order; `tests/repo/tidy` and clippy hold that line.
 //!
 //! - [`command`] and [`state`]: the replicated state and the only ways to change it; `apply` is deterministic and total.
 //! - [`check`]: the invariants, apart from the code that keeps them.

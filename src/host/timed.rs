@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn a_thread_that_comes_too_late_has_no_socket_any_more() {
         let mut socket = match TimedSocket::open() {
-            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return println!("skipped: 1 (no CAP_NET_RAW)"),
+            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return test_support::skip!("no CAP_NET_RAW"),
             opened => opened.unwrap(),
         };
         for _ in 0..3 {

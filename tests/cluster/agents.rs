@@ -139,7 +139,7 @@ impl Service {
         let mut needed = iter::once(agent.as_str()).chain(self.programs.iter().copied());
         let missing = needed.find(|path| !Path::new(path).exists());
         missing
-            .inspect(|path| println!("skipped: 1 ({}: there is no {path} here; .ci/run installs it)", self.agent))
+            .inspect(|path| test_support::skip!("{}: there is no {path} here; .ci/install installs it", self.agent))
             .is_none()
     }
 
@@ -177,7 +177,7 @@ impl Service {
 #[test]
 fn every_agent_here_describes_itself_in_words_that_are_understood() {
     let Ok(agents) = fs::read_dir(AGENTS) else {
-        return println!("skipped: 1 (there are no OCF agents here; install resource-agents)");
+        return test_support::skip!("there are no OCF agents here; install resource-agents");
     };
     let agents = agents.map(|entry| entry.unwrap().path());
     for agent in agents.filter(|path| !path.file_name().unwrap().to_string_lossy().starts_with('.')) {
@@ -207,7 +207,7 @@ fn each(bench: &Bench, services: &[&Service], what: &str, is_so: impl Fn(&Servic
 fn agents_start_their_programs_again_after_a_kill_and_a_power_loss_and_leave_none() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     if !bench.lab.privileged() {
-        return println!("skipped: 1 (services have users of their own, which only root can give them)");
+        return test_support::skip!("services have users of their own, which only root can give them");
     }
     fs::set_permissions(bench.lab.scratch(), Permissions::from_mode(0o755)).unwrap();
     let services: Vec<&Service> = SERVICES.iter().filter(|service| service.is_here()).collect();

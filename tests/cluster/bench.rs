@@ -108,7 +108,7 @@ pub fn lab_of(spec: LabSpec) -> Option<Lab> {
     match Lab::build(spec) {
         Ok(lab) => Some(lab),
         Err(LabError::NotPermitted { reason }) => {
-            let _ = writeln!(std::io::stderr(), "skipped 1 test of a cluster: {reason}");
+            test_support::skip!("{reason}");
             None
         }
         Err(e) => panic!("{e}"),

@@ -22,7 +22,7 @@ const SEED: u32 = 1;
 /// A minute on an idle machine, with our numbers.
 const RUN_WITHIN: Duration = Duration::from_secs(1800);
 
-/// Where it is: in the virtual environment that `tests/schemathesis/install` makes, or on the search path.
+/// Where it is: in the virtual environment that `tests/support/schemathesis/install` makes, or on the search path.
 fn schemathesis() -> Option<PathBuf> {
     let made = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/schemathesis/bin/schemathesis");
     let named = std::env::var_os("PATH").unwrap_or_default();
@@ -38,9 +38,7 @@ fn schemathesis() -> Option<PathBuf> {
     };
     let found = known.into_iter().find(runs);
     if found.is_none() {
-        eprintln!(
-            "skipped 1 test of the description: there is no schemathesis here; tests/schemathesis/install gets it"
-        );
+        test_support::skip!("there is no schemathesis here; tests/support/schemathesis/install gets it");
     }
     found
 }

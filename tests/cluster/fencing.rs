@@ -24,7 +24,7 @@ struct Fenced {
 impl Fenced {
     fn new() -> Option<Self> {
         if !Path::new(AGENT).exists() {
-            eprintln!("skipped 1 test of a cluster: {AGENT} is not there (apt install fence-agents)");
+            test_support::skip!("{AGENT} is not there (apt install fence-agents)");
             return None;
         }
         let bench = Bench::founded(&["n1", "n2", "n3", "n4", "n5"])?;
@@ -32,7 +32,7 @@ impl Fenced {
         let disk = match SharedDisk::make(&scratch.join("image")) {
             Ok(disk) => disk,
             Err(why) => {
-                eprintln!("skipped 1 test of a cluster: it needs root, mkfs.ext4 and a loop device: {why}");
+                test_support::skip!("it needs root, mkfs.ext4 and a loop device: {why}");
                 return None;
             }
         };

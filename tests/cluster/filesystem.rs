@@ -20,7 +20,7 @@ impl Mounted {
         let device = match SharedDisk::make(&bench.lab.scratch().join("image")) {
             Ok(device) => device,
             Err(why) => {
-                println!("skipped 1 test of a filesystem: it needs root, mkfs.ext4 and a loop device: {why}");
+                test_support::skip!("it needs root, mkfs.ext4 and a loop device: {why}");
                 return None;
             }
         };

@@ -22,7 +22,7 @@ fn a_firewall_reloaded_on_the_owner_disturbs_nobody_and_its_address_ends_with_th
     for _ in 0..5 {
         match reload() {
             (Some(0), _) => {}
-            (Some(127), _) => return println!("skipped: 1 (there is no nft here; install nftables)"),
+            (Some(127), _) => return test_support::skip!("there is no nft here; install nftables"),
             other => panic!("the firewall is lost: {other:?}"),
         }
         bench.still_answering(&watch, 20);
@@ -51,7 +51,7 @@ pub fn drops(bench: &Bench, node: &str, hook: &str, what: &str) -> bool {
     match output.code {
         Some(0) => true,
         Some(127) => {
-            println!("skipped: 1 (there is no nft here; install nftables)");
+            test_support::skip!("there is no nft here; install nftables");
             false
         }
         _ => panic!("no rule: {output:?}"),

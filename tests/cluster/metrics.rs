@@ -18,7 +18,7 @@ fn prometheus_raises_each_alert_by_its_fault_and_none_while_everything_is_well()
     let bench = bench.grown();
     let curl = ["curl", "-s", "-g", "-m", "20"];
     let Some(prometheus) = Prometheus::start(&bench, &["n1", "n2", "n3"], "500ms", &curl) else {
-        println!("skipped: 1 (there is no Prometheus here; install prometheus and curl)");
+        test_support::skip!("there is no Prometheus here; install prometheus and curl");
         return;
     };
     bench.until("every node is scraped", || prometheus.number("sum(up)") == Some(3.0));

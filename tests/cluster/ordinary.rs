@@ -96,7 +96,7 @@ fn the_guard_of_hundreds_of_addresses_is_back_after_a_firewall_was_flushed() {
         addresses.iter().all(|address| words.contains(address))
     };
     if shell(&bench, "nft flush ruleset").is_none() {
-        return println!("skipped: 1 (there is no nft here; install nftables)");
+        return test_support::skip!("there is no nft here; install nftables");
     }
     bench.until("every address has its guard again", are_guarded);
 }

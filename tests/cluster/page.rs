@@ -34,7 +34,7 @@ impl<'a> Browser<'a> {
         let driver = format!("command -v chromedriver curl && {{ chromedriver --port={DRIVER} >/dev/null 2>&1 & }}");
         let found = bench.lab.run_in(node, &["/bin/sh", "-c", &driver], PATIENCE).unwrap();
         if found.code != Some(0) {
-            println!("skipped: 1 (there is no browser here; install chromium-driver and curl)");
+            test_support::skip!("there is no browser here; install chromium-driver and curl");
             return None;
         }
         let mut browser = Self { bench, node, session: String::new() };

@@ -25,7 +25,7 @@ parameters = { binfile = "/bin/sleep", binfil = 1 }
 #[lab]
 fn a_file_is_told_its_own_slips_and_what_its_nodes_find_in_one_go() {
     if !Path::new("/usr/lib/ocf/resource.d/heartbeat/anything").exists() {
-        return println!("skipped: 1 (there are no OCF agents here; install resource-agents)");
+        return test_support::skip!("there are no OCF agents here; install resource-agents");
     }
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let file = bench.lab.scratch().join("slips.toml");

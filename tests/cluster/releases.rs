@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -40,10 +39,7 @@ fn released_program() -> Option<&'static Path> {
         Some(program)
     });
     if found.is_none() {
-        let _ = writeln!(
-            std::io::stderr(),
-            "skipped 1 test: the program of release {RELEASE} is not here (PKGCTL_RELEASED)"
-        );
+        test_support::skip!("the program of release {RELEASE} is not here (PKGCTL_RELEASED)");
     }
     found.as_deref()
 }

@@ -87,7 +87,7 @@ fn has_own_files(bench: &Bench, node: &str) -> bool {
     );
     let ran = bench.lab.run_in(node, &["sh", "-c", &script], PATIENCE).unwrap();
     if ran.code != Some(0) {
-        println!("skipped: 1 (overlays cannot be mounted here: {})", ran.stderr);
+        test_support::skip!("overlays cannot be mounted here: {}", ran.stderr);
     }
     ran.code == Some(0)
 }
@@ -101,7 +101,7 @@ fn on(bench: &Bench, node: &str, script: &str) {
 fn every_template_runs_as_it_stands_and_is_taken_over_by_the_standby() {
     let Some(bench) = Bench::founded(&NODES) else { return };
     if !bench.lab.privileged() {
-        return println!("skipped: 1 (services have users of their own, which only root can give them)");
+        return test_support::skip!("services have users of their own, which only root can give them");
     }
     NODES[1..].iter().for_each(|node| bench.join(node));
     fs::set_permissions(bench.lab.scratch(), Permissions::from_mode(0o755)).unwrap();
@@ -110,7 +110,7 @@ fn every_template_runs_as_it_stands_and_is_taken_over_by_the_standby() {
     }
     for Template { name, programs, prepare, is_answered } in TEMPLATES {
         if let Some(missing) = programs.iter().find(|program| !Path::new(program).exists()) {
-            println!("skipped: 1 ({name}: there is no {missing} here; .ci/run installs it)");
+            test_support::skip!("{name}: there is no {missing} here; .ci/install installs it");
             continue;
         }
         NODES.iter().for_each(|node| on(&bench, node, prepare));

@@ -17,7 +17,7 @@ fn leases(bench: &Bench) -> Vec<u64> {
 fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_nothing_is_disturbed() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     if !bench.lab.realtime() {
-        return println!("skipped: 1 (short leases need SCHED_FIFO)");
+        return test_support::skip!("short leases need SCHED_FIFO");
     }
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
     let watch = bench.watch();

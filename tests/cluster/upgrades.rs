@@ -123,7 +123,7 @@ fn what_scripts_have_left_what_runs_on_every_node_and_what_is_mounted_outlive_th
     let Some(bench) = Bench::founded_with(&["n1"], "default", agent_from_disk) else { return };
     let disk = match SharedDisk::make(&bench.lab.scratch().join("image")) {
         Ok(disk) => disk,
-        Err(why) => return println!("skipped 1 test of an upgrade: it needs root, mkfs.ext4 and a loop device: {why}"),
+        Err(why) => return test_support::skip!("it needs root, mkfs.ext4 and a loop device: {why}"),
     };
     let dir = bench.lab.scratch().join("daemon").display().to_string();
     fs::create_dir(&dir).unwrap();

@@ -89,7 +89,7 @@ fn a_start_that_fails_is_cleaned_up_after_by_the_script_itself_before_another_no
 #[lab]
 fn an_ocf_agent_runs_with_its_parameters_and_what_a_crash_has_left_keeps_no_start() {
     if !Path::new("/usr/lib/ocf/resource.d/heartbeat/anything").exists() {
-        return println!("skipped: 1 (there are no OCF agents here; install resource-agents)");
+        return test_support::skip!("there are no OCF agents here; install resource-agents");
     }
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].iter().for_each(|node| bench.join(node));

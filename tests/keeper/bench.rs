@@ -205,7 +205,7 @@ impl Agent {
         match outcome {
             OperationOutcome::Started { pid } => Some(*pid),
             OperationOutcome::Failed { why } if why.contains("namespace") => {
-                println!("skipped: 1 ({test}: {why})");
+                test_support::skip!("{test}: {why}");
                 None
             }
             other => panic!("not started: {other:?}"),

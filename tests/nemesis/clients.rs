@@ -13,7 +13,7 @@ use crate::asker::{Asker, Said};
 use crate::bell::Bell;
 use crate::field::{Field, NODES, REGISTERS};
 use crate::history::{Op, Outcome, Value, What};
-use crate::random::Random;
+use test_support::Random;
 
 /// Clients of registers at once: the checks bear more, the machine is shared.
 pub const CLIENTS: usize = 4;

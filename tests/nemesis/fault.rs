@@ -5,7 +5,7 @@ use std::time::Duration;
 use pkgctl::lab::Direction;
 
 use crate::field::{NODES, PACKAGES, SMALL};
-use crate::random::Random;
+use test_support::Random;
 
 /// Processes of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! The field: five nodes in a lab, and ten packages whose node lists are drawn from the seed.
 
 use std::fs;
-use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,7 +13,7 @@ use pkgctl::package::{Package, parse};
 use crate::asker::{Asker, Said};
 use crate::check::alive::headline;
 use crate::held::Held;
-use crate::random::Random;
+use test_support::Random;
 
 pub const PKGCTL: &str = env!("CARGO_BIN_EXE_pkgctl");
 /// Every node votes: two may be lost.
@@ -70,7 +69,7 @@ impl Field {
         let lab = match Lab::build(spec) {
             Ok(lab) => lab,
             Err(LabError::NotPermitted { reason }) => {
-                let _ = writeln!(std::io::stderr(), "skipped 1 test of a cluster: {reason}");
+                test_support::skip!("{reason}");
                 return Ok(None);
             }
             Err(e) => return Err(e.into()),

@@ -19,9 +19,9 @@ use crate::field::{Field, NODES};
 use crate::history::{Op, Value};
 use crate::nemesis::{Nemesis, steps};
 use crate::operators;
-use crate::random::Random;
 use crate::timeline::Timeline;
 use crate::totals::{Failure, Totals};
+use test_support::Random;
 
 /// A healed cluster answers one question by then.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);

@@ -17,8 +17,6 @@ mod history;
 mod lap;
 mod nemesis;
 mod operators;
-#[path = "../sim/random.rs"]
-mod random;
 mod timeline;
 mod totals;
 

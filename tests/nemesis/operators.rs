@@ -9,8 +9,8 @@ use crate::asker::{Asker, Said};
 use crate::bell::Bell;
 use crate::clients::ASK_WITHIN;
 use crate::field::{Field, NODES, PACKAGES};
-use crate::random::Random;
 use crate::timeline::Timeline;
+use test_support::Random;
 
 /// How many packages are touched in one round: the others must not notice.
 const TOUCHED: usize = 3;

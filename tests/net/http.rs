@@ -215,7 +215,7 @@ async fn over_tls_whoever_is_admitted_no_more_hears_nothing_of_answers_under_way
 async fn a_socket_of_another_user_says_who_may_use_it() {
     use std::os::unix::fs::PermissionsExt;
     if nix::unistd::geteuid().is_root() {
-        println!("skipped: root may open every socket");
+        test_support::skip!("root may open every socket");
         return;
     }
     let dir = tempfile::tempdir().unwrap();

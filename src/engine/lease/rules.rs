@@ -1,6 +1,6 @@
 //! Which rules of docs/leases.md are in force: all of them. Tests drop one at a time to show that it is needed.
 //!
-//! Nothing outside tests may name [`Rules::without`]; `tests/lease_sim.rs` reads the sources and holds that.
+//! Nothing outside tests may name [`Rules::without`]; `tests/lease_model/seeded.rs` reads the sources and holds that.
 
 /// A rule that a test can drop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,6 +14,7 @@ pub mod identity;
 pub mod key;
 pub mod load;
 pub mod log;
+#[cfg(feature = "redb")]
 pub mod redb;
 mod sealed;
 pub mod sled;

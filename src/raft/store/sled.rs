@@ -25,7 +25,7 @@ const CACHE_BYTES: u64 = 8 << 20;
 ///
 /// One commit holds at most `writer::GROUP_BYTES` and one more operation, which `propose::ENTRY_MAX_BYTES` and the log's
 /// own division of appends and truncations bound, and deletes as much of what was purged. Sled writes some times that,
-/// because it writes whole pages again, and whole pages of what it moves; tests/raft_power prints the most it saw
+/// because it writes whole pages again, and whole pages of what it moves; tests/raft/power prints the most it saw
 /// (2.5 MiB) and holds it under this bound.
 pub const SEGMENT_BYTES: usize = 4 << 20;
 

@@ -17,10 +17,10 @@ use pkgctl::resource::{Credentials, Trouble};
 use crate::link;
 use crate::machine::Machine;
 use crate::process::Process;
-use crate::random::Random;
 use crate::rt::HostRt;
 use crate::table::SimTable;
 use crate::world::{World, now};
+use test_support::Random;
 
 /// The shipped agent in this world.
 pub type SimAgent = Agent<SimPlatform>;

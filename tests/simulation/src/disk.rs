@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use nix::errno::Errno;
 use pkgctl::raft::store::disk::{Disk, Part};
 
-use crate::random::Random;
+use test_support::Random;
 
 /// What a disk writes whole or not at all.
 const SECTOR_BYTES: usize = 512;

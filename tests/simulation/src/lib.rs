@@ -14,7 +14,7 @@ pub mod acts;
 pub mod agent;
 pub mod check;
 pub mod clients;
-#[path = "../../sim/clock.rs"]
+#[path = "../../lease_model/sim/clock.rs"]
 pub mod clock;
 pub mod disk;
 pub mod guard;
@@ -27,14 +27,12 @@ pub mod members;
 pub mod net;
 pub mod plant;
 pub mod process;
-#[path = "../../sim/random.rs"]
-pub mod random;
 pub mod rt;
 pub mod run;
 pub mod setup;
 pub mod storm;
 pub mod table;
-#[path = "../../sim/trace.rs"]
+#[path = "../../lease_model/sim/trace.rs"]
 pub mod trace;
 pub mod wire;
 pub mod world;

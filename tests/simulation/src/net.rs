@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::random::Random;
+use test_support::Random;
 
 /// The first retransmission of a stream comes so late; each further one twice as late as the one before.
 const RETRANSMIT: Duration = Duration::from_millis(200);

@@ -16,7 +16,7 @@ use std::time::Duration;
 use openraft::AsyncRuntime;
 use openraft_rt_sim::{SimJoinHandle, SimRuntime, SimSleep};
 
-use crate::random::Random;
+use test_support::Random;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };

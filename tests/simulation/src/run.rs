@@ -21,12 +21,12 @@ use crate::keys;
 use crate::machine::Machine;
 use crate::machine::power::Part;
 use crate::plant::Plant;
-use crate::random::Random;
 use crate::setup::{self, Plan, REGISTERS, register};
 use crate::storm::plot::Plot;
 use crate::storm::{Storm, fault, heal};
 use crate::trace::Trace;
 use crate::world::{Weather, World, now, sleep, spawn};
+use test_support::Random;
 
 /// How a run is made.
 #[derive(Clone, Copy, Debug, Default)]

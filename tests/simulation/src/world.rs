@@ -14,9 +14,9 @@ use crate::acts::Acts;
 use crate::machine::Machine;
 use crate::net::Net;
 use crate::plant::Plant;
-use crate::random::Random;
 use crate::trace::Trace;
 use crate::wire::Recording;
+use test_support::Random;
 
 /// How often resources misbehave, in a thousand.
 #[derive(Clone, Copy, Debug, Default)]

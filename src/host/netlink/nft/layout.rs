@@ -1,6 +1,6 @@
 //! What the guard consists of, apart from its addresses: the chains with their rules, and the sets.
 //!
-//! Everything here is printed by `nft list ruleset` in words that every `nft` reads again (tests/guard/printed.rs): no
+//! Everything here is printed by `nft list ruleset` in words that every `nft` reads again (tests/keeper/guard/printed.rs): no
 //! name is a keyword, every key has a type, no rule names an interface that may not exist at boot.
 
 use netlink_packet_netfilter::NetfilterProtoFamily as Family;

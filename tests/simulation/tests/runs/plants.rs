@@ -55,7 +55,7 @@ fn a_write_under_a_token_that_is_over_is_found() {
     is_found_within(4, "Unguarded", None);
 }
 
-/// Rules that no storm finds soon, each with the plot that was arranged for it and the first of its eight seeds. Two more show in tests/lease_sim.rs alone: where
+/// Rules that no storm finds soon, each with the plot that was arranged for it and the first of its eight seeds. Two more show in tests/lease_model/seeded.rs alone: where
 /// they are missing here, an agent that gives back what it cannot start stands in for them.
 const ARRANGED: [(&str, Plot, u64); 10] = [
     ("TwoClocksErr", Plot::Drift, 0),

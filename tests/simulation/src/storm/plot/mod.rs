@@ -19,9 +19,9 @@ use std::sync::Arc;
 use pkgctl::engine::Profile;
 
 use crate::clock::Clocks;
-use crate::random::Random;
 use crate::run::Shape;
 use crate::world::World;
+use test_support::Random;
 
 use self::cast::Absent;
 

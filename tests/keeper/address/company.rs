@@ -1,0 +1,205 @@
+//! Other addresses on the interface of ours, the node's own and other packages', whatever came first; and the routes that come
+//! with all of them.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+
+use pkgctl::host::netlink::route::Route;
+use pkgctl::host::netlink::subnet::{Subnet, SubnetRoute};
+use pkgctl::keeper::protocol::FromKeeper;
+
+use super::{ask, has, on_device, start, stop};
+use crate::bench::Bench;
+use crate::scene::{DEVICE, add_address, delete_address, scene, set_up, until};
+
+const OWN: [(&str, u8); 2] = [("10.0.0.1", 24), ("fd00::1", 64)];
+const ONE: [(&str, u8); 2] = [("10.0.0.100", 24), ("fd00::100", 64)];
+const TWO: [(&str, u8); 2] = [("10.0.0.101", 24), ("fd00::101", 64)];
+const CLIENT: [&str; 2] = ["10.0.0.9", "fd00::9"];
+
+fn ip(address: &str) -> IpAddr {
+    address.parse().unwrap()
+}
+
+/// Whether deleting a primary address deletes the others of its subnet, as Debian 12's kernel does by default.
+fn promote(promote: bool) {
+    for of in ["all", DEVICE] {
+        let path = format!("/proc/sys/net/ipv4/conf/{of}/promote_secondaries");
+        std::fs::write(path, if promote { "1" } else { "0" }).unwrap();
+    }
+}
+
+/// The source with which the node would speak to the client; none without a route.
+fn source_to(client: &str) -> Option<IpAddr> {
+    let any = if ip(client).is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    let socket = UdpSocket::bind(any).unwrap();
+    socket.connect(SocketAddr::new(ip(client), 9)).ok()?;
+    Some(socket.local_addr().unwrap().ip())
+}
+
+fn put_back(b: &mut Bench, address: &str) {
+    b.agent.hear(|frame| match frame {
+        FromKeeper::Note { text, .. } if text.contains(address) && text.contains("put back") => Some(()),
+        _ => None,
+    });
+}
+
+#[test]
+fn an_address_that_goes_takes_no_other_along_whatever_came_first() {
+    scene(|_| {
+        promote(false);
+        let mut b = Bench::leased();
+        let (own, own_prefix) = OWN[0];
+        // The node's own comes last, as from DHCP; packages may state other prefix lengths than each other.
+        for (one_prefix, two_prefix) in [(24, 24), (25, 24), (24, 25)] {
+            delete_address(ip(own), own_prefix);
+            let one = start(&mut b, "one", on_device(ONE[0].0, one_prefix));
+            let two = start(&mut b, "two", on_device(TWO[0].0, two_prefix));
+            add_address(ip(own), own_prefix);
+            stop(&mut b, &one);
+            assert!(has(TWO[0].0) && has(own), "one of /{one_prefix} went, and with it another");
+            stop(&mut b, &two);
+            assert!(has(own), "one of /{two_prefix} went, and with it the node's own");
+        }
+        // The node's own was there first and starts over.
+        let one = start(&mut b, "one", on_device(ONE[0].0, 24));
+        delete_address(ip(own), own_prefix);
+        assert!(has(ONE[0].0), "ours stays when the node's own goes");
+        add_address(ip(own), own_prefix);
+        // The lease ends, with nobody to ask.
+        b.voter.stop_acking();
+        super::await_lapse(&mut b, &one);
+        assert!(has(own) && !has(ONE[0].0));
+    });
+}
+
+#[test]
+fn a_killed_keepers_address_is_cleaned_up_without_the_others_of_its_subnet() {
+    scene(|_| {
+        promote(false);
+        let (own, prefix) = OWN[0];
+        delete_address(ip(own), prefix);
+        // As a keeper of 0.1.0 left it: with its subnet, and first.
+        add_address(ip(ONE[0].0), 24);
+        add_address(ip(own), prefix);
+        let _b = Bench::leased_in(|run_dir| {
+            let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+            let record = format!(r#"{{"boot":"{}","addresses":[["{}",24]]}}"#, boot.trim(), ONE[0].0);
+            std::fs::write(run_dir.join("addresses.json"), record).unwrap();
+        });
+        assert!(!has(ONE[0].0) && has(own));
+        let setting = std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{DEVICE}/promote_secondaries")).unwrap();
+        assert_eq!(setting.trim(), "0", "what was set for it is as it was");
+    });
+}
+
+#[test]
+fn a_subnet_is_reached_while_any_address_of_it_is_there_and_not_after_the_last() {
+    scene(|_| {
+        promote(true);
+        let mut b = Bench::leased();
+        OWN.into_iter().for_each(|(own, prefix)| delete_address(ip(own), prefix));
+        for family in [0, 1] {
+            let ((own, prefix), client) = (OWN[family], CLIENT[family]);
+            assert_eq!(source_to(client), None, "the node has nothing there");
+
+            let one = start(&mut b, "one", on_device(ONE[family].0, ONE[family].1));
+            let two = start(&mut b, "two", on_device(TWO[family].0, TWO[family].1));
+            // IPv6 chooses among equals as it likes.
+            let source = source_to(client);
+            assert!([ONE, TWO].iter().any(|package| source == Some(ip(package[family].0))), "{source:?}");
+            stop(&mut b, &one);
+            assert_eq!(source_to(client), Some(ip(TWO[family].0)), "the other package is still there");
+
+            // The node's own comes and goes meanwhile, and is what the node speaks with while it is there.
+            add_address(ip(own), prefix);
+            assert_eq!(source_to(client), Some(ip(own)));
+            delete_address(ip(own), prefix);
+            assert_eq!(source_to(client), Some(ip(TWO[family].0)));
+
+            // A network manager takes away what it has not made.
+            let to = Subnet::of(ip(client), prefix).unwrap();
+            let index = Route::open().and_then(|mut route| route.link(DEVICE)).unwrap().unwrap().index;
+            let source = Some(ip(TWO[family].0)).filter(IpAddr::is_ipv4);
+            let route = SubnetRoute { to, index, table: None, source };
+            Route::open().and_then(|mut other| other.delete_route(&route)).unwrap();
+            until("the route is put back", || source_to(client) == Some(ip(TWO[family].0)));
+
+            // What goes down loses its routes.
+            set_up(DEVICE, false);
+            set_up(DEVICE, true);
+            until("it is reached again", || source_to(client) == Some(ip(TWO[family].0)));
+
+            stop(&mut b, &two);
+            assert_eq!(source_to(client), None, "the last address of the subnet is gone, and may be elsewhere");
+        }
+    });
+}
+
+#[test]
+fn a_node_in_a_larger_net_never_speaks_as_a_package() {
+    scene(|_| {
+        let mut b = Bench::leased();
+        let (own, client) = (OWN[0].0, CLIENT[0]);
+        let place = start(&mut b, "one", on_device(ONE[0].0, 24));
+        delete_address(ip(own), 24);
+        assert_eq!(source_to(client), Some(ip(ONE[0].0)));
+        add_address(ip(own), 16);
+        until("its own address is the source", || source_to(client) == Some(ip(own)));
+        delete_address(ip(own), 16);
+        until("the package's subnet is reached again", || source_to(client) == Some(ip(ONE[0].0)));
+        stop(&mut b, &place);
+        assert_eq!(source_to(client), None);
+    });
+}
+
+#[test]
+fn an_address_that_somebody_flushes_is_put_back_under_its_connections() {
+    scene(|scene| {
+        let mut b = Bench::leased();
+        let places = [0, 1].map(|family| {
+            let place =
+                start(&mut b, if family == 0 { "four" } else { "six" }, on_device(ONE[family].0, ONE[family].1));
+            ask::serve(ip(ONE[family].0));
+            place
+        });
+        let mut connections =
+            scene.on_client(|| [ONE[0].0, ONE[1].0].map(|address| ask::by_established_tcp(ip(address))));
+        // `ip addr flush`, a DHCP client that starts over, a network manager that takes it for its own.
+        for (address, of_subnet) in OWN.into_iter().chain([(ONE[0].0, 32), (ONE[1].0, 128)]) {
+            delete_address(ip(address), of_subnet);
+        }
+        put_back(&mut b, ONE[0].0);
+        put_back(&mut b, ONE[1].0);
+        assert!(has(ONE[0].0) && has(ONE[1].0));
+        let answers = scene.on_client(move || {
+            let mut tries = 0;
+            connections.each_mut().map(|ask| {
+                (0..50).any(|_| {
+                    tries += 1;
+                    ask(tries)
+                })
+            })
+        });
+        assert_eq!(answers, [true, true], "the connections go on");
+        for place in &places {
+            stop(&mut b, place);
+        }
+        assert!(!has(ONE[0].0) && !has(ONE[1].0));
+    });
+}
+
+#[test]
+fn a_copy_of_an_address_does_not_outlast_it() {
+    scene(|_| {
+        promote(false);
+        let mut b = Bench::leased();
+        delete_address(ip(OWN[0].0), OWN[0].1);
+        let place = start(&mut b, "one", on_device(ONE[0].0, 24));
+        // Somebody configures it by hand, too; it is the first of its subnet.
+        add_address(ip(ONE[0].0), 24);
+        add_address(ip(OWN[0].0), OWN[0].1);
+        stop(&mut b, &place);
+        assert!(!has(ONE[0].0), "it would answer with no lease and no guard");
+        assert!(has(OWN[0].0));
+    });
+}

@@ -1,0 +1,331 @@
+//! The guard beside other people's firewalls: what they save and load, flush and fill does no harm to addresses, and they
+//! none to the firewall.
+
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::time::Duration;
+
+use pkgctl::engine::profile::lease_length;
+use pkgctl::host::netlink::nft::{Nft, Path, element};
+use pkgctl::package::Millis;
+
+use super::firewall::{block_list, programs, run, run_at_boot};
+use super::keeper::Keeper;
+use super::{END, TTL_MS, VIP4, VIP6, assert_silence, guarding, ip, node_has, pass, pass_for, serving_keeper, tables};
+use crate::ask::{self, Asker, now};
+use crate::scene::{DEVICE, Scene, scene, until};
+
+/// More packages than one message of 0.1.0 had room for.
+const MANY: u32 = 240;
+
+fn address(n: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 10).to_bits() + n)
+}
+
+/// A keeper that holds so many addresses, each of a package of its own, with a server that answers on all of them.
+fn keeper_of_many(run: &std::path::Path, count: u32) -> Keeper {
+    let mut keeper = Keeper::start(run);
+    keeper.order(&format!("lease {TTL_MS}"));
+    for n in 0..count {
+        keeper.order(&format!("up package{n} {}", address(n)));
+    }
+    for n in 0..count {
+        keeper.expect(&format!("done up package{n}/{}", address(n)));
+    }
+    ask::serve(IpAddr::from(Ipv4Addr::UNSPECIFIED));
+    keeper
+}
+
+/// How many of the addresses let a question in, asked all at once.
+fn answering(scene: &Scene, count: u32) -> usize {
+    scene.on_client(move || {
+        let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
+        socket.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
+        for n in 0..count {
+            socket.send_to(&n.to_be_bytes(), (address(n), ask::PORT)).expect("the link takes it");
+        }
+        let mut answer = [0; 4];
+        let answers = std::iter::from_fn(|| socket.recv_from(&mut answer).ok().map(|_| u32::from_be_bytes(answer)));
+        answers.collect::<std::collections::BTreeSet<_>>().len()
+    })
+}
+
+#[test]
+fn the_guard_of_many_packages_is_put_back_after_a_flush() {
+    scene(|scene| {
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let mut keeper = keeper_of_many(run_dir.path(), MANY);
+        let all = usize::try_from(MANY).expect("a count");
+        until("every address answers", || answering(scene, MANY) == all);
+        Nft::open().expect("nftables").commit(&pkgctl::host::netlink::nft::Shape::default().build()).expect("flushed");
+        let note = keeper.expect("note someone changed the rules");
+        println!("{note}");
+        assert!(answering(scene, MANY) == all, "all are open again");
+        assert_eq!(keeper.count("lapsed"), 0);
+
+        let t = keeper.freeze() + lease_length(Millis(TTL_MS));
+        pass(t + Duration::from_millis(100));
+        assert!(node_has("10.0.0.10"), "the addresses themselves are still there");
+        assert_eq!(answering(scene, MANY), 0, "and let nobody in after the lease");
+    });
+}
+
+#[test]
+fn as_many_addresses_as_a_cluster_may_have_are_guarded_and_looked_at() {
+    scene(|_| {
+        let most = 1000 * u32::try_from(pkgctl::package::parse::RESOURCES_MAX).expect("a count");
+        let all = (0..most).map(|n| IpAddr::from(Ipv4Addr::from_bits(0x0b00_0000 + n)));
+        let mut shape = guarding(all, Path::Leased);
+        let mut nft = Nft::open().expect("nftables");
+        nft.commit(&shape.build()).expect("the guard");
+        assert_eq!(nft.holds(&shape), Ok(true));
+        let mut next = shape.clone();
+        next.addresses.pop_last().expect("an address");
+        assert_eq!(nft.holds(&next), Ok(false));
+        nft.commit(&shape.change_to(&next)).expect("one less");
+        shape = next;
+        assert_eq!(nft.holds(&shape), Ok(true));
+    });
+}
+
+#[test]
+fn what_nft_prints_while_addresses_are_up_loads_again_even_before_there_are_interfaces() {
+    scene(|_| {
+        let Some(programs) = programs() else { return };
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let _keeper = serving_keeper(run_dir.path());
+        for lists in &programs {
+            for words in [&["list", "ruleset"][..], &["-a", "list", "ruleset"], &["-s", "list", "ruleset"]] {
+                let printed = run(lists, words, "").expect("it lists");
+                assert!(printed.contains("pkgctl") && printed.contains(VIP4) && printed.contains(VIP6), "{printed}");
+                for loads in &programs {
+                    if let Err(e) = run_at_boot(loads, &["-f", "-"], &printed) {
+                        panic!("{loads} does not load what {lists} {words:?} printed: {e}\n{printed}");
+                    }
+                }
+            }
+            let printed = run(lists, &["-j", "list", "ruleset"], "").expect("it lists");
+            run_at_boot(lists, &["-j", "-f", "-"], &printed).expect("it loads");
+        }
+    });
+}
+
+#[test]
+fn an_ordinary_reload_of_the_firewall_leaves_connections_and_the_guard() {
+    scene(|scene| {
+        let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run_dir.path());
+        // As saved by an administrator while the addresses were up, or written without them.
+        let saved = run(&nft, &["list", "ruleset"], "").expect("it lists");
+        let own = "table inet filter { chain input { type filter hook input priority 0; policy accept; }; }\n";
+        let mut connection = scene.on_client(|| ask::by_established_tcp(ip(VIP4)));
+        let mut asked = 0;
+        let mut goes_on = || {
+            let yes = (0..100).any(|_| {
+                asked += 1;
+                connection(asked)
+            });
+            assert!(yes, "the connection goes on");
+        };
+        goes_on();
+        for rules in [own.to_owned(), format!("{own}{saved}"), saved] {
+            run(&nft, &["-f", "-"], &format!("flush ruleset\n{rules}")).expect("it loads");
+            let note = keeper.expect("note someone changed the rules");
+            assert!(note.contains("(by nft, process "), "{note}");
+            println!("{note}");
+            goes_on();
+        }
+        assert_eq!(keeper.count("lapsed"), 0);
+        let askers = super::ask_in_every_way(scene);
+        let t = keeper.freeze() + lease_length(Millis(TTL_MS));
+        pass(t + Duration::from_millis(300));
+        assert_silence(&askers.into_iter().map(Asker::finish).collect::<Vec<_>>(), t);
+    });
+}
+
+#[test]
+fn a_copy_of_the_guard_that_is_loaded_where_nothing_is_guarded_goes_away() {
+    scene(|scene| {
+        let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run_dir.path());
+        let saved = run(&nft, &["list", "ruleset"], "").expect("it lists");
+        for address in [VIP4, VIP6] {
+            keeper.order(&format!("down testpkg1 {address}"));
+            keeper.expect(&format!("done down testpkg1/{address}"));
+        }
+        // Answered once the order before it has left nothing.
+        keeper.order(&format!("down testpkg1 {VIP4}"));
+        keeper.expect(&format!("done down testpkg1/{VIP4}"));
+        assert_eq!(tables(), []);
+
+        // Beside a keeper that holds nothing.
+        run(&nft, &["-f", "-"], &saved).expect("it loads");
+        keeper.expect("note somebody loaded a copy of the rules");
+        assert_eq!(tables(), []);
+
+        // Before a keeper starts; the address lives elsewhere, and this host is a client of it like any other.
+        keeper.kill();
+        run(&nft, &["-f", "-"], &saved).expect("it loads");
+        scene.on_client(|| {
+            super::add_address(ip(VIP4), 24);
+            ask::serve(ip(VIP4));
+        });
+        assert!(ask::by_udp_patiently(ip(VIP4))(1), "the copy keeps nobody here from reaching it");
+        let mut keeper = Keeper::start(run_dir.path());
+        keeper.order("clean");
+        keeper.expect("cleaned");
+        assert_eq!(tables(), []);
+    });
+}
+
+/// What 0.1.0 had, with an element that nobody renews.
+const OLD_GUARD: &str = "
+table netdev pkgctl {
+  set lease { type mark; flags timeout; elements = { 0x1 timeout 1m } }
+  chain p1-testpkg1 { drop; }
+  map v4 { type ipv4_addr : verdict; elements = { 10.0.0.100 : jump p1-testpkg1 } }
+  chain ingress-2 { type filter hook ingress device \"eth0\" priority -500; ip daddr vmap @v4; }
+}
+table inet pkgctl {
+  set lease { type mark; flags timeout; elements = { 0x1 timeout 1m } }
+  chain input { type filter hook input priority -500; ip daddr 10.0.0.100 drop; }
+}
+table arp pkgctl { chain input { type filter hook input priority -500; }; }
+";
+
+#[test]
+fn what_an_earlier_version_guarded_is_cleaned_up_after() {
+    scene(|scene| {
+        let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
+        run(&nft, &["-f", "-"], OLD_GUARD).expect("it loads");
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run_dir.path());
+        keeper.order("clean");
+        keeper.expect("cleaned");
+        assert_eq!(tables(), []);
+        keeper.order(&format!("lease {TTL_MS}"));
+        keeper.up("testpkg1", VIP4);
+        ask::serve(ip(VIP4));
+        assert!(scene.on_client(|| ask::by_udp_patiently(ip(VIP4))(1)));
+    });
+}
+
+/// Sends on what comes for the address to a server of the client's, as container engines do, and sends its answers back.
+const TRANSLATION: &str = "
+table ip translation {
+  chain prerouting { type nat hook prerouting priority -100; ip daddr 10.0.0.100 udp dport 7 dnat to 10.0.0.9:7; }
+  chain postrouting { type nat hook postrouting priority 100; ip daddr 10.0.0.9 udp dport 7 masquerade; }
+}
+";
+
+#[test]
+fn what_an_address_only_passes_on_ends_with_the_lease_too() {
+    scene(|scene| {
+        let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
+        std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("this host forwards");
+        run(&nft, &["-f", "-"], TRANSLATION).expect("it loads");
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run_dir.path());
+        keeper.order(&format!("lease {TTL_MS}"));
+        keeper.up("testpkg1", VIP4);
+        let asker = scene.on_client(|| {
+            ask::serve(ip("10.0.0.9"));
+            Asker::start("passed on", ask::by_udp(ip(VIP4)))
+        });
+        let began = now();
+        pass_for(500);
+        let frozen = keeper.freeze();
+        let t = frozen + lease_length(Millis(TTL_MS));
+        pass(t + Duration::from_millis(300));
+        let asked = [asker.finish()];
+        super::assert_answers(&asked, began, frozen);
+        assert_silence(&asked, t);
+    });
+}
+
+#[test]
+fn a_large_set_of_somebody_else_shuts_nothing_and_nobody_is_blamed() {
+    scene(|scene| {
+        let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run_dir.path());
+        let rules = block_list(50_000);
+        let asker = scene.on_client(|| Asker::start("udp4", ask::by_udp_patiently(ip(VIP4))));
+        for _ in 0..3 {
+            run(&nft, &["-f", "-"], &rules).expect("it loads");
+            run(&nft, &["delete", "table", "inet", "blocklist"], "").expect("it goes");
+        }
+        // The worker looks at what it has heard before it takes an order.
+        keeper.up("testpkg2", "10.0.0.101");
+        let asked = asker.finish();
+        if keeper.count("it is open again") > 0 {
+            test_support::skip!("this machine stalled for a whole slice, which ends an element rightly");
+            return;
+        }
+        assert_eq!(keeper.seen("note"), [""; 0]);
+        assert_eq!(keeper.count("lapsed"), 0);
+        assert_eq!(asked.answered(super::HolderTime(0), END), asked.questions.len(), "nothing was shut");
+    });
+}
+
+#[test]
+fn what_is_not_heard_of_interfaces_takes_nothing_down() {
+    scene(|scene| {
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run_dir.path());
+        keeper.order(&format!("until {TTL_MS} 600000"));
+        keeper.up("testpkg1", VIP4);
+        ask::serve(ip(VIP4));
+        // More news than a subscription holds, while nobody reads them.
+        keeper.freeze();
+        let many = (0..20_000).map(|n| IpAddr::from(Ipv4Addr::from_bits(0x7f10_0000 + n)));
+        crate::scene::add_addresses_to("lo", many, 32);
+        keeper.thaw();
+        keeper.up("testpkg2", "10.0.0.101");
+        until("it answers", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
+        assert_eq!(keeper.count("lapsed"), 0);
+    });
+}
+
+#[test]
+fn a_rule_of_the_guard_that_somebody_deletes_is_put_back() {
+    scene(|scene| {
+        let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
+        let run_dir = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run_dir.path());
+        for damage in [
+            "flush chain inet pkgctl prerouting",
+            "flush set inet pkgctl guarded4",
+            "delete table arp pkgctl",
+            "insert rule inet pkgctl entering accept",
+        ] {
+            run(&nft, &[damage], "").unwrap_or_else(|e| panic!("{damage}: {e}"));
+            keeper.expect("note someone changed the rules");
+            until("it is open again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
+        }
+        run(&nft, &["flush set inet pkgctl lease"], "").expect("it is there");
+        keeper.expect("note something deleted the guard's lease element");
+        until("it is open again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
+        assert_eq!(keeper.count("lapsed"), 0);
+    });
+}
+
+#[test]
+fn where_the_kernel_cannot_filter_arp_the_addresss_own_interface_is_silent_all_the_same() {
+    scene(|scene| {
+        let mut nft = Nft::open().expect("nftables");
+        nft.do_without_arp();
+        let shape = guarding([ip(VIP4)], Path::Leased);
+        nft.commit(&shape.build()).expect("the guard");
+        assert_eq!(nft.holds(&shape), Ok(true));
+        super::add_address(ip(VIP4), 24);
+        let asks = || scene.on_client(|| ask::by_neighbour_on(DEVICE, ip(VIP4))(1));
+        assert!(!asks(), "it is shut");
+        nft.commit(&element::permit(Duration::from_mins(1))).expect("a permit");
+        nft.commit(&element::grant(Duration::from_secs(2))).expect("granted");
+        until("it is open", asks);
+        pass_for(2100);
+        assert!(!asks(), "and shut again");
+    });
+}

@@ -1,0 +1,621 @@
+//! The address guard against a real kernel: two hosts in network namespaces, and a keeper process to stop and kill.
+//!
+//! The names of the tests are the promises. No test asserts a tight time: what is asserted is that nothing *asked*
+//! after a lease's end is answered, and that what should answer does.
+
+mod firewall;
+mod firewalls;
+mod keeper;
+mod two_interfaces;
+
+use std::io::Read;
+use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use crate::ask::{self, Ask, Asked, Asker, now};
+use crate::scene::{DEVICE, Scene, add_address, rename, scene, set_up, until};
+use keeper::Keeper;
+use netlink_packet_netfilter::NetfilterProtoFamily;
+use pkgctl::engine::HolderTime;
+use pkgctl::engine::profile::lease_length;
+use pkgctl::engine::time::BootTime;
+use pkgctl::host::netlink::nft::{Nft, Path, Seat, Shape, element};
+use pkgctl::host::netlink::route::{Address, Route};
+use pkgctl::host::tap::{Hears, Mac, Tap};
+use pkgctl::host::timed::TimedSocket;
+use pkgctl::package::Millis;
+
+const VIP4: &str = "10.0.0.100";
+const VIP6: &str = "fd00::100";
+const TTL_MS: u64 = 1500;
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().expect("an address")
+}
+
+/// A keeper with a lease, holding both addresses, which are served.
+fn serving_keeper(run: &std::path::Path) -> Keeper {
+    let mut keeper = Keeper::start(run);
+    keeper.order(&format!("lease {TTL_MS}"));
+    for address in [VIP4, VIP6] {
+        keeper.up("testpkg1", address);
+        ask::serve(ip(address));
+    }
+    keeper
+}
+
+/// Askers of every kind, from the client and from the node itself.
+fn ask_in_every_way(scene: &Scene) -> Vec<Asker> {
+    type Way = (&'static str, fn() -> Ask);
+    let ways: [Way; 8] = [
+        ("udp4", || ask::by_udp(ip(VIP4))),
+        ("udp6", || ask::by_udp(ip(VIP6))),
+        ("established tcp4", || ask::by_established_tcp(ip(VIP4))),
+        ("established tcp6", || ask::by_established_tcp(ip(VIP6))),
+        ("new tcp4", || ask::by_new_tcp(ip(VIP4))),
+        ("arp", || ask::by_neighbour(ip(VIP4))),
+        ("nd", || ask::by_neighbour(ip(VIP6))),
+        ("new tcp6", || ask::by_new_tcp(ip(VIP6))),
+    ];
+    let mut askers: Vec<_> =
+        ways.into_iter().map(|(way, ask)| scene.on_client(move || Asker::start(way, ask()))).collect();
+    let local: [(&'static str, Ask); 3] = [
+        ("local udp4", ask::by_udp(ip(VIP4))),
+        ("local udp6", ask::by_udp(ip(VIP6))),
+        ("local established tcp4", ask::by_established_tcp(ip(VIP4))),
+    ];
+    askers.extend(local.map(|(way, ask)| Asker::start(way, ask)));
+    askers
+}
+
+/// Lets the clock reach `until`.
+fn pass(until: HolderTime) {
+    let (_never, timer) = mpsc::channel::<()>();
+    let _ = timer.recv_timeout(until.since(now()));
+}
+
+fn pass_for(ms: u64) {
+    pass(now() + Duration::from_millis(ms));
+}
+
+fn node_addresses() -> Vec<Address> {
+    Route::open().and_then(|mut route| route.addresses()).expect("addresses")
+}
+
+fn node_has(address: &str) -> bool {
+    node_addresses().iter().any(|a| a.ip == ip(address))
+}
+
+fn tables() -> Vec<NetfilterProtoFamily> {
+    Nft::open().and_then(|mut nft| nft.tables()).expect("tables")
+}
+
+fn mac_here() -> Mac {
+    mac_of(DEVICE)
+}
+
+fn mac_of(device: &str) -> Mac {
+    let link = Route::open().and_then(|mut route| route.link(device)).expect("links").expect("the interface");
+    Mac(link.mac[..].try_into().expect("an Ethernet address"))
+}
+
+const END: HolderTime = HolderTime(u64::MAX);
+
+fn assert_answers(asked: &[Asked], from: HolderTime, to: HolderTime) {
+    for asked in asked {
+        assert!(asked.answered(from, to) > 0, "{} of {} {} answered", 0, asked.sent(from, to), asked.way);
+    }
+}
+
+fn assert_silence(asked: &[Asked], from: HolderTime) {
+    for asked in asked {
+        assert!(asked.sent(from, END) > 0, "{}: nothing was asked, so silence proves nothing", asked.way);
+        let late = asked.last_answered().map(|last| last.since(from));
+        assert_eq!(asked.answered(from, END), 0, "{} answered, {late:?} after the lease's end", asked.way);
+    }
+}
+
+/// The keeper process of the other tests.
+#[test]
+#[ignore = "run by the other tests as a process of its own"]
+fn keeper_process() {
+    keeper::child();
+}
+
+#[test]
+fn everything_stops_at_the_deadline_when_the_renewer_is_stopped() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run.path());
+        let began = now();
+        let askers = ask_in_every_way(scene);
+        pass_for(500);
+        let frozen = keeper.freeze();
+        // The last lease it can have read, and the end of its elements.
+        let t = frozen + lease_length(Millis(TTL_MS));
+        pass(t + Duration::from_millis(400));
+        let thawed = now();
+        keeper.thaw();
+        keeper.expect("lapsed testpkg1/10.0.0.100");
+        keeper.expect("lapsed testpkg1/fd00::100");
+        pass_for(200);
+        let asked: Vec<_> = askers.into_iter().map(Asker::finish).collect();
+        for a in &asked {
+            let before_end = a.last_answered().map(|last| t.since(last));
+            println!("{:>24}: {} asked, last answer {before_end:?} before T", a.way, a.questions.len());
+        }
+        assert_answers(&asked, began, frozen);
+        assert_silence(&asked, t);
+        assert!(asked[0].sent(thawed, END) > 0);
+        assert!(!node_has(VIP4) && !node_has(VIP6), "the addresses are taken away");
+        assert_eq!(tables(), [], "and the rules");
+    });
+}
+
+#[test]
+fn without_acks_an_address_answers_nearly_to_the_end_and_never_past_it() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run.path());
+        let before = now();
+        keeper.order(&format!("until {TTL_MS} 1400"));
+        keeper.up("testpkg1", VIP4);
+        let after = now();
+        ask::serve(ip(VIP4));
+        let asker = scene.on_client(|| Asker::start("udp4", ask::by_udp(ip(VIP4))));
+        let lapsed = keeper.expect("lapsed testpkg1/10.0.0.100");
+        // T is 1400 ms after some instant between the two readings.
+        let (earliest, latest) = [before, after].map(|at| at + Duration::from_millis(1400)).into();
+        pass(latest + Duration::from_millis(200));
+        let asked = asker.finish();
+        println!("last answer {:?} before T", latest.since(asked.last_answered().expect("answers")));
+        assert!(lapsed.contains("no majority of voters"), "{lapsed}");
+        assert_silence(&[asked], latest);
+        assert!(earliest > after);
+        assert!(!node_has(VIP4));
+    });
+}
+
+#[test]
+fn a_thawed_renewer_revives_no_element_and_opens_again_by_a_new_one_while_its_lease_goes_on() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run.path());
+        keeper.order(&format!("until {TTL_MS} 600000"));
+        keeper.up("testpkg1", VIP4);
+        ask::serve(ip(VIP4));
+        let connection = scene.on_client(|| ask::by_established_tcp(ip(VIP4)));
+        let asker = scene.on_client(|| Asker::start("udp4", ask::by_udp(ip(VIP4))));
+        pass_for(100);
+        let frozen = keeper.freeze();
+        // One slice after its last renewal the element has run out, kernel lateness included.
+        let over = frozen + Duration::from_millis(TTL_MS * 4 / 10 + 25);
+        pass(over + Duration::from_millis(50));
+        let before = now();
+        keeper.thaw();
+        let note = keeper.expect("it is open again, and connections go on");
+        // Stopped inside a transaction, the thread can only tell that the transaction took so long.
+        assert!(note.contains("did not run") || note.contains("renewal"), "{note}");
+        until("it answers again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
+        assert!((1..1000).any(connection), "the connection from before goes on");
+        let asked = [asker.finish()];
+        assert_eq!(asked[0].answered(over, before), 0, "of {}", asked[0].sent(over, before));
+        assert!(asked[0].sent(over, before) > 0);
+        assert_eq!(keeper.count("lapsed"), 0);
+    });
+}
+
+#[test]
+fn a_renewal_of_an_element_that_has_run_out_is_refused() {
+    scene(|_| {
+        let mut nft = Nft::open().expect("nftables");
+        nft.commit(&guarding([], Path::Shut).build()).expect("the guard");
+        let length = Duration::from_millis(120);
+
+        assert!(nft.commit(&element::grant(length)).expect_err("no permit yet").is_absent());
+        nft.commit(&element::permit(Duration::from_millis(20))).expect("a permit");
+        pass_for(60);
+        assert!(nft.commit(&element::grant(length)).expect_err("the permit ran out").is_absent());
+        nft.commit(&element::clear_permit()).expect("cleared");
+        nft.commit(&element::permit(Duration::from_secs(5))).expect("a permit");
+        nft.commit(&element::grant(length)).expect("granted");
+        assert!(nft.commit(&element::grant(length)).is_err(), "a permit serves once");
+
+        nft.commit(&element::renew(length)).expect("renewed in time");
+        pass_for(200);
+        assert!(nft.commit(&element::renew(length)).expect_err("it ran out").is_absent());
+        assert!(nft.commit(&element::renew(length)).expect_err("and stays out").is_absent());
+    });
+}
+
+fn index_here() -> u32 {
+    Route::open().and_then(|mut route| route.link(DEVICE)).expect("links").expect("the interface").index
+}
+
+/// A guard of these addresses on the node's interface.
+fn guarding(addresses: impl IntoIterator<Item = IpAddr>, path: Path) -> Shape {
+    let device = index_here();
+    let mut shape = Shape::default();
+    shape.devices.insert(device, DEVICE.into());
+    shape.addresses = addresses.into_iter().map(|address| (address, Seat { device, path })).collect();
+    shape
+}
+
+#[test]
+fn nothing_announces_an_address_after_the_lease_and_anybody_may_ask_for_it() {
+    scene(|scene| {
+        let gone = Mac([2, 0, 0, 0, 0, 0x66]);
+        let index = index_here();
+        let shut = guarding([ip(VIP4), ip(VIP6)], Path::Shut);
+        Nft::open().expect("nftables").commit(&shut.build()).expect("the guard");
+        let mut voice = TimedSocket::open().expect("a voice");
+        for address in [VIP4, VIP6] {
+            let tap = Tap::open(index, ip(address), Hears::BeforeTheGuard).expect("a tap");
+            scene.on_client(move || crate::scene::set_neighbour(ip(address), gone));
+            tap.probe().expect("a probe claims nothing");
+            // A thawed keeper that announces what it no longer holds (rule 23).
+            let late = tap.announce(&mut voice, BootTime(now().0)).expect_err("it is too late");
+            assert_eq!(late.kind(), std::io::ErrorKind::TimedOut);
+            assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(gone));
+            // The same is heard in time, so that the silence above means something.
+            tap.announce(&mut voice, BootTime(u64::MAX)).expect("it is sent");
+            assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(mac_here()));
+        }
+    });
+}
+
+#[test]
+fn nothing_is_lost_while_renewing() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run.path());
+        keeper.order("lease 400");
+        keeper.up("testpkg1", VIP4);
+        ask::serve(ip(VIP4));
+        let asked = scene.on_client(|| Asker::start("udp4", ask::by_udp_patiently(ip(VIP4))));
+        // Some fifty renewals.
+        pass_for(1500);
+        let asked = asked.finish();
+        if keeper.count("it is open again") > 0 {
+            test_support::skip!("this machine stalled for a whole slice, which ends an element rightly");
+            return;
+        }
+        let lost = asked.questions.len() - asked.answered(HolderTime(0), END);
+        println!("{} datagrams, {lost} lost", asked.questions.len());
+        assert_eq!(lost, 0);
+    });
+}
+
+#[test]
+fn nothing_is_lost_while_another_program_goes_on_with_the_guard() {
+    scene(|scene| {
+        const TTL_MS: u64 = 10_000;
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run.path());
+        keeper.order(&format!("lease {TTL_MS}"));
+        keeper.up("testpkg1", VIP4);
+        ask::serve(ip(VIP4));
+        let mut next = Keeper::start(run.path());
+        next.order(&format!("lease {TTL_MS}"));
+        let asked = scene.on_client(|| Asker::start("udp4", ask::by_udp_patiently(ip(VIP4))));
+        keeper.kill();
+        next.order(&format!("adopt testpkg1 {VIP4}"));
+        next.up("testpkg2", "10.0.0.101");
+        // Longer than the element that the first one left.
+        pass_for(TTL_MS / 2);
+        let asked = asked.finish();
+        assert_eq!(asked.questions.len() - asked.answered(HolderTime(0), END), 0, "lost");
+        assert_eq!(next.count("lapsed") + next.count("note"), 0, "{:?}", next.seen(""));
+
+        let ours = next.freeze() + lease_length(Millis(TTL_MS));
+        pass(ours + Duration::from_millis(100));
+        assert!(!scene.on_client(|| ask::by_udp(ip(VIP4))(1)), "guarded as before");
+    });
+}
+
+#[test]
+fn an_address_in_use_elsewhere_fails_the_start_and_names_the_holder() {
+    scene(|scene| {
+        let holder = scene.on_client(|| {
+            add_address(ip(VIP4), 24);
+            add_address(ip(VIP6), 64);
+            mac_here()
+        });
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run.path());
+        keeper.order(&format!("lease {TTL_MS}"));
+        for address in [VIP4, VIP6] {
+            keeper.order(&format!("up testpkg1 {address}"));
+            let failed = keeper.expect(&format!("failed up testpkg1/{address}"));
+            assert!(failed.contains(&holder.to_string()), "{failed}");
+            assert!(!node_has(address), "nothing is left of it");
+        }
+        assert_eq!(tables(), []);
+    });
+}
+
+#[test]
+fn a_flushed_ruleset_is_put_back_and_guards_again() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run.path());
+        let guarded_by = tables().len();
+        assert!(guarded_by >= 2, "netdev and inet, and arp where the kernel has it");
+        for _ in 0..3 {
+            // What `nft flush ruleset` does to our tables.
+            Nft::open().expect("nftables").commit(&Shape::default().build()).expect("flushed");
+            keeper.expect("note someone changed the rules");
+            assert_eq!(tables().len(), guarded_by, "the tables are back");
+            assert!(scene.on_client(|| ask::by_udp_patiently(ip(VIP4))(1)), "and open");
+        }
+        assert_eq!(keeper.count("lapsed"), 0);
+        let askers = ask_in_every_way(scene);
+        let t = keeper.freeze() + lease_length(Millis(TTL_MS));
+        pass(t + Duration::from_millis(300));
+        let asked: Vec<_> = askers.into_iter().map(Asker::finish).collect();
+        assert_silence(&asked, t);
+    });
+}
+
+#[test]
+fn a_planned_stop_resets_connections_and_leaves_nothing() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run.path());
+        // As most servers listen: for both families, with IPv4's connections in sockets of IPv6.
+        let both = TcpListener::bind("[::]:0").expect("a port");
+        let port = both.local_addr().expect("its number").port();
+        std::thread::spawn(move || both.incoming().collect::<Vec<_>>());
+        let reader = |(address, port): (&'static str, u16)| {
+            let (send, receive) = mpsc::channel();
+            let mut stream = TcpStream::connect((ip(address), port)).expect("a connection");
+            std::thread::spawn(move || {
+                stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
+                send.send(stream.read(&mut [0; 8]))
+            });
+            receive
+        };
+        let asked = [(VIP4, ask::PORT), (VIP4, port), (VIP6, ask::PORT)];
+        let waiting = scene.on_client(move || asked.map(reader));
+        for address in [VIP4, VIP6] {
+            keeper.order(&format!("down testpkg1 {address}"));
+            for ((_, port), outcome) in asked.iter().zip(&waiting).filter(|((asked, _), _)| *asked == address) {
+                let outcome = outcome.recv().expect("the client reads");
+                let kind = outcome.expect_err("the connection ends").kind();
+                assert_eq!(kind, std::io::ErrorKind::ConnectionReset, "{address} {port}");
+            }
+            keeper.expect(&format!("done down testpkg1/{address}"));
+            assert!(!node_has(address));
+        }
+        // Answered once the order before it has left nothing.
+        keeper.order(&format!("down testpkg1 {VIP4}"));
+        keeper.expect("done down testpkg1/10.0.0.100");
+        assert_eq!(tables(), []);
+        assert!(!run.path().join("addresses.json").exists());
+    });
+}
+
+#[test]
+fn one_address_of_a_package_can_stop_while_another_goes_on() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run.path());
+        keeper.up("testpkg2", "10.0.0.101");
+        ask::serve(ip("10.0.0.101"));
+        keeper.order(&format!("down testpkg1 {VIP4}"));
+        keeper.expect("done down testpkg1/10.0.0.100");
+        assert!(!scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
+        assert!(scene.on_client(|| ask::by_udp_patiently(ip(VIP6))(1)), "the package's other address goes on");
+        assert!(scene.on_client(|| ask::by_udp_patiently(ip("10.0.0.101"))(1)), "and the other package");
+        keeper.up("testpkg1", VIP4);
+        assert!(scene.on_client(|| ask::by_udp_patiently(ip(VIP4))(1)), "and it can come back");
+        keeper.order(&format!("up testpkg1 {VIP4}"));
+        keeper.expect("done up testpkg1/10.0.0.100");
+        keeper.order(&format!("up testpkg2 {VIP4}"));
+        let failed = keeper.expect("failed up testpkg2/10.0.0.100");
+        assert!(failed.contains("package testpkg1 under token 7"), "{failed}");
+    });
+}
+
+#[test]
+fn a_take_over_updates_the_neighbours_caches() {
+    scene(|scene| {
+        let gone = Mac([2, 0, 0, 0, 0, 0x66]);
+        scene.on_client(move || {
+            for address in [VIP4, VIP6] {
+                crate::scene::set_neighbour(ip(address), gone);
+                assert_eq!(crate::scene::neighbour(ip(address)), Some(gone));
+            }
+        });
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run.path());
+        keeper.order(&format!("lease {TTL_MS}"));
+        for address in [VIP4, VIP6] {
+            keeper.up("testpkg1", address);
+            assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(mac_here()), "{address}");
+        }
+        // And on demand, when a peer has come back.
+        scene.on_client(move || [VIP4, VIP6].map(|address| crate::scene::set_neighbour(ip(address), gone)));
+        keeper.order("announce");
+        until("the client hears again", || {
+            let here = mac_here();
+            scene.on_client(move || [VIP4, VIP6].iter().all(|a| crate::scene::neighbour(ip(a)) == Some(here)))
+        });
+    });
+}
+
+#[test]
+fn nothing_is_left_after_a_killed_keeper_is_cleaned_up_after() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        for lose_record in [false, true] {
+            let mut keeper = Keeper::start(run.path());
+            keeper.order(&format!("lease {TTL_MS}"));
+            for address in [VIP4, VIP6] {
+                keeper.up("testpkg1", address);
+            }
+            keeper.kill();
+            assert!(node_has(VIP4) && node_has(VIP6) && tables().len() >= 2, "a kill leaves it all");
+            if lose_record {
+                std::fs::remove_file(run.path().join("addresses.json")).expect("there was a record");
+            }
+            let mut keeper = Keeper::start(run.path());
+            keeper.order("clean");
+            keeper.expect("cleaned");
+            assert!(!node_has(VIP4) && !node_has(VIP6), "addresses are left: {:?}", node_addresses());
+            assert!(node_has(crate::scene::NODE[0]), "but not the node's own");
+            assert_eq!(tables(), []);
+            assert!(!run.path().join("addresses.json").exists());
+            assert!(!scene.on_client(|| ask::by_neighbour(ip(VIP4))(1)));
+        }
+    });
+}
+
+#[test]
+fn a_second_keeper_of_the_machine_leaves_the_firsts_addresses_alone_until_that_is_gone() {
+    scene(|_| {
+        let runs = [(); 2].map(|()| tempfile::tempdir().expect("a run directory"));
+        let mut first = Keeper::start(runs[0].path());
+        first.order(&format!("lease {TTL_MS}"));
+        first.up("testpkg1", VIP4);
+        let rules = tables();
+        let mut second = Keeper::start(runs[1].path());
+        second.order("clean");
+        second.expect("cleaned");
+        second.order(&format!("lease {TTL_MS}"));
+        second.order("up other 10.0.0.101");
+        let refused = second.expect("failed up other/10.0.0.101");
+        assert!(refused.contains("another pkgctl on this machine guards its addresses"), "{refused}");
+        assert!(node_has(VIP4) && tables() == rules);
+        assert_eq!((first.count("note"), first.count("lapsed")), (0, 0));
+        first.kill();
+        second.up("other", "10.0.0.101");
+        assert!(!node_has(VIP4), "what the first one left is taken away");
+    });
+}
+
+#[test]
+fn a_lost_lease_shuts_every_address_at_once() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run.path());
+        keeper.order("none");
+        keeper.expect("lapsed testpkg1/10.0.0.100");
+        keeper.expect("lapsed testpkg1/fd00::100");
+        assert!(!scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
+        assert_eq!(tables(), []);
+        keeper.order(&format!("up testpkg1 {VIP4}"));
+        let failed = keeper.expect("failed up testpkg1/10.0.0.100");
+        assert!(failed.contains("no lease"), "{failed}");
+        assert!(!node_has(VIP4));
+    });
+}
+
+#[test]
+fn a_renamed_interface_stays_guarded() {
+    scene(|scene| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run.path());
+        keeper.order(&format!("lease {TTL_MS}"));
+        keeper.up("testpkg1", VIP4);
+        ask::serve(ip(VIP4));
+        if !rename(DEVICE, "lan0") {
+            // Before kernel 6.2 an interface is renamed while it is down.
+            set_up(DEVICE, false);
+            assert!(rename(DEVICE, "lan0"), "an interface that is down can be renamed");
+            set_up("lan0", true);
+        }
+        keeper.expect("note interface eth0 was renamed to lan0");
+        until("it goes on answering", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
+        assert_eq!(keeper.count("lapsed"), 0);
+        let ways = || [("udp4", ask::by_udp(ip(VIP4))), ("arp", ask::by_neighbour(ip(VIP4)))];
+        let askers = scene.on_client(move || ways().map(|(way, ask)| Asker::start(way, ask)));
+        let t = keeper.freeze() + lease_length(Millis(TTL_MS));
+        pass(t + Duration::from_millis(300));
+        assert_silence(&askers.map(Asker::finish), t);
+    });
+}
+
+#[test]
+fn an_address_that_someone_keeps_deleting_is_given_up_in_the_end() {
+    scene(|_| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = serving_keeper(run.path());
+        for _ in 0..20 {
+            crate::scene::delete_address(ip(VIP4), 32);
+            keeper.expect("note someone else deleted 10.0.0.100 from eth0, and it was put back");
+        }
+        crate::scene::delete_address(ip(VIP4), 32);
+        let lapsed = keeper.expect("lapsed testpkg1/10.0.0.100");
+        assert!(lapsed.contains("keeps deleting the address"), "{lapsed}");
+        assert!(node_has(VIP6) && keeper.count("lapsed") == 0);
+    });
+}
+
+#[test]
+fn what_cannot_start_says_what_to_do() {
+    scene(|_| {
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = Keeper::start(run.path());
+        keeper.order(&format!("lease {TTL_MS}"));
+        let mut fails = |order: &str, with: &str| {
+            keeper.order(order);
+            let failed = keeper.expect("failed up testpkg1/10.0.0.100");
+            assert!(failed.contains(with), "{failed}");
+            assert!(failed.contains("othing was started"), "{failed}");
+        };
+        fails("up testpkg1 10.0.0.100 eth7", "no interface 'eth7' (it has: eth0)");
+        fails("up testpkg1 10.0.0.100 lo", "loopback");
+        add_address(ip(VIP4), 24);
+        fails("up testpkg1 10.0.0.100", "eth0 already has 10.0.0.100/24");
+        assert!(node_has(VIP4), "the operator's own address is left alone");
+        assert_eq!(tables(), []);
+    });
+}
+
+#[test]
+#[ignore = "measures, asserts nothing"]
+fn measure_the_cost_of_the_guard() {
+    scene(|_| {
+        for addresses in [1, 100, 1000, 10_000] {
+            for watched in [false, true] {
+                measure(addresses, watched);
+            }
+        }
+    });
+}
+
+fn measure(addresses: u32, watched: bool) {
+    const ROUNDS: u32 = 200;
+    let mut nft = Nft::open().expect("nftables");
+    let all = (1..=addresses).map(|n| IpAddr::from(Ipv4Addr::from_bits(0x0a01_0000 + n)));
+    let shape = guarding(all, Path::Leased);
+    let _watch = watched.then(|| pkgctl::host::netlink::nft::RulesetWatch::open(&[nft.port()]).expect("a watch"));
+    let length = Duration::from_secs(5);
+    let began = now();
+    nft.commit(&shape.build()).expect("the guard");
+    let built = now().since(began);
+    nft.commit(&element::permit(length)).expect("a permit");
+    nft.commit(&element::grant(length)).expect("granted");
+    let open = now().since(began);
+    let before = now();
+    assert_eq!(nft.holds(&shape), Ok(true));
+    let looked = now().since(before);
+    let mut each = Vec::new();
+    for _ in 0..ROUNDS {
+        let before = now();
+        nft.commit(&element::renew(length)).expect("renewed");
+        each.push(now().since(before));
+    }
+    each.sort();
+    let at = |percent: usize| each[(each.len() - 1) * percent / 100];
+    println!(
+        "{addresses:>5} addresses, ruleset {}: guard built in {built:.1?}, open after {open:.1?}; looked at in \
+         {looked:.1?}; renewal of all p50 {:.1?} p99 {:.1?} max {:.1?}",
+        if watched { "watched" } else { "unwatched" },
+        at(50),
+        at(99),
+        at(100),
+    );
+}

@@ -1,0 +1,5 @@
+//! The lease protocol: an exhaustive model check, and seeded runs of the simulator in `sim`.
+
+mod exhaustive;
+mod seeded;
+mod sim;

@@ -1,0 +1,345 @@
+//! `plan` at its word: what the forecast foresees is done, and compared with what comes of it. The leader's planner, `apply` and the
+//! owners' duties run in virtual time, in random clusters with random wishes; how long programs take to start and stop is drawn.
+//!
+//! A failing seed prints the command that replays it with every entry. `PKGCTL_FORESIGHT_SEEDS=3000` runs that many.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pkgctl::engine::apply::apply;
+use pkgctl::engine::command::{Command, Entry, ReleaseOutcome, Reply, StopScope};
+use pkgctl::engine::event::Timeline;
+use pkgctl::engine::forecast::{Forecast, Supposition, forecast};
+use pkgctl::engine::planner::{self, Agreement, Observations, Step};
+use pkgctl::engine::state::{Cluster, Node, Ownership, Phase, Session, State, VoterLife};
+use pkgctl::engine::supervisor::{Duty, duty};
+use pkgctl::engine::{
+    ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis,
+};
+use pkgctl::package::{Millis, NodeName, Package, PackageName, Preference, Wishes, parse};
+use test_support::Random;
+
+const SEED_VARIABLE: &str = "PKGCTL_FORESIGHT_SEED";
+const SEEDS_VARIABLE: &str = "PKGCTL_FORESIGHT_SEEDS";
+const SEEDS: u64 = 500;
+/// What happens in each, one after the other.
+const EVENTS: usize = 8;
+/// Steps within which everything comes to rest.
+const STEPS_MAX: usize = 5000;
+/// Milliseconds without anything to do after which nothing is left to come.
+const QUIET: u64 = 10_000;
+/// The wall clock at the beginning.
+const BEGINNING: u64 = 1_000_000_000;
+
+/// Something that is on its way, until its time comes.
+#[expect(clippy::large_enum_variant, reason = "few are on their way at a time")]
+enum Due {
+    /// A proposal of the leader reaches the log.
+    Entry(Command),
+    /// Enough voters let a silent session end.
+    Agreed(SessionId),
+    /// An owner sees what the log wants of it.
+    Look(PackageName, Token),
+    /// It has brought a package so far.
+    Reached(PackageName, Token, Phase),
+    /// It has stopped it.
+    Stopped(PackageName, Token),
+}
+
+struct World {
+    chance: Random,
+    state: State,
+    seen: Observations,
+    now: u64,
+    born: u64,
+    due: BTreeMap<(u64, u64), Due>,
+    /// Proposals under way; each flies once at a time, as the agent's.
+    flying: BTreeSet<String>,
+    /// Which duty each owner has been told of.
+    told: BTreeMap<PackageName, (Token, bool)>,
+    /// What is being stopped; that is final.
+    stopping: BTreeSet<(PackageName, Token)>,
+    log: bool,
+}
+
+impl World {
+    fn new(seed: u64, nodes: u64, log: bool) -> Self {
+        let mut chance = Random::new(seed);
+        let cluster = Cluster {
+            id: ClusterId(1),
+            name: "c".to_owned(),
+            profile: Profile::Default,
+            ca_certificate: String::new(),
+            ca_key: String::new(),
+            datagram_keys: BTreeMap::new(),
+        };
+        let mut state = State { cluster: Some(cluster), level: Level::PROGRAM, ..State::default() };
+        for at in 1..=nodes {
+            let (id, address) = (NodeId(at), format!("10.0.0.{at}:7420").parse().unwrap());
+            let node = Node { name: node(at), address, links: Vec::new(), request: Nonce(at), witness: false };
+            state.nodes.insert(id, node);
+            state.sessions.insert(SessionId(at), Session { node: id, nonce: Nonce(at), ttl: Profile::Default.ttl() });
+            state.voter_lives.insert(id, VoterLife { nonce: Nonce(at), incarnation: Incarnation(at) });
+            state.capacities.insert(id, [("room".to_owned(), 3 + chance.below(9) as u32)].into());
+            state.well_since.insert(id, WallMillis(0));
+        }
+        state.raft_voters = state.nodes.keys().copied().collect();
+        state.lease_sets.insert(SetId(1), state.raft_voters.clone());
+        state.applied = LogIndex(100);
+        let seen = Observations { wall: WallMillis(BEGINNING), me: Some(NodeId(1)), ..Observations::default() };
+        let (flying, told, stopping) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
+        Self { chance, state, seen, now: 0, born: 0, due: BTreeMap::new(), flying, told, stopping, log }
+    }
+
+    fn say(&mut self, command: Command) -> Reply {
+        let index = LogIndex(self.state.applied.0 + 1);
+        let entry = Entry { wall: self.seen.wall, by: "root".to_owned(), command };
+        let reply = apply(&mut self.state, index, &entry).reply;
+        if self.log {
+            println!("{:>6} ms, entry {index}: {:?} -> {reply:?}", self.now, entry.command);
+        }
+        reply
+    }
+
+    fn later(&mut self, low: u64, high: u64, due: Due) {
+        self.born += 1;
+        self.due.insert((self.now + self.chance.between(low, high), self.born), due);
+    }
+
+    /// The owner under that token, if it is there to act.
+    fn owner(&self, package: &PackageName, token: Token) -> Option<Ownership> {
+        let owner = self.state.packages.get(package)?.owner.as_ref()?;
+        (owner.token == token && !self.seen.silent.contains(&owner.session)).then(|| owner.clone())
+    }
+
+    fn must_stop(&self, package: &PackageName, owner: &Ownership) -> bool {
+        matches!(duty(&self.state, owner.node, owner.session, &self.state.packages[package]), Duty::Yield { .. })
+    }
+
+    /// Owners and leader look at the newest state.
+    fn look(&mut self) {
+        let owned =
+            self.state.packages.iter().filter_map(|(name, entry)| Some((name.clone(), entry.owner.as_ref()?.token)));
+        for (name, token) in owned.collect::<Vec<_>>() {
+            let Some(owner) = self.owner(&name, token) else { continue };
+            let wanted = (token, self.must_stop(&name, &owner));
+            if self.told.insert(name.clone(), wanted) != Some(wanted) {
+                self.later(1, 4, Due::Look(name, token));
+            }
+        }
+        for decision in planner::plan(&self.state, &self.seen).decisions {
+            let key = decision.step.to_string();
+            match decision.step {
+                // What was decided together comes into the log in that order.
+                Step::Propose(command) if self.flying.insert(key) => self.later(4, 4, Due::Entry(command)),
+                Step::Collect(session) if self.flying.insert(session.to_string()) => {
+                    self.later(1000, 1200, Due::Agreed(session));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn happen(&mut self, due: Due) {
+        match due {
+            Due::Entry(command) => {
+                self.flying.remove(&Step::Propose(command.clone()).to_string());
+                self.say(command);
+            }
+            Due::Agreed(session) => {
+                let present = self.state.present(&self.seen.silent);
+                let lives = self.state.voter_lives.iter().filter(|(voter, _)| present.contains(voter));
+                let agreed = lives.map(|(voter, life)| (*voter, life.incarnation)).collect();
+                self.seen.agreed.insert(session, Agreement { agreed, timeline: Timeline::default() });
+            }
+            Due::Look(package, token) => {
+                let Some(owner) = self.owner(&package, token) else { return };
+                if self.stopping.contains(&(package.clone(), token)) {
+                    return;
+                }
+                if self.must_stop(&package, &owner) {
+                    self.stopping.insert((package.clone(), token));
+                    self.later(1, 3, Due::Reached(package.clone(), token, Phase::Stopping));
+                    self.later(5, 1000, Due::Stopped(package, token));
+                } else if self.state.packages[&package].report.is_none() {
+                    self.later(5, 1000, Due::Reached(package, token, Phase::Running));
+                }
+            }
+            Due::Reached(package, token, phase) => {
+                let is_over = phase == Phase::Running && self.stopping.contains(&(package.clone(), token));
+                if self.owner(&package, token).is_some() && !is_over {
+                    let (resources, steps, note) = (Vec::new(), Vec::new(), String::new());
+                    self.say(Command::Report { package, token, phase, resources, after: Millis(0), note, steps });
+                }
+            }
+            Due::Stopped(package, token) => {
+                if let Some(Ownership { session, .. }) = self.owner(&package, token) {
+                    let (outcome, steps) = (ReleaseOutcome::Stopped, Vec::new());
+                    self.say(Command::Release { package, token, session, outcome, steps });
+                }
+            }
+        }
+    }
+
+    /// Lets everything happen that is still to come.
+    fn rest(&mut self) -> Result<(), String> {
+        let mut is_quiet = false;
+        for _ in 0..STEPS_MAX {
+            self.look();
+            let next = self.due.pop_first();
+            if next.is_none() && is_quiet {
+                return Ok(());
+            }
+            // Some things are decided only after a while.
+            is_quiet = next.is_none();
+            self.now = next.as_ref().map_or(self.now + QUIET, |((at, _), _)| *at);
+            self.seen.wall = WallMillis(BEGINNING + self.now);
+            next.into_iter().for_each(|(_, due)| self.happen(due));
+        }
+        Err("it does not come to rest".to_owned())
+    }
+
+    /// A package that wishes something of its place and of others.
+    fn package(&mut self, number: u64, others: &[u64]) -> Package {
+        let chance = &mut self.chance;
+        let mut nodes: Vec<String> = self.state.nodes.values().map(|node| format!("\"{}\"", node.name)).collect();
+        for at in (1..nodes.len()).rev() {
+            nodes.swap(at, chance.index(at + 1));
+        }
+        let least = if chance.chance(700) { nodes.len() } else { 1 };
+        nodes.truncate(least + chance.index(nodes.len() - least + 1));
+        let mut some = |permille: u64| -> Vec<PackageName> {
+            let is_any = !others.is_empty() && chance.chance(permille);
+            is_any.then(|| name(others[chance.index(others.len())])).into_iter().collect()
+        };
+        let (after, with, apart_from) = (some(150), some(150), some(250));
+        let wishes = Wishes {
+            placement: [Preference::Listed, Preference::Listed, Preference::Fewest, Preference::Free][chance.index(4)],
+            priority: chance.index(4) as i32,
+            needs: chance.chance(700).then(|| ("room".to_owned(), 1 + chance.below(5) as u32)).into_iter().collect(),
+            apart_from: apart_from.into_iter().filter(|other| !with.contains(other)).collect(),
+            after,
+            with,
+            ..Wishes::default()
+        };
+        let nodes = nodes.join(", ");
+        let text =
+            format!("name = \"p{number}\"\nnodes = [{nodes}]\n[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n");
+        Package { wishes, ..parse("p", &text).unwrap() }
+    }
+
+    fn event(&mut self, packages: u64) -> Supposition {
+        let node = node(1 + self.chance.below(self.state.nodes.len() as u64));
+        let number = 1 + self.chance.below(packages);
+        let package = name(number);
+        let drained = self.state.drained.keys().next().map(|id| self.state.nodes[id].name.clone());
+        Supposition::Said(match (self.chance.below(10), drained) {
+            (0..3, _) => return Supposition::NodeLost(node),
+            (3 | 4, Some(node)) => Command::UndrainNode { node },
+            (3..6, _) => Command::DrainNode { node, until: None },
+            (6, _) => Command::StopPackage { package, scope: StopScope::Owner },
+            (7, _) => Command::RunPackage { package, node: None },
+            _ => {
+                let others: Vec<u64> = (1..=packages).filter(|other| *other != number).collect();
+                let replaces = Some(self.state.packages[&package].revision);
+                Command::DefinePackage { definition: self.package(number, &others), replaces }
+            }
+        })
+    }
+
+    /// Who has each package, under which token.
+    fn owners(&self) -> BTreeMap<PackageName, Option<(NodeName, Token)>> {
+        let of = |owner: &Ownership| (self.state.nodes[&owner.node].name.clone(), owner.token);
+        self.state.packages.iter().map(|(name, entry)| (name.clone(), entry.owner.as_ref().map(of))).collect()
+    }
+
+    /// Does what was foreseen; answers whether there is anything to compare.
+    fn carry_out(&mut self, supposed: &Supposition, foreseen: &Result<Forecast, String>) -> Result<bool, String> {
+        match (supposed, foreseen) {
+            (Supposition::NodeLost(name), Ok(foreseen)) => {
+                let session = self.state.node_named(name).and_then(|node| self.state.session_of(node));
+                let lost = session.filter(|_| foreseen.majority);
+                self.seen.silent.extend(lost);
+                Ok(lost.is_some())
+            }
+            (Supposition::NodeLost(_), Err(why)) => Err(format!("it was refused: {why}")),
+            (Supposition::Said(command), foreseen) => match (self.say(command.clone()), foreseen) {
+                (Reply::Rejected(why), Err(said)) if why.to_string() == *said => Ok(false),
+                (Reply::Rejected(_), _) | (_, Err(_)) => {
+                    Err("it was refused, and was to be taken, or otherwise".to_owned())
+                }
+                (_, Ok(_)) => Ok(true),
+            },
+        }
+    }
+}
+
+fn node(number: u64) -> NodeName {
+    NodeName::new(format!("n{number}")).unwrap()
+}
+
+fn name(number: u64) -> PackageName {
+    PackageName::new(format!("p{number}")).unwrap()
+}
+
+/// One cluster: whatever happens is foreseen, done, and compared.
+fn run(seed: u64, log: bool) -> Result<(), String> {
+    let mut shape = Random::new(!seed);
+    let (nodes, packages) = (3 + shape.below(3), 2 + shape.below(7));
+    let mut world = World::new(seed, nodes, log);
+    for number in 1..=packages {
+        let others: Vec<u64> = (1..number).collect();
+        // What cannot be is refused; something else is wished then.
+        while let definition = world.package(number, &others)
+            && matches!(world.say(Command::DefinePackage { definition, replaces: None }), Reply::Rejected(_))
+        {}
+        world.say(Command::RunPackage { package: name(number), node: None });
+    }
+    world.rest()?;
+    for _ in 0..EVENTS {
+        let (before, supposed) = (world.owners(), world.event(packages));
+        // As a node sees it that is asked: agreements are the leader's alone.
+        let seen = Observations { agreed: BTreeMap::new(), ..world.seen.clone() };
+        let foreseen = forecast(&world.state, &seen, &supposed, "root").map_err(|why| why.to_string());
+        if log {
+            println!("{supposed:?}\nforeseen: {foreseen:?}");
+        }
+        let lied = |what: String| format!("{supposed:?}: {what}");
+        if world.carry_out(&supposed, &foreseen).map_err(lied)? {
+            world.rest().map_err(lied)?;
+            compare(&before, &foreseen?, &world.owners()).map_err(lied)?;
+        }
+    }
+    Ok(())
+}
+
+type Owners = BTreeMap<PackageName, Option<(NodeName, Token)>>;
+
+/// Each package is where it was foreseen, and what was not named has kept its token.
+fn compare(before: &Owners, foreseen: &Forecast, then: &Owners) -> Result<(), String> {
+    for (name, is) in then {
+        let (was, named) = (&before[name], foreseen.packages.iter().find(|package| package.package == *name));
+        match named {
+            Some(named) if named.to.as_ref() != is.as_ref().map(|(node, _)| node) => {
+                return Err(format!("'{name}' was to come to {:?} and has {is:?}", named.to));
+            }
+            None if was != is => return Err(format!("nothing was said of '{name}', which had {was:?} and has {is:?}")),
+            Some(_) | None => {}
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn what_plan_foresees_is_what_happens() {
+    if let Some(seed) = std::env::var(SEED_VARIABLE).ok().and_then(|seed| seed.parse().ok()) {
+        return run(seed, true).unwrap();
+    }
+    let seeds = std::env::var(SEEDS_VARIABLE).ok().and_then(|wanted| wanted.parse().ok()).unwrap_or(SEEDS);
+    let failed: Vec<String> = (0..seeds)
+        .filter_map(|seed| {
+            let why = run(seed, false).err()?;
+            Some(format!("{why}\n  again: {SEED_VARIABLE}={seed} cargo test --test planner foresight:: -- --nocapture"))
+        })
+        .collect();
+    assert!(failed.is_empty(), "{} of {seeds} seeds failed\n{}", failed.len(), failed.join("\n"));
+}

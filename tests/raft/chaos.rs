@@ -1,0 +1,108 @@
+//! Crashes, cuts and transfers in every order that a seed gives, in virtual time: nothing acknowledged is lost, no term
+//! has two leaders, all states agree in the end. `RAFT_SEED=n` replays one seed, `RAFT_SEEDS=n` runs that many.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::bed::{Bed, Chance};
+use openraft::AsyncRuntime;
+use openraft_rt_sim::SimRuntime;
+use pkgctl::engine::{LogIndex, NodeId};
+use pkgctl::raft::DiskTime;
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const STEPS: u64 = 25;
+/// Seeds of an ordinary run.
+const SEEDS: u64 = 8;
+
+/// Leaders by term, as any node ever claimed them.
+type Leaders = BTreeMap<u64, NodeId>;
+
+fn run(seed: u64) -> Vec<(LogIndex, String)> {
+    SimRuntime::with_seed(seed).block_on(async {
+        let disk_time = DiskTime::Simulated(Duration::from_micros(500));
+        let bed = Bed::<SimRuntime>::new(seed, Duration::from_millis(6), disk_time);
+        bed.cluster(3).await;
+        let mut chance = Chance::new(seed ^ 0xc4a05);
+        let mut leaders = Leaders::new();
+        for _ in 0..STEPS {
+            disturb(&bed, &mut chance).await;
+            write(&bed, &mut chance).await;
+            one_leader_per_term(&bed, &mut leaders);
+        }
+        bed.heal();
+        for id in NODES.into_iter().filter(|id| !is_up(&bed, *id)) {
+            bed.start(id).await;
+        }
+        bed.all_agree().await;
+        one_leader_per_term(&bed, &mut leaders);
+        bed.acknowledged()
+    })
+}
+
+fn is_up(bed: &Bed<SimRuntime>, id: NodeId) -> bool {
+    bed.up().iter().any(|node| node.node() == id)
+}
+
+async fn disturb(bed: &Bed<SimRuntime>, chance: &mut Chance) {
+    let id = NODES[usize::try_from(chance.below(3)).unwrap()];
+    let other = NODES[usize::try_from(chance.below(3)).unwrap()];
+    match chance.below(9) {
+        0 | 1 if is_up(bed, id) => bed.crash(id).await,
+        0..=2 if !is_up(bed, id) => drop(bed.start(id).await),
+        2 | 3 if id != other => bed.cut_way(id, other),
+        4 => bed.isolate(id),
+        5 | 6 => bed.heal(),
+        7 if is_up(bed, id) && bed.node(id).status().is_leader() => {
+            // It may fail in every way; what counts is what it leaves behind.
+            let _ = bed.node(id).transfer_leader(other).await;
+        }
+        8 if is_up(bed, id) => bed.node(id).trigger_snapshot().await.unwrap(),
+        _ => {}
+    }
+    SimRuntime::sleep(Duration::from_millis(chance.below(900))).await;
+}
+
+/// Two clients write through two nodes at once; what is refused or unknown is not remembered.
+async fn write(bed: &Bed<SimRuntime>, chance: &mut Chance) {
+    let up = bed.up();
+    if up.is_empty() {
+        return;
+    }
+    let via = |chance: &mut Chance| up[usize::try_from(chance.below(up.len() as u64)).unwrap()].clone();
+    let (first, second) = (via(chance), via(chance));
+    let within = Duration::from_millis(300 + chance.below(1500));
+    for _ in 0..chance.below(6) {
+        let _ = futures::join!(bed.submit(&first, 1, within), bed.submit(&second, 2, within));
+    }
+}
+
+fn one_leader_per_term(bed: &Bed<SimRuntime>, leaders: &mut Leaders) {
+    for status in bed.statuses().into_iter().filter(pkgctl::raft::RaftStatus::is_leader) {
+        let known = *leaders.entry(status.term).or_insert(status.node);
+        assert_eq!(known, status.node, "two leaders of term {}", status.term);
+    }
+}
+
+fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_whatever_happens() {
+    let seeds = number("RAFT_SEED").map_or(0..number("RAFT_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
+    let mut acknowledged = 0;
+    for seed in seeds {
+        let outcome = std::panic::catch_unwind(|| run(seed));
+        acknowledged += match outcome {
+            Ok(list) => list.len(),
+            Err(_) => panic!("replay with: RAFT_SEED={seed} cargo test --test raft chaos::"),
+        };
+    }
+    assert!(acknowledged > 0, "nothing was ever acknowledged");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_log() {
+    assert_eq!(run(4), run(4));
+}

@@ -1,0 +1,280 @@
+//! The documents say what the code does: every dependency has its line, every key of a package file its row.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+use pkgctl::config;
+use pkgctl::package::check;
+use pkgctl::package::kind::ocf::not_here::NOT_HERE;
+use pkgctl::package::kind::{KINDS, program};
+use pkgctl::package::parse::{self, resource};
+use pkgctl::package::{Millis, Package, wishes};
+
+const DEPENDENCIES: &str = include_str!("../../docs/dependencies.md");
+const PACKAGE_FILE: &str = include_str!("../../docs/package-file.md");
+const CARGO: &str = include_str!("../../Cargo.toml");
+
+/// The cells of every row of every table, headings left out.
+fn rows(text: &str) -> Vec<Vec<String>> {
+    let lines: Vec<&str> = text.lines().collect();
+    let is_rule = |line: &str| line.starts_with("|---");
+    let row =
+        |at: usize| lines[at].starts_with('|') && !is_rule(lines[at]) && !lines.get(at + 1).is_some_and(|l| is_rule(l));
+    let cells = |line: &str| line.trim_matches('|').split('|').map(|c| c.trim().to_owned()).collect();
+    (0..lines.len()).filter(|at| row(*at)).map(|at| cells(lines[at])).collect()
+}
+
+/// A key's row in the reference of the package file.
+fn row_of(key: &str, nth: usize) -> Vec<String> {
+    let mut found = rows(PACKAGE_FILE).into_iter().filter(|row| row[0] == format!("`{key}`"));
+    found.nth(nth).unwrap_or_else(|| panic!("docs/package-file.md has no row for '{key}'"))
+}
+
+#[test]
+fn every_dependency_has_one_line_with_its_reason_and_what_was_rejected() {
+    let manifest: toml::Table = CARGO.parse().unwrap();
+    let used = ["dependencies", "dev-dependencies"].iter().flat_map(|part| manifest[*part].as_table().unwrap().keys());
+    let used: Vec<&String> = used.collect();
+    let rows = rows(DEPENDENCIES);
+    let told: Vec<&String> = rows.iter().map(|row| &row[0]).collect();
+    assert_eq!(told, used, "docs/dependencies.md and Cargo.toml differ, or differ in their order");
+    for row in &rows {
+        assert!(row.len() == 3 && row.iter().all(|cell| !cell.is_empty()), "{row:?} is not crate, reason, rejected");
+    }
+}
+
+#[test]
+fn every_key_of_a_package_file_has_its_row_and_no_row_is_of_a_key_unknown() {
+    let fields = KINDS.iter().flat_map(|kind| kind.fields).chain(check::FIELDS);
+    let keys = parse::KEYS.iter().chain(resource::KEYS).copied().chain(fields.map(|field| field.key));
+    let known: BTreeSet<String> = keys.map(|key| format!("`{key}`")).collect();
+    // Keys stand in tables of four columns, and in no others.
+    let told: BTreeSet<String> =
+        rows(PACKAGE_FILE).into_iter().filter(|row| row.len() == 4).map(|row| row[0].clone()).collect();
+    let (unknown, untold): (Vec<_>, Vec<_>) = (told.difference(&known).collect(), known.difference(&told).collect());
+    assert!(unknown.is_empty() && untold.is_empty(), "rows of no key: {unknown:?}; keys without a row: {untold:?}");
+}
+
+#[test]
+fn each_table_is_of_the_code() {
+    let kinds = KINDS.iter().map(|kind| (format!("`kind = \"{}\"`", kind.word), kind.fields));
+    for (title, fields) in kinds.chain([("`check`".to_owned(), check::FIELDS)]) {
+        let heading = format!("\n## {title}\n");
+        let rows = fields.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
+        let table = format!("| key | type | default | meaning |\n|---|---|---|---|\n{}", rows.collect::<String>());
+        let chapter = PACKAGE_FILE.split_once(&heading).and_then(|(_, rest)| rest.split("\n## ").next());
+        let is_told = chapter.is_some_and(|chapter| chapter.contains(&table));
+        assert!(is_told, "docs/package-file.md has no chapter with the code's fields, which is{heading}\n{table}");
+    }
+}
+
+#[test]
+fn every_wish_has_its_row() {
+    let rows =
+        wishes::FIELDS.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
+    let rows: String = rows.collect();
+    assert!(PACKAGE_FILE.contains(&rows), "docs/package-file.md differs from the wishes, which are\n{rows}");
+}
+
+#[test]
+fn every_kind_has_its_row_with_its_timeouts() {
+    let rows = KINDS.iter().map(|kind| format!("| `{}` | {} | `\"{}\"` |\n", kind.word, kind.about, kind.timeout));
+    let table = format!("| kind | what it is | timeouts |\n|---|---|---|\n{}", rows.collect::<String>());
+    assert!(PACKAGE_FILE.contains(&table), "docs/package-file.md differs from the kinds, which are\n{table}");
+}
+
+#[test]
+fn the_defaults_are_the_ones_told() {
+    let millis = |text: &str| text.trim_matches(['`', '"']).parse::<Millis>().unwrap();
+    assert_eq!(millis(&row_of("restart_window", 0)[2]), program::RESTART_WINDOW_DEFAULT);
+    assert_eq!(row_of("restarts", 0)[2], format!("`{}`", program::RESTARTS_DEFAULT));
+    let signal = parse::signal::word(program::STOP_SIGNAL_DEFAULT);
+    assert_eq!(row_of("stop_signal", 0)[2], format!("`\"{signal}\"`"));
+}
+
+/// What is typed in the four documents that docs/raft-stores.md maps, line by line.
+const SEED_LINES: &[&str] = &[
+    "java -jar jsimpledb-cli.jar",
+    "raft-status",
+    "raft-add nodeA A.A.A.A",
+    "raft-add nodeB B.B.B.B",
+    "raft-add nodeC C.C.C.C",
+    "help raft-step-down",
+    "mkdir ~/raftd.1",
+    "cd ~/raftd.1",
+    "raftd",
+    "Enter host:port> localhost:4001",
+    "Initialize or join? [ij] i",
+    "mkdir ~/raftd.2",
+    "cd ~/raftd.2",
+    "Enter host:port> localhost:4002",
+    "Initialize or join? [ij] j",
+    "Server to join: localhost:4001",
+    "go build",
+    "./raftdb -id node01 ~/.raftdb",
+    "$GOPATH/bin/raftdb -id node01 ",
+    "$GOPATH/bin/raftdb -id node02 ",
+    "$GOPATH/bin/raftdb -id node03 ",
+    "curl -X POST raft-cluster-host01:8091/key -d '{\"foo\": \"bar\"}' -L",
+    "curl -X GET raft-cluster-host01:8091/key/foo -L",
+    "curl -X DELETE raft-cluster-host02:8091/key/foo -L",
+    "curl -X GET raft-cluster-host02:8091/key/foo?level=stale",
+    "curl -X GET raft-cluster-host02:8091/key/foo?level=default -L",
+    "curl -X GET raft-cluster-host02:8091/key/foo?level=consistent -L",
+    "configure `conf/cluster_nodes",
+    "configure `conf/election_timeout",
+    "configure `conf/snapshot_period",
+    "verify that the user",
+    "copy the lite-raft directory on every node",
+    "./lite-raft first-boot",
+    "./lite-raft stop",
+    "./lite-raft start",
+    "./lite-raft-client set key value",
+    "./lite-raft-client if key = X set Y",
+    "./lite-raft-client get key",
+    "./lite-raft-client add-member node2",
+    "./lite-raft-client del-member node2",
+    "copy the pkg directory",
+    "configure pkg/lite-raft-remote",
+    "copy pkg/control-scripts/template",
+    "./pkg init testpk1",
+    "./pkg run testpkg1",
+    "./pkg status testpk1",
+    "./pkg stop testpkg1",
+];
+
+#[test]
+fn every_line_of_the_peers_has_its_row() {
+    let told: Vec<String> =
+        rows(include_str!("../../docs/raft-stores.md")).into_iter().map(|row| row[0].clone()).collect();
+    for line in SEED_LINES {
+        let there = told.iter().any(|cell| cell.trim_start_matches('`').starts_with(line));
+        assert!(there, "docs/raft-stores.md has no row for: {line}");
+    }
+}
+
+/// What docs/ocf-agents.md says of each agent, by `PROVIDER:TYPE`: a word, and the remark.
+fn agents() -> BTreeMap<String, (String, String)> {
+    let text = include_str!("../../docs/ocf-agents.md");
+    let chapters = text.split("\n## `").skip(1).filter_map(|chapter| chapter.split_once(":…`"));
+    let plain = |cell: &str| cell.replace('`', "");
+    let told = chapters.flat_map(|(provider, chapter)| {
+        let name = move |cell: &str| format!("{provider}:{}", plain(cell));
+        rows(chapter).into_iter().map(move |row| (name(&row[0]), (row[1].clone(), plain(&row[2]))))
+    });
+    told.collect()
+}
+
+#[test]
+fn agents_are_refused_as_their_table_says() {
+    let agents = agents();
+    let told = agents.iter().filter(|(_, (here, _))| here == "refused").map(|(name, (_, why))| (name.as_str(), why));
+    let told: BTreeMap<&str, String> = told.map(|(name, why)| (name, why.clone())).collect();
+    let refused: BTreeMap<&str, String> = NOT_HERE.iter().map(|(name, why)| (*name, why.replace('`', ""))).collect();
+    assert_eq!(told, refused, "docs/ocf-agents.md differs from src/package/kind/ocf/not_here.rs");
+    for (name, _) in agents.iter().filter(|(_, (here, _))| here == "tested") {
+        let lab = include_str!("../cluster/agents.rs");
+        assert!(lab.contains(&format!("\"{name}\"")), "no test runs {name}");
+    }
+}
+
+#[test]
+fn every_agent_that_is_installed_here_has_its_row() {
+    let agents = agents();
+    let known: BTreeSet<&str> = agents.keys().filter_map(|name| name.split(':').next()).collect();
+    for provider in known {
+        let Ok(installed) = fs::read_dir(format!("/usr/lib/ocf/resource.d/{provider}")) else { continue };
+        let names = installed.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        for name in names.filter(|name| !name.starts_with('.') && !name.ends_with(".sh")) {
+            assert!(agents.contains_key(&format!("{provider}:{name}")), "docs/ocf-agents.md has no {provider}:{name}");
+        }
+    }
+}
+
+#[test]
+fn the_first_example_is_a_good_package_file_of_ten_lines() {
+    let example = PACKAGE_FILE.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let package: Package = parse::parse("docs/package-file.md", example).unwrap_or_else(|p| panic!("{p}"));
+    assert_eq!(package.resources.len(), 2);
+    assert!(example.lines().filter(|line| !line.is_empty()).count() <= 10);
+}
+
+/// The pages that people read, by their path from the root.
+fn pages() -> BTreeMap<String, String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let names = ["", "docs"].into_iter().flat_map(|dir| {
+        let entries = fs::read_dir(root.join(dir)).unwrap();
+        entries.map(move |entry| Path::new(dir).join(entry.unwrap().file_name()).to_str().unwrap().to_owned())
+    });
+    let pages = names.filter(|name| name.ends_with(".md"));
+    pages.map(|name| (name.clone(), fs::read_to_string(root.join(name)).unwrap())).collect()
+}
+
+/// Where the links of a page lead, code left out: path and heading.
+fn links(page: &str) -> Vec<(String, Option<String>)> {
+    let prose: String = page.split("```").step_by(2).collect();
+    let targets =
+        prose.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(target, _)| target.to_owned());
+    let split = |target: String| match target.split_once('#') {
+        Some((path, heading)) => (path.to_owned(), Some(heading.to_owned())),
+        None => (target, None),
+    };
+    targets.filter(|target| !target.contains("://")).map(split).collect()
+}
+
+/// A heading as links name it.
+fn anchor(heading: &str) -> String {
+    let kept = heading.trim_start_matches('#').trim().to_lowercase();
+    kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).map(|c| if c == ' ' { '-' } else { c }).collect()
+}
+
+#[test]
+fn every_link_leads_somewhere_and_the_readme_to_every_page() {
+    let pages = pages();
+    for (name, text) in &pages {
+        let dir = Path::new(name).parent().unwrap();
+        for (path, heading) in links(text) {
+            let target = if path.is_empty() { name.clone() } else { dir.join(&path).to_str().unwrap().to_owned() };
+            let Some(there) = pages.get(&target) else {
+                let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(&target);
+                assert!(file.exists(), "{name} links to {path}, which is not there");
+                continue;
+            };
+            let has = |heading: &String| there.lines().any(|line| line.starts_with('#') && anchor(line) == *heading);
+            assert!(heading.as_ref().is_none_or(has), "{name} links to {path}#{heading:?}, which is not there");
+        }
+    }
+    let linked: BTreeSet<String> = links(&pages["README.md"]).into_iter().map(|(path, _)| path).collect();
+    let alone: Vec<&String> = pages.keys().filter(|page| *page != "README.md" && !linked.contains(*page)).collect();
+    assert!(alone.is_empty(), "README.md has no link to {alone:?}");
+}
+
+#[test]
+fn every_setting_of_the_agent_has_its_row_and_stands_in_the_file_that_is_installed() {
+    let known: BTreeSet<String> = config::KEYS.iter().map(|key| (*key).to_owned()).collect();
+    let rows = rows(include_str!("../../docs/configuration.md")).into_iter().filter(|row| row.len() == 3);
+    let told: BTreeSet<String> = rows.map(|row| row[0].trim_matches('`').to_owned()).collect();
+    assert!(known.is_subset(&told), "docs/configuration.md lacks {:?}", known.difference(&told));
+    let lines = include_str!("../../conf/agent.toml").lines().map(|line| line.trim_start_matches("#= "));
+    let shown = lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(" = "));
+    assert_eq!(shown.map(|(key, _)| key.to_owned()).collect::<BTreeSet<_>>(), known, "conf/agent.toml");
+}
+
+#[test]
+fn exit_codes_and_states_are_those_of_the_program() {
+    let page = include_str!("../../docs/commands.md");
+    let codes = include_str!("../../src/cli/exit.rs").lines().filter_map(|line| line.strip_prefix("//! |"));
+    let codes: String = codes.map(|row| format!("|{row}\n")).collect();
+    assert!(
+        codes.lines().count() > 10 && page.contains(&codes),
+        "docs/commands.md differs from src/cli/exit.rs:\n{codes}"
+    );
+    let states = include_str!("../../src/engine/view.rs").lines().filter(|line| line.trim().starts_with("StateWord::"));
+    let words = states.filter_map(|line| line.split_once("=> \"")?.1.split_once('"').map(|(word, _)| word));
+    let words: Vec<&str> = words.collect();
+    assert!(words.len() > 5, "{words:?}");
+    for word in words {
+        assert!(page.contains(&format!("\n| {word} | ")), "docs/commands.md has no state '{word}'");
+    }
+}

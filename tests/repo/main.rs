@@ -1,0 +1,7 @@
+//! Checks of the repository itself: documentation, scripts, templates, systemd units and source conventions.
+
+mod docs;
+mod scripts;
+mod templates;
+mod tidy;
+mod units;

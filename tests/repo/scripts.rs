@@ -1,0 +1,102 @@
+//! The scripts beside the tests, as far as they need nothing: what they say of themselves, and where they cannot work.
+
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Output};
+
+/// The user `nobody`, who owns nothing.
+const NOBODY: u32 = 65_534;
+
+fn run(script: &str, arguments: &[&str]) -> Output {
+    Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script)).args(arguments).output().unwrap()
+}
+
+fn said(output: &Output) -> String {
+    [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned()).concat()
+}
+
+#[test]
+fn help_says_how_a_script_is_used_and_what_there_is() {
+    let fuzz = run("tests/fuzz/run", &["--help"]);
+    let wanted = ["[SECONDS PER TARGET] [TARGET...]", "60 s each", "cargo install cargo-fuzz", "datagram", "leash"];
+    assert_eq!(fuzz.status.code(), Some(0));
+    wanted.iter().for_each(|part| assert!(said(&fuzz).contains(part), "{part}: {}", said(&fuzz)));
+    let guests = run("tests/guests/run", &["--help"]);
+    let wanted = ["every guest", "ACCEL=tcg", "exits 77", "watchdog"];
+    assert_eq!(guests.status.code(), Some(0));
+    wanted.iter().for_each(|part| assert!(said(&guests).contains(part), "{part}: {}", said(&guests)));
+    let volumes = run("tests/guests/volumes", &["--help"]);
+    let wanted = ["A volume group", "ACCEL=tcg", "exits 77", "lvm2"];
+    assert_eq!(volumes.status.code(), Some(0));
+    wanted.iter().for_each(|part| assert!(said(&volumes).contains(part), "{part}: {}", said(&volumes)));
+}
+
+#[test]
+fn what_there_is_not_is_refused_with_what_there_is() {
+    for (script, arguments) in
+        [("tests/fuzz/run", &["5", "leash", "zzz"][..]), ("tests/fuzz/run", &["zzz"]), ("tests/guests/run", &["zzz"])]
+    {
+        let output = run(script, arguments);
+        assert_eq!(output.status.code(), Some(2), "{script}");
+        let known = if script.contains("fuzz") { "datagram" } else { "story" };
+        assert!(said(&output).contains("'zzz'") && said(&output).contains(known), "{}", said(&output));
+    }
+}
+
+#[test]
+fn where_nothing_can_be_written_the_guests_are_skipped_with_the_reason() {
+    let checkout = tempfile::tempdir().unwrap();
+    let place = checkout.path().join("tests/guests");
+    std::fs::create_dir_all(&place).unwrap();
+    let scripts = ["run", "volumes", "machines", "array"];
+    for name in scripts {
+        std::fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/guests").join(name), place.join(name)).unwrap();
+    }
+    // Others may read it, and nobody but root may write.
+    let readable = std::fs::Permissions::from_mode(0o555);
+    std::fs::set_permissions(checkout.path(), readable).unwrap();
+    for name in &scripts[..2] {
+        let mut script = Command::new("bash");
+        script.arg(place.join(name));
+        if nix::unistd::geteuid().is_root() {
+            script.uid(NOBODY).gid(NOBODY);
+        }
+        let output = script.current_dir("/").output().unwrap();
+        assert_eq!(output.status.code(), Some(77), "{name}: {}", said(&output));
+        assert!(said(&output).contains("cannot write"), "{name}: {}", said(&output));
+    }
+}
+
+/// Runs another project's checker; false where it is not installed, which is said.
+fn checked(program: &str, arguments: &[&str], install: &str) -> bool {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    match Command::new(program).args(arguments).current_dir(root).output() {
+        Ok(output) if output.status.code() == Some(127) => {}
+        Ok(output) => {
+            assert!(output.status.success(), "{}", said(&output));
+            return true;
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+        Err(error) => panic!("{program}: {error}"),
+    }
+    test_support::skip!("there is no {program} here; {install}");
+    false
+}
+
+#[test]
+fn the_alert_rules_are_silent_while_all_is_well_and_each_is_raised_by_its_figures() {
+    if checked("promtool", &["check", "rules", "conf/alerts.yml"], "install prometheus") {
+        checked("promtool", &["test", "rules", "tests/support/alerts/rules.yml"], "install prometheus");
+    }
+}
+
+#[test]
+fn the_pages_scripts_have_types_and_no_known_mistakes() {
+    let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/page/node_modules");
+    if installed.exists() {
+        checked("npm", &["--prefix", "tests/support/page", "run", "--silent", "check"], "install Node.js");
+    } else {
+        test_support::skip!("`npm --prefix tests/support/page ci` installs what checks the page's scripts");
+    }
+}

@@ -1,0 +1,42 @@
+//! `cargo quick`: format, lints, and the tests that need nothing but a compiler. The gate begins with `cargo quick lints`: its
+//! second stage runs all tests.
+
+use std::process::{Command, ExitCode};
+
+/// Test programs of this stage, beside the library's own tests.
+const QUICK: &[&str] = &["lease_model", "planner", "repo"];
+
+/// Those of the gate's second stage: they start processes, build namespaces, or search for long. A new test program is named
+/// in one of the two.
+const LATER: &[&str] = &["cluster", "guests", "hostile", "keeper", "kv_memory", "nemesis", "net", "raft"];
+
+fn main() -> ExitCode {
+    let tests = || QUICK.iter().flat_map(|name| ["--test", name]);
+    let steps: [Vec<&str>; 3] = [
+        vec!["fmt", "--all", "--", "--check"],
+        vec!["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"],
+        ["test", "--locked", "--package", "pkgctl", "--lib"]
+            .into_iter()
+            .chain(tests())
+            .chain(["--", "--skip", "exhaustive::"])
+            .collect(),
+    ];
+    let count = if std::env::args().nth(1).as_deref() == Some("lints") { 2 } else { steps.len() };
+    for step in steps.into_iter().take(count) {
+        eprintln!("cargo {}", step.join(" "));
+        match Command::new(env!("CARGO")).args(&step).status() {
+            Ok(status) if status.success() => {}
+            Ok(_) => {
+                eprintln!("`cargo {}` has failed; the steps after it were not run", step[0]);
+                return ExitCode::FAILURE;
+            }
+            Err(error) => {
+                eprintln!("cannot run cargo: {error}");
+                return ExitCode::FAILURE;
+            }
+        }
+    }
+    let left = if count < 3 { QUICK.len() + LATER.len() } else { LATER.len() };
+    eprintln!("well; {left} test programs are left for `cargo test`");
+    ExitCode::SUCCESS
+}
