@@ -1,54 +1,37 @@
 //! Members of two neighbouring releases in one cluster, and what an earlier release has stored.
 //!
-//! `tests/released/VERSION` holds a node's directory as that release left it, and what it must show. The program itself is
-//! looked for in `../shared/released/VERSION/pkgctl.xz` beside the checkout, or where `PKGCTL_RELEASED` says; a test that does not
-//! find it says so.
+//! `tests/released/VERSION` holds a node's directory as that release left it, and what it must show. `tests/released/install`
+//! provides the binaries.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 
 use nix::sys::signal::Signal;
+use pkgctl::engine::Level;
 use pkgctl::lab::{LabNode, LabSpec};
 use serde_json::Value;
 
 use super::bench::{Bench, PATIENCE, PKGCTL, lab_of};
 
-const RELEASE: &str = "0.1.0";
-
-fn kept(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(RELEASE).join(name)
-}
-
-/// The program of that release, unpacked once; none where it is not to be had.
-fn released_program() -> Option<&'static Path> {
-    static PROGRAM: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let found = PROGRAM.get_or_init(|| {
-        if let Some(given) = std::env::var_os("PKGCTL_RELEASED") {
-            return Some(PathBuf::from(given));
-        }
-        let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../shared/released/{RELEASE}/pkgctl.xz"));
-        let packed = Some(packed).filter(|packed| packed.exists())?;
-        let unpacked =
-            Command::new("xz").arg("-dc").arg(packed).output().ok().filter(|output| output.status.success())?;
-        let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("pkgctl-{RELEASE}"));
-        place(&program, &unpacked.stdout);
-        Some(program)
-    });
-    if found.is_none() {
-        test_support::skip!("the program of release {RELEASE} is not here (PKGCTL_RELEASED)");
+/// The binary of a release. Skips the test if it would have to be built, which takes minutes.
+fn released_program(release: &str) -> Option<PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let status = Command::new(root.join("tests/released/install")).args(["--no-build", release]).status().unwrap();
+    if status.code() == Some(77) {
+        test_support::skip!("release {release} is not built; run tests/released/install");
+        return None;
     }
-    found.as_deref()
+    assert!(status.success(), "tests/released/install: {status}");
+    Some(root.join(format!("target/released/{release}/pkgctl")))
 }
 
 /// Puts a program where another may be running.
-fn place(at: &Path, program: &[u8]) {
+fn place(at: &Path, program: &Path) {
     let beside = at.with_extension("new");
-    fs::write(&beside, program).unwrap();
-    fs::set_permissions(&beside, fs::Permissions::from_mode(0o755)).unwrap();
+    // Copied by another process: a parallel test could fork while we hold the file open, and executing it would fail (ETXTBSY).
+    assert!(Command::new("cp").arg(program).arg(&beside).status().unwrap().success());
     fs::rename(&beside, at).unwrap();
 }
 
@@ -71,7 +54,20 @@ fn lasting(status: &Value) -> BTreeMap<String, Value> {
 }
 
 #[lab]
-fn what_the_first_release_stored_opens_whole() {
+fn data_stored_by_0_1_0_is_intact() {
+    stored_data_is_intact("0.1.0");
+}
+
+#[lab]
+fn data_stored_by_0_2_0_is_intact() {
+    stored_data_is_intact("0.2.0");
+}
+
+fn stored_data_is_intact(release: &str) {
+    if Command::new("xz").arg("--version").output().is_err() {
+        return test_support::skip!("xz is not installed (Debian package xz-utils)");
+    }
+    let kept = |name: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release).join(name);
     // It was made by a node that listens on its own loopback.
     let run =
         |place: &LabNode| [PKGCTL, "--root", &place.disk.display().to_string(), "agent"].map(str::to_owned).to_vec();
@@ -123,11 +119,6 @@ fn own_program(place: &LabNode) -> PathBuf {
 
 fn agent_from_disk(place: &LabNode) -> Vec<String> {
     let program = own_program(place);
-    if !program.exists() {
-        let released = released_program().expect("looked for before the lab was built");
-        fs::create_dir_all(&place.disk).unwrap();
-        fs::copy(released, &program).unwrap();
-    }
     let (program, disk) = (program.display().to_string(), place.disk.display().to_string());
     let listen = format!("{}:7420", place.address);
     [&program, "--root", &disk, "agent", "--name", &place.name, "--listen", &listen].map(str::to_owned).to_vec()
@@ -139,7 +130,7 @@ fn level(bench: &Bench) -> Option<u64> {
 
 /// Replaces a node's program, then its agent and, where nothing runs, its keeper, as the package's scripts would.
 fn upgrade(bench: &Bench, node: &str) {
-    place(&own_program(bench.lab.place(node)), &fs::read(PKGCTL).unwrap());
+    place(&own_program(bench.lab.place(node)), Path::new(PKGCTL));
     bench.signal_role(node, "agent", Signal::SIGTERM);
     let version = |key: &str| json_of(&bench.try_ctl(node, &["status", "--json"]).1)["local"][key].clone();
     bench.until("the new agent answers", || version("agent_version") == env!("CARGO_PKG_VERSION"));
@@ -152,50 +143,98 @@ fn upgrade(bench: &Bench, node: &str) {
 }
 
 #[lab]
-fn a_cluster_is_upgraded_node_by_node_while_its_package_runs() {
-    if released_program().is_none() {
-        return;
+fn a_cluster_of_0_1_0_is_upgraded_node_by_node_while_its_package_runs() {
+    rolling_upgrade("0.1.0", 1, &[CHECK]);
+}
+
+#[lab]
+fn a_cluster_of_0_2_0_is_upgraded_node_by_node_while_its_package_runs() {
+    rolling_upgrade("0.2.0", 2, &[]);
+}
+
+/// A setting of a `program` resource, and the release that introduced it.
+struct Setting {
+    line: &'static str,
+    since: &'static str,
+}
+
+const CHECK: Setting = Setting { line: "check = { command = [\"/bin/true\"] }", since: "0.2.0" };
+
+/// Defines a package with that setting on n3, which is upgraded first.
+fn define_with(bench: &Bench, setting: &Setting) -> (i32, String) {
+    let file = bench.lab.scratch().join("web.toml");
+    let web = "name = \"web\"\nnodes = [\"n3\"]\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \"9\"]";
+    fs::write(&file, format!("{web}\n{}\n", setting.line)).unwrap();
+    bench.try_ctl("n3", &["init", "web", "-f", file.to_str().unwrap()])
+}
+
+fn assert_refused(bench: &Bench, settings: &[Setting]) {
+    for setting in settings {
+        let (code, said) = define_with(bench, setting);
+        assert!(code == 4 && said.contains(&format!("{} or later on every member", setting.since)), "{code}: {said}");
     }
-    let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "vm", agent_from_disk) else { return };
-    let bench = bench.grown();
+}
+
+/// Upgrades a cluster of `release`. The `newer` settings must be refused until the last member is upgraded.
+fn rolling_upgrade(release: &str, old_level: u64, newer: &[Setting]) {
+    let Some(released) = released_program(release) else { return };
+    let nodes = ["n1", "n2", "n3"];
+    let Some(lab) = lab_of(LabSpec::new(PKGCTL, &nodes).command(agent_from_disk).powered_off()) else { return };
+    for node in nodes {
+        fs::create_dir_all(&lab.place(node).disk).unwrap();
+        place(&own_program(lab.place(node)), &released);
+        lab.power_on(node).unwrap();
+    }
+    let bench = Bench::founded_in(lab, &nodes, "vm").unwrap().grown();
+    bench.until("the cluster is at the level of its release", || level(&bench) == Some(old_level));
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
-    assert_eq!((owner.as_str(), level(&bench)), ("n1", Some(1)));
+    assert_eq!((owner.as_str(), level(&bench)), ("n1", Some(old_level)));
     let watch = bench.watch();
 
     upgrade(&bench, "n3");
     bench.ctl("n3", &["kv", "set", "a", "from the new one"]);
     assert_eq!(bench.ctl("n1", &["kv", "get", "a"]).trim(), "from the new one");
     // The leader is of the old release, and would store it without what it does not know.
-    let file = bench.lab.scratch().join("web.toml");
-    let web = "name = \"web\"\nnodes = [\"n3\"]\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \"9\"]\ncheck = { command = [\"/bin/true\"] }\n";
-    fs::write(&file, web).unwrap();
-    let (code, said) = bench.try_ctl("n3", &["init", "web", "-f", file.to_str().unwrap()]);
-    assert!(code == 4 && said.contains("0.2.0 or later on every member"), "{code}: {said}");
+    assert_refused(&bench, newer);
     upgrade(&bench, "n2");
+    assert_refused(&bench, newer);
     // Whichever leads, nothing is written that the last one could not read: it goes on taking part.
     for node in ["n1", "n2", "n3"] {
         bench.ctl(node, &["kv", "set", "b", node]);
         assert_eq!(bench.ctl("n1", &["kv", "get", "b"]).trim(), node);
     }
-    assert_eq!(json_of(&bench.ctl("n2", &["status", "--json"]))["cluster"]["level"], 1);
+    assert_eq!(json_of(&bench.ctl("n2", &["status", "--json"]))["cluster"]["level"], old_level);
     bench.still_answering(&watch, 100);
-    assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid), "nothing was disturbed");
+    assert_eq!(
+        (bench.owner(), bench.token(), bench.program_pid()),
+        (owner, token, pid.clone()),
+        "nothing was disturbed"
+    );
 
     // The last one's agent comes first: the package stays where it is, under the old keeper.
     upgrade(&bench, "n1");
-    assert_eq!((bench.owner().as_str(), bench.token(), bench.program_pid()), ("n1", token, bench.program_pid()));
-    bench.until("every member can read more", || level(&bench) == Some(2));
+    assert_eq!((bench.owner().as_str(), bench.token(), bench.program_pid()), ("n1", token, pid));
+    bench.until("every member can read more", || level(&bench) == Some(Level::PROGRAM.0.into()));
     bench.nothing_failed(watch);
+    let level_on_n3 = || json_of(&bench.ctl("n3", &["status", "--json"]))["cluster"]["level"].clone();
+    bench.until("n3 has applied the new level", || level_on_n3() == Level::PROGRAM.0);
+    for setting in newer {
+        let (code, said) = define_with(&bench, setting);
+        assert_eq!(code, 0, "{said}");
+        bench.ctl("n3", &["delete", "web"]);
+    }
     bench.ctl("n2", &["move", "testpkg1", "--to", "n2"]);
     upgrade(&bench, "n1");
     assert_eq!(bench.owner(), "n2");
 
     // Whoever is put back to the old release is told to install the new one, and harms nobody.
-    place(&own_program(bench.lab.place("n3")), &fs::read(released_program().unwrap()).unwrap());
+    place(&own_program(bench.lab.place("n3")), &released);
     bench.signal_role("n3", "agent", Signal::SIGTERM);
     bench.until("the others say who is too old", || {
         let said = bench.ctl("n1", &["status"]);
-        said.contains("n3 runs pkgctl 0.1.0") || said.contains("n3 is silent") || said.contains("voters down: n3")
+        said.contains(&format!("n3 runs pkgctl {release}"))
+            || said.contains("n3 is silent")
+            || said.contains("voters down: n3")
     });
     bench.ctl("n1", &["kv", "set", "c", "goes on"]);
 }
