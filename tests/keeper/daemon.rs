@@ -385,6 +385,8 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
             steps.iter().for_each(|step| agent.say(step));
         }
         agents[0].leased(session);
+        // Two voters grant the lease, so the third may not be configured yet. Its reply shows that it is.
+        agents[2].ask(Op::Reach { nodes: vec![NodeId(1)] });
         let reached = agents[1].ask(Op::Reach { nodes: vec![NodeId(1), NodeId(2), NodeId(3)] });
         let all = [1, 2, 3].map(|n| (NodeId(n), true)).into();
         assert_eq!(reached, OperationOutcome::Reached(all), "every keeper reaches every other");
