@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use pkgctl::lab::verdict::{FaultWindow, judge};
 use pkgctl::lab::{
     Lab, LabError, LabNode, LabSpec, Moment, NodeProcess, Observer, PROBE_EVERY, Probe, ProbeResult, Stalls,
-    floating_address, wait_until,
+    floating_address,
 };
 use serde_json::Value;
 
@@ -288,8 +288,14 @@ impl Bench {
     }
 
     pub fn until(&self, what: &str, condition: impl Fn() -> bool) {
-        let came = wait_until(PATIENCE * 2, || condition().then_some(()));
-        assert!(came.is_some(), "waited in vain: {what}");
+        let since = Moment::now();
+        while !condition() {
+            let waited = Moment::now().since(since);
+            assert!(waited < PATIENCE * 2, "waited in vain: {what}");
+            // Most conditions run the CLI. Without a backoff, every waiting test would occupy a core.
+            #[expect(clippy::disallowed_methods, reason = "a polling interval")]
+            std::thread::sleep((waited / 4).clamp(Duration::from_millis(2), Duration::from_millis(50)));
+        }
     }
 
     /// Waits until the package runs under a later token than this one. Until the lease of a lost owner has ended, the log still

@@ -58,6 +58,7 @@ fn what_runs_stays_while_a_lost_nodes_packages_are_started_on_busy_cores() {
 }
 
 #[lab(alone)]
-fn nine_hundred_packages_outlive_a_lost_node() {
+#[ignore = "soak test; .ci/full runs it"]
+fn soak_nine_hundred_packages_outlive_a_lost_node() {
     outlives_a_lost_node(900, || None);
 }

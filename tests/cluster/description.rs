@@ -78,7 +78,7 @@ fn said(name: &str, otherwise: u32) -> String {
 
 /// What is asked of the listener there.
 fn words(tool: &Path, file: &str, at: &str) -> Vec<String> {
-    let config = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/schemathesis/config.toml");
+    let config = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/schemathesis/config.toml");
     let tool = tool.display().to_string();
     let fixed = [&tool, "--config-file", config, "run", file, "--url", at, "--phases", "examples,coverage,fuzzing"];
     let (examples, seed) = (said("PKGCTL_DESCRIPTION_EXAMPLES", EXAMPLES), said("PKGCTL_DESCRIPTION_SEED", SEED));

@@ -33,7 +33,7 @@ fn run(lab: impl Fn()) {
         let Err(failed) = catch_unwind(AssertUnwindSafe(&lab)) else { return };
         let stall = stalls.take().filter(|_| run < RUNS_MAX && is_excusable(&*failed));
         let Some(stall) = stall else { resume_unwind(failed) };
-        eprintln!("run again, because the machine stood still for {stall:?}");
+        test_support::announce(&format!("RETRIED {}: the machine stalled for {stall:?}", test_support::test_name()));
     }
 }
 

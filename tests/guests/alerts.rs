@@ -34,7 +34,7 @@ pub fn run(facts: &Facts) {
     let own = std::env::current_exe().unwrap();
     let get = [own.to_str().unwrap(), "get"];
     let Some(prometheus) = Prometheus::start(&bench, &["n1"], "2s", &get) else {
-        facts.noted("skipped: there is no Prometheus where this image was made; install prometheus");
+        facts.noted("SKIPPED guests::alerts: there is no Prometheus where this image was made; install prometheus");
         return;
     };
     bench.until("the node is scraped", || prometheus.number("sum(up)") == Some(1.0));

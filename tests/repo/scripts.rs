@@ -53,6 +53,8 @@ fn where_nothing_can_be_written_the_guests_are_skipped_with_the_reason() {
     for name in scripts {
         std::fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/guests").join(name), place.join(name)).unwrap();
     }
+    std::fs::create_dir(checkout.path().join("tests/support")).unwrap();
+    std::fs::write(checkout.path().join("tests/support/skip"), include_str!("../support/skip")).unwrap();
     // Others may read it, and nobody but root may write.
     let readable = std::fs::Permissions::from_mode(0o555);
     std::fs::set_permissions(checkout.path(), readable).unwrap();
