@@ -30,14 +30,20 @@ POSTGRESQL = Server(
     "sed -i '1i host all postgres 127.0.0.1/32 trust' /etc/postgresql/15/main/pg_hba.conf",
     verify_clean_stop="/usr/lib/postgresql/15/bin/pg_controldata /var/lib/postgresql/15/main | grep ' shut down$'",
 )
-NGINX = Server("nginx", "nginx", "nginx", 80, clients.http)
+NGINX = Server(
+    "nginx",
+    "nginx",
+    "nginx",
+    81,
+    clients.http,
+    configure="sed -i 's/80 default_server/81 default_server/' /etc/nginx/sites-available/default",
+)
 APACHE = Server(
     "apache",
     "apache2",
     "apache2",
-    81,
+    80,  # Its OCF agent checks this port whatever ports.conf says.
     clients.http,
-    configure="sed -i 's/^Listen 80/Listen 81/' /etc/apache2/ports.conf",
     verify_clean_stop="grep -E 'resuming|shutting down' /var/log/apache2/error.log | tail -n 1 | grep 'shutting down'",
 )
 HAPROXY = Server(

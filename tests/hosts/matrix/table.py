@@ -59,7 +59,7 @@ ROWS = (
     Row(SCRIPT, MARIADB, "/etc/init.d/mariadb", reports_socket=True),
     # Parameters appear only where the agent's defaults do not fit Debian. resource-agents has no agent for HAProxy.
     Row(OCF, POSTGRESQL, "heartbeat:pgsql", parameters=PGSQL_PATHS),
-    Row(OCF, NGINX, "heartbeat:nginx", parameters='status10url = "http://127.0.0.1/"'),
+    Row(OCF, NGINX, "heartbeat:nginx", parameters='status10url = "http://127.0.0.1:81/"'),
     Row(OCF, APACHE, "heartbeat:apache"),
     Row(OCF, REDIS, "heartbeat:redis"),
     Row(OCF, MARIADB, "heartbeat:mysql", refused="heartbeat:mariadb", parameters='log = "/var/lib/mysql/error.log"'),
