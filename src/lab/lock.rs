@@ -15,15 +15,23 @@ const LOCK: &str = "/tmp/pkgctl-lab.lock";
 const DOOR: &str = "/tmp/pkgctl-lab.door";
 
 /// Takes the machine's lab lock, waiting for as long as other labs live, or for one that has to be alone; `waiting` is told who
-/// holds it, once.
+/// holds it, before each wait.
 ///
 /// Whoever holds the result holds the lock; the kernel releases it when the process ends.
-pub(super) fn acquire(is_alone: bool, waiting: impl FnOnce(&str) -> Result<()>) -> Result<Flock<File>> {
+pub(super) fn acquire(is_alone: bool, waiting: impl Fn(&str) -> Result<()>) -> Result<Flock<File>> {
     let (at_once, blocking) = match is_alone {
         true => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
         false => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
     };
-    let _door = wait_for(open(Path::new(DOOR))?, FlockArg::LockExclusive)?;
+    let _door = match Flock::lock(open(Path::new(DOOR))?, FlockArg::LockExclusiveNonblock) {
+        Ok(door) => door,
+        Err((door, Errno::EWOULDBLOCK)) => {
+            // The caller treats a long wait that is not reported as a hang.
+            waiting("others are queued")?;
+            wait_for(door, FlockArg::LockExclusive)?
+        }
+        Err((_, errno)) => return Err(errno.into()),
+    };
     let file = open(Path::new(LOCK))?;
     let mut lock = match Flock::lock(file, at_once) {
         Ok(lock) => lock,
