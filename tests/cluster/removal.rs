@@ -121,7 +121,8 @@ fn a_leader_that_owns_packages_is_removed_under_load_another_node_takes_its_plac
 }
 
 #[lab(alone)]
-fn a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_again_under_load_and_its_package_never_notices() {
+#[ignore = "soak test; .ci/full runs it"]
+fn soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_again_under_load_and_its_package_never_notices() {
     let all = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
     let Some(bench) = Bench::unhurried(&all) else { return };
     bench.run_package(&["n1"]);
