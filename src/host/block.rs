@@ -73,13 +73,45 @@ pub fn beneath(number: DeviceNumber) -> BTreeSet<DeviceNumber> {
         if !found.insert(number) {
             continue;
         }
-        let Ok(dir) = fs::canonicalize(format!("/sys/dev/block/{number}")) else { continue };
-        let slaves = fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten().map(|entry| entry.path());
-        let disk = dir.parent().filter(|_| dir.join("partition").exists()).map(Path::to_owned);
-        let read = |dir: PathBuf| fs::read_to_string(dir.join("dev")).ok()?.trim().parse::<DeviceNumber>().ok();
-        to_see.extend(slaves.chain(disk).filter_map(read));
+        to_see.extend(components(number).into_iter().flatten());
     }
     found
+}
+
+/// The devices directly below one; `None` for one whose number cannot be read.
+fn components(number: DeviceNumber) -> Vec<Option<DeviceNumber>> {
+    let Ok(dir) = fs::canonicalize(format!("/sys/dev/block/{number}")) else { return Vec::new() };
+    let slaves = fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten().map(|entry| entry.path());
+    let disk = dir.parent().filter(|_| dir.join("partition").exists()).map(Path::to_owned);
+    let read = |dir: PathBuf| fs::read_to_string(dir.join("dev")).ok()?.trim().parse().ok();
+    slaves.chain(disk).map(read).collect()
+}
+
+/// Whether every write to a device passes through one of `luns`. One reserved leg of an array is not enough: a former owner
+/// would continue to write to the others.
+pub(crate) fn is_entirely_on(number: DeviceNumber, luns: &BTreeSet<DeviceNumber>) -> bool {
+    is_covered(number, luns, &components)
+}
+
+/// Whether a device is assembled from several disks. The paths of a multipath map count as one.
+pub(crate) fn has_several_legs(number: DeviceNumber) -> bool {
+    branches(number, &components, &|number| super::pr::map::Map::of(number).is_some())
+}
+
+fn branches<D: Copy>(device: D, components: &impl Fn(D) -> Vec<Option<D>>, is_multipath: &impl Fn(D) -> bool) -> bool {
+    match components(device)[..] {
+        [] | [None] => false,
+        [Some(only)] => branches(only, components, is_multipath),
+        _ => !is_multipath(device),
+    }
+}
+
+fn is_covered<D: Ord>(device: D, luns: &BTreeSet<D>, components: &impl Fn(D) -> Vec<Option<D>>) -> bool {
+    if luns.contains(&device) {
+        return true;
+    }
+    let legs = components(device);
+    !legs.is_empty() && legs.into_iter().all(|leg| leg.is_some_and(|leg| is_covered(leg, luns, components)))
 }
 
 /// Whether nothing on this node claims a device: no mount, no map or array on top of it, no other exclusive opener.
@@ -135,5 +167,24 @@ mod tests {
     fn what_is_no_block_device_has_no_number() {
         assert_eq!(number(Path::new("/dev/null")).unwrap_err().kind(), io::ErrorKind::InvalidInput);
         assert!(is_absence(&number(Path::new("/dev/pkgctl-none")).unwrap_err()));
+    }
+
+    #[test]
+    fn a_stack_is_covered_only_if_every_leg_is_reserved() {
+        let components = |device| match device {
+            "crypt" => vec![Some("md")],
+            "md" => vec![Some("sda1"), Some("mpath")],
+            "sda1" => vec![Some("sda")],
+            "mpath" => vec![Some("sdb"), Some("sdc")],
+            "unreadable" => vec![Some("sda"), None],
+            _ => Vec::new(),
+        };
+        let has_legs = |device| branches(device, &components, &|device| device == "mpath");
+        assert_eq!(["crypt", "md", "mpath", "sda1"].map(has_legs), [true, true, false, false]);
+        assert!(is_covered("crypt", &["sda", "mpath"].into(), &components));
+        assert!(is_covered("sda1", &["sda"].into(), &components));
+        for (device, lun) in [("crypt", "sda"), ("md", "mpath"), ("sdb", "sda"), ("unreadable", "sda")] {
+            assert!(!is_covered(device, &[lun].into(), &components), "{device} on {lun}");
+        }
     }
 }

@@ -15,6 +15,11 @@ pub fn start(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRep
     let named = |why: String| format!("{}: {why}", lun.device);
     let open = || -> Result<BlockDevice, String> {
         let device = BlockDevice::open(Path::new(&lun.device)).map_err(|e| absent(&e))?;
+        if block::number(device.path()).is_ok_and(block::has_several_legs) {
+            return Err(
+                "it consists of several disks, and a reservation covers only one. Define a lun for each".to_owned()
+            );
+        }
         holders::device_is_free(device.path())?;
         Ok(device)
     };

@@ -65,12 +65,13 @@ fn lies_on_luns(group: &Group, others: &Others) -> Result<(), String> {
         Task::Filesystem(_) | Task::VolumeGroup(_) => None,
     });
     let luns: BTreeSet<DeviceNumber> = luns.collect();
-    let is_reserved = |number| !luns.is_disjoint(&block::beneath(number));
+    let is_reserved = |number| block::is_entirely_on(number, &luns);
     match group.devices.iter().find(|device| !block::number(Path::new(device)).is_ok_and(is_reserved)) {
         None => Ok(()),
         Some(device) => Err(format!(
-            "its device {device} lies on no lun of the package, so that nothing would keep another node from writing to \
-             it. Put a [[resource]] with kind = \"lun\" for each of its devices above it"
+            "its device {device} lies on no lun of the package, or only partly, so that nothing would keep another node \
+             from writing to it. Put a [[resource]] with kind = \"lun\" above it for each of its devices, and for each leg of \
+             an array"
         )),
     }
 }
