@@ -494,6 +494,7 @@ impl<P: Platform> EventLoop<P> {
     fn note(&self, package: Option<&PackageName>, text: &str) {
         tracing::info!(package = package.map(PackageName::as_str), "keeper: {text}");
         if let Some(package) = package {
+            self.hands.ops.note(package, text);
             self.platform.log_line(package, text);
         }
     }

@@ -1,13 +1,14 @@
 //! Operations for the keeper, each with its answer; and the host as resource kinds see it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::channel::oneshot;
 
 use super::platform::Platform;
+use crate::engine::VoterTime;
 use crate::engine::output::quoted;
-use crate::keeper::protocol::{Op, OperationOutcome, ToKeeper};
+use crate::keeper::protocol::{Op, OperationOutcome, ToKeeper, killed_resource};
 use crate::package::{IpResource, Millis, PackageName, Question};
 use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Trouble};
 
@@ -21,6 +22,8 @@ pub(super) struct Ops {
 struct Waiting {
     last_id: u64,
     answers: BTreeMap<u64, oneshot::Sender<OperationOutcome>>,
+    /// Resources whose stop has timed out, until its outcome arrives.
+    killed: BTreeSet<(PackageName, String)>,
 }
 
 impl Ops {
@@ -51,6 +54,11 @@ impl Ops {
             // The asker may have given up; then nobody wants the answer.
             let _ = answer.send(outcome);
         }
+    }
+
+    /// Records a note of the keeper's if it reports a kill.
+    pub(super) fn note(&self, package: &PackageName, text: &str) {
+        self.with(|w| w.killed.extend(killed_resource(text).map(|resource| (package.clone(), resource.to_owned()))));
     }
 
     /// The link broke: everybody who waits is told.
@@ -114,6 +122,17 @@ impl<P: Platform> Host for Hands<P> {
 
     async fn program_down(&self, place: Place, signal: i32, grace: Millis) -> Result<(), Trouble> {
         self.settle(Op::StopProgram { place, signal, grace }).await.map(|_| ())
+    }
+
+    async fn stop_gracefully(&self, place: Place, signal: i32, grace: Millis) -> Result<bool, Trouble> {
+        let key = (place.package.clone(), place.resource.to_string());
+        self.ops.with(|w| w.killed.remove(&key));
+        self.program_down(place, signal, grace).await?;
+        Ok(!self.ops.with(|w| w.killed.remove(&key)))
+    }
+
+    fn now(&self) -> VoterTime {
+        self.platform.now()
     }
 
     async fn run(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {

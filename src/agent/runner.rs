@@ -10,6 +10,7 @@ use super::parts::Part;
 use super::platform::Platform;
 use super::{check, devices, spawn};
 use crate::engine::command::{Command, ReleaseOutcome};
+use crate::engine::event::forced_stop;
 use crate::engine::everywhere::LocalReport;
 use crate::engine::supervisor::{
     Action, Course, Duty, Ended, Finding, Grounds, Input, Report, Settled, Supervisor, Turn,
@@ -55,6 +56,10 @@ pub(super) struct Runner {
     pub(super) course: Course,
     reports: VecDeque<PendingReport>,
     reporting: bool,
+    /// A forced stop is among the undelivered reports.
+    reports_force: bool,
+    /// The release that waits for that report, which the log would refuse afterwards.
+    deferred_release: Option<(u64, Action)>,
     /// What went wrong last under the ownership last learned of.
     trouble: Option<String>,
 }
@@ -114,6 +119,7 @@ impl Runner {
         for report in self.supervisor.reports() {
             let since = self.learned.filter(|(token, _)| *token == report.token).map(|(_, at)| now.since(at));
             let after = Millis::from(since.unwrap_or_default());
+            self.reports_force |= forced_stop(&report.note).is_some();
             self.reports.push_back(PendingReport { report, after, turns: self.course.take() });
             if self.reports.len() > REPORTS_MAX {
                 self.reports.pop_front();
@@ -174,7 +180,12 @@ impl<P: Platform> EventLoop<P> {
         }
         runner.course.look(runner.supervisor.states(), now);
         match part.on {
-            On::Owner => runner.collect_reports(now),
+            On::Owner => {
+                runner.collect_reports(now);
+                if runner.reports_force && matches!(due.last(), Some((_, Action::Release { .. }))) {
+                    runner.deferred_release = due.pop();
+                }
+            }
             On::EveryNode => self.take_condition(part),
         }
         for (number, action) in due {
@@ -351,6 +362,11 @@ impl<P: Platform> EventLoop<P> {
     pub(super) fn reported(&mut self, part: &Part) {
         if let Some(runner) = self.runners.get_mut(part) {
             runner.reporting = false;
+            runner.reports_force &= !runner.reports.is_empty();
+            let release = runner.deferred_release.take_if(|_| !runner.reports_force);
+            if let Some((number, release)) = release.filter(|(number, _)| *number == runner.action) {
+                self.carry_out(part.clone(), number, release, false);
+            }
         }
         self.deliver_report(part);
     }

@@ -8,6 +8,7 @@ use super::client::Client;
 use super::exit::Failed;
 use super::print::Out;
 use crate::api::types::{PackageDetail, Progress};
+use crate::engine::event::Event;
 use crate::engine::view::PackageView;
 use crate::engine::{LogIndex, Token};
 use crate::package::{Package, PackageName};
@@ -44,9 +45,20 @@ pub async fn follow(
     package: &PackageName,
     judge: impl Fn(&PackageView) -> GoalStatus,
 ) -> Result<PackageView, Failed> {
+    follow_events(client, out, package, judge, |_| ()).await
+}
+
+/// Like [`follow`]; every poll also passes all of the package's events to `on_event`.
+pub(super) async fn follow_events(
+    client: &Client,
+    out: &Out,
+    package: &PackageName,
+    judge: impl Fn(&PackageView) -> GoalStatus,
+    on_event: impl FnMut(&Event),
+) -> Result<PackageView, Failed> {
     let (client, path) = (&client.after_change(), format!("/v1/packages/{package}"));
     let first: PackageDetail = client.get(&path).await?;
-    match timeout(patience(&first.definition), watch(client, out, &path, judge)).await {
+    match timeout(patience(&first.definition), watch(client, out, &path, judge, on_event)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => {
             let now: PackageDetail = client.get(&path).await?;
@@ -63,11 +75,13 @@ async fn watch(
     out: &Out,
     path: &str,
     judge: impl Fn(&PackageView) -> GoalStatus,
+    mut on_event: impl FnMut(&Event),
 ) -> Result<PackageView, Failed> {
     let mut shown = String::new();
     let mut seen = LogIndex(0);
     loop {
         let detail: PackageDetail = client.get(path).await?;
+        detail.events.iter().for_each(&mut on_event);
         let line = progress_line(&detail.view);
         if line != shown {
             out.progress(&line);

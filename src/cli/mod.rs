@@ -17,6 +17,7 @@ mod cluster;
 mod drill;
 mod fence;
 mod follow;
+mod forced;
 mod history;
 pub mod import;
 mod init;

@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use super::client::Client;
 use super::exit::Failed;
-use super::follow::{GoalStatus, follow};
+use super::follow::GoalStatus;
+use super::forced::ForcedStops;
 use super::print::Out;
 use crate::api::routes::{Leaving, TermRequest};
 use crate::api::types::{Changed, NodeStatus, Progress, Status};
@@ -134,9 +135,10 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
     for (package, why) in &leaving.staying {
         out.warn(&format!("{package} ends with this node: {why}"));
     }
+    let mut forced = ForcedStops::default();
     let away = async {
         for moving in &leaving.moving {
-            follow(client, out, &moving.package, |view| gone(view, &moving.from)).await?;
+            forced.follow(client, out, &moving.package, moving.index, |view| gone(view, &moving.from)).await?;
         }
         if ends {
             tokio::select! {
@@ -158,7 +160,7 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
              its keeper be restarted; then it takes part again by itself, and with `pkgctl node undrain` at once",
         );
     }
-    out.value(&leaving);
+    out.value(&forced.added_to(leaving));
     Ok(())
 }
 
@@ -168,9 +170,10 @@ async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
     let foreseen: Forecast = client.get(&format!("/v1/plan?drain={node}")).await?;
     let request = TermRequest { for_ms: verb.time.map(|time| time.0) };
     let changed: Changed = client.call("POST", &format!("/v1/nodes/{node}/drain"), &request).await?;
+    let mut forced = ForcedStops::default();
     if !verb.no_wait {
         for moving in foreseen.packages.iter().filter(|one| one.from.as_ref() == Some(node)) {
-            follow(client, out, &moving.package, |view| gone(view, node)).await?;
+            forced.follow(client, out, &moving.package, changed.index, |view| gone(view, node)).await?;
         }
     }
     let status: Status = client.get("/v1/status").await?;
@@ -184,7 +187,7 @@ async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
         None => format!("until `pkgctl node undrain {node}`"),
     };
     out.say(&format!("{node} is drained: it is given nothing {until}"));
-    out.value(&changed);
+    out.value(&forced.added_to(changed));
     Ok(())
 }
 

@@ -3,7 +3,8 @@
 use super::args;
 use super::client::Client;
 use super::exit::Failed;
-use super::follow::{GoalStatus, follow, is_owned_since, owner_name};
+use super::follow::{GoalStatus, is_owned_since, owner_name};
+use super::forced::ForcedStops;
 use super::print::Out;
 use crate::api::types::{StopRequest, Stopped};
 use crate::engine::LogIndex;
@@ -27,8 +28,9 @@ pub async fn stop(client: &Client, out: &Out, verb: &args::Stop) -> Result<(), F
         out.value(&stopped);
         return Ok(());
     }
-    let view = follow(client, out, package, |view| goal_status(view, &scope, &stopped)).await?;
-    out.value(&view);
+    let mut forced = ForcedStops::default();
+    let view = forced.follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped)).await?;
+    out.value(&forced.added_to(view));
     Ok(())
 }
 

@@ -3,7 +3,8 @@
 use super::args;
 use super::client::Client;
 use super::exit::Failed;
-use super::follow::{GoalStatus, follow, is_owned_since, owner_name};
+use super::follow::{GoalStatus, is_owned_since, owner_name};
+use super::forced::ForcedStops;
 use super::print::Out;
 use crate::api::types::{MoveRequest, Moving};
 use crate::engine::view::{PackageView, StateWord};
@@ -19,14 +20,16 @@ pub async fn switch(client: &Client, out: &Out, verb: &args::Move) -> Result<(),
         out.value(&moving);
         return Ok(());
     }
-    out.value(&follow(client, out, package, |view| goal_status(view, &moving)).await?);
+    let mut forced = ForcedStops::default();
+    let view = forced.follow(client, out, package, moving.index, |view| goal_status(view, &moving)).await?;
+    out.value(&forced.added_to(view));
     Ok(())
 }
 
 /// The same for another verb, which prints the outcome itself.
 pub async fn moved(client: &Client, out: &Out, package: &PackageName, to: Option<NodeName>) -> Result<Moving, Failed> {
     let moving: Moving = client.call("POST", &format!("/v1/packages/{package}/move"), &MoveRequest { to }).await?;
-    follow(client, out, package, |view| goal_status(view, &moving)).await?;
+    ForcedStops::default().follow(client, out, package, moving.index, |view| goal_status(view, &moving)).await?;
     Ok(moving)
 }
 

@@ -11,6 +11,15 @@ pub const LEDGER_MAX: usize = 1000;
 /// Longest text kept in the state, in bytes; longer ones are cut.
 pub const TEXT_MAX_BYTES: usize = 500;
 
+/// How the detail of a stop that was not graceful begins. Reports of 0.2.0 use the same words.
+pub(crate) const FORCED: &str = "ended by force: ";
+
+/// The resource and the cause, if an owner's note reports a forced stop.
+pub(crate) fn forced_stop(note: &str) -> Option<(&str, &str)> {
+    let (resource, detail) = note.split_once(": ")?;
+    Some((resource, detail.strip_prefix(FORCED)?))
+}
+
 /// One line of the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
@@ -48,6 +57,12 @@ pub struct Event {
 }
 
 impl Event {
+    /// [`Event::what`], or `forced` for the report of a forced stop. Derived, so that all releases store the same ledger.
+    pub(crate) fn kind(&self) -> &str {
+        let is_report = matches!(self.what.as_str(), "report" | "stopping");
+        if is_report && forced_stop(&self.why.to_string()).is_some() { "forced" } else { &self.what }
+    }
+
     /// The same with its reason in words, as the API shows it.
     #[must_use]
     pub fn in_words(&self) -> Self {

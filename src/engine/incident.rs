@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::event::{Event, ResourceStep, StepEnd, Timeline};
+use super::event::{Event, ResourceStep, StepEnd, TEXT_MAX_BYTES, Timeline};
 use super::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
@@ -418,6 +418,12 @@ impl PackageCourse {
 
     /// Notes what resources have been through.
     fn tell(&mut self, event: &Event) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.why.len() < TEXT_MAX_BYTES)
+            && event.kind() == "forced"
+            && !open.why.contains(&event.why.to_string())
+        {
+            open.why = format!("{}; {}", open.why, event.why);
+        }
         for step in &event.steps {
             let ended = WallMillis(event.wall.0.saturating_sub(step.ago.0));
             let began = WallMillis(ended.0.saturating_sub(step.took.0));

@@ -59,6 +59,7 @@ pub const EVENTS: &[(&str, Severity)] = &[
     ("expired", Severity::Warning),
     ("taken_over", Severity::Warning),
     ("failed", Severity::Warning),
+    ("forced", Severity::Warning),
     ("fenced", Severity::Warning),
     ("watchdog", Severity::Warning),
     ("interfaces", Severity::Warning),
@@ -107,10 +108,11 @@ pub struct Choice {
 
 impl Choice {
     fn takes(&self, event: &Event) -> Option<Severity> {
-        let (_, severity) = EVENTS.iter().find(|(what, _)| *what == event.what)?;
+        let kind = event.kind();
+        let (_, severity) = EVENTS.iter().find(|(what, _)| *what == kind)?;
         let is_chosen = match self.events.is_empty() {
             true => *severity >= self.severity,
-            false => self.events.contains(&event.what),
+            false => self.events.contains(kind),
         };
         let of_package = self.packages.is_empty() || event.package.as_ref().is_some_and(|p| self.packages.contains(p));
         (is_chosen && of_package).then_some(*severity)
@@ -122,8 +124,10 @@ impl Choice {
         let mut entries: BTreeMap<LogIndex, Vec<(&Event, Severity)>> = BTreeMap::new();
         let mut failed: BTreeSet<(&PackageName, &NodeName)> = BTreeSet::new();
         for event in events {
-            let again = match (event.what.as_str(), &event.package, &event.node) {
+            let again = match (event.kind(), &event.package, &event.node) {
                 ("failed", Some(package), Some(node)) => !failed.insert((package, node)),
+                // Each retry of a failed start may end in another forced stop.
+                ("forced", Some(package), Some(node)) => failed.contains(&(package, node)),
                 ("running" | "run", Some(package), _) => {
                     failed.retain(|(other, _)| *other != package);
                     false
@@ -163,7 +167,7 @@ fn notice(entry: &[(&Event, Severity)]) -> Option<Notice> {
     Some(Notice {
         id: first.index,
         at: first.wall,
-        events: entry.iter().map(|(event, _)| event.what.clone()).collect(),
+        events: entry.iter().map(|(event, _)| event.kind().to_owned()).collect(),
         severity: entry.iter().map(|(_, severity)| *severity).max().unwrap_or_default(),
         packages: entry.iter().filter_map(|(event, _)| event.package.clone()).collect(),
         nodes: entry.iter().filter_map(|(event, _)| event.node.clone()).collect(),

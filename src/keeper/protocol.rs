@@ -266,6 +266,17 @@ pub enum FromKeeper {
     },
 }
 
+/// The [`FromKeeper::Note`] that precedes the outcome of a stop that timed out. Agents recognize it, also from keepers of
+/// 0.2.0, so its wording is part of the protocol.
+pub(crate) fn kill_note(place: &Place, within: Millis) -> String {
+    format!("{} did not end within {within} and is killed", place.resource)
+}
+
+/// The resource that a [`kill_note`] names; none for other notes.
+pub(crate) fn killed_resource(note: &str) -> Option<&str> {
+    Some(note.strip_suffix(" and is killed")?.split_once(" did not end within ")?.0)
+}
+
 /// Everything the keeper has, on attach.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {

@@ -5,7 +5,7 @@ use std::future::Future;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{SessionId, Token};
+use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::{
     FilesystemResource, IpResource, LunResource, Millis, PackageName, Question, ResourceName, VolumeGroupResource,
 };
@@ -116,6 +116,21 @@ pub trait Host: Clone + Send + Sync + 'static {
         signal: i32,
         grace: Millis,
     ) -> impl Future<Output = Result<(), Trouble>> + Send;
+
+    /// Like [`Host::program_down`]; returns false if processes had to be killed.
+    fn stop_gracefully(
+        &self,
+        place: Place,
+        signal: i32,
+        grace: Millis,
+    ) -> impl Future<Output = Result<bool, Trouble>> + Send {
+        async move { self.program_down(place, signal, grace).await.map(|()| true) }
+    }
+
+    /// The monotonic clock. By default no time passes.
+    fn now(&self) -> VoterTime {
+        VoterTime::default()
+    }
 
     /// Runs a command beside a program that is up, in its leash, for so long at most.
     fn run(

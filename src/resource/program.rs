@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Host, ProgramSpec, Target, Trouble};
 use crate::engine::Token;
-use crate::package::ProgramResource;
+use crate::engine::event::FORCED;
+use crate::package::{Millis, ProgramResource};
 
 /// The search path a program starts with; its definition may set another.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -55,8 +56,20 @@ pub(super) fn as_root<H: Host>(host: &H, target: &Target, command: Vec<String>) 
 /// # Errors
 /// Something of it cannot die, which the text names.
 pub async fn stop<H: Host>(host: &H, target: &Target, program: &ProgramResource) -> Result<String, Trouble> {
-    host.program_down(target.place(), program.stop_signal, target.resource.stop_timeout).await?;
-    Ok(String::new())
+    terminate(host, target, program.stop_signal, target.resource.stop_timeout).await
+}
+
+/// Signals the processes in a leash and kills those that outlast `grace`. Returns the detail to report.
+pub(super) async fn terminate<H: Host>(
+    host: &H,
+    target: &Target,
+    signal: i32,
+    grace: Millis,
+) -> Result<String, Trouble> {
+    if host.stop_gracefully(target.place(), signal, grace).await? {
+        return Ok(String::new());
+    }
+    Ok(format!("{FORCED}processes were still running after stop_timeout ({})", target.resource.stop_timeout))
 }
 
 fn environment(target: &Target, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {

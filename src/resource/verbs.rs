@@ -2,12 +2,16 @@
 
 use super::check::Unwell;
 use super::{Host, ProgramSpec, Ran, Target, Trouble, program};
+use crate::engine::event::FORCED;
 use crate::package::Millis;
 use crate::package::kind::{Verb, Verbs};
 
 /// This program, as the leash's init runs it, whatever was installed over its file since; see `keeper::unit`.
 const ANCHOR: [&str; 2] = ["/proc/self/exe", "anchor"];
 const SIGKILL: i32 = 9;
+const SIGTERM: i32 = 15;
+/// Time for the anchor to exit when the stop command has used up the timeout.
+const GRACE_MIN: Millis = Millis(250);
 /// Which part of a start's time the look for leftovers may take, and as much again their stop: half of it is the start's own,
 /// whatever hangs before.
 const TIDY_PART: u64 = 4;
@@ -49,18 +53,20 @@ async fn tidy_up<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) {
     }
 }
 
-/// Has the stop command run, and ends everything that it leaves in the leash.
+/// Runs the stop command. Processes that remain get SIGTERM and the rest of the timeout.
 ///
 /// # Errors
 /// Something of it cannot die, which the text names.
 pub async fn stop<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<String, Trouble> {
+    let began = host.now();
     let stopped = run(host, target, verbs, Verb::Stop, target.resource.stop_timeout).await;
-    host.program_down(target.place(), SIGKILL, Millis(0)).await?;
+    let rest = target.resource.stop_timeout.duration().saturating_sub(host.now().since(began));
+    let detail = program::terminate(host, target, SIGTERM, Millis::from(rest).max(GRACE_MIN)).await?;
     Ok(match stopped {
         // What it has not ended is ended now, by force.
-        Err(Trouble::Failed(why)) => format!("ended by force: {why}"),
+        Err(Trouble::Failed(why)) => format!("{FORCED}{why}"),
         // Nothing of it was up, or its lease has ended it.
-        Ok(_) | Err(Trouble::Refused(_)) => String::new(),
+        Ok(_) | Err(Trouble::Refused(_)) => detail,
     })
 }
 

@@ -49,6 +49,7 @@ mod retries;
 mod shutdowns;
 mod silence;
 mod standalone;
+mod stops;
 mod store;
 mod templates;
 mod tuning;

@@ -3,7 +3,7 @@
 
 use super::step::{Line, Step, clip};
 use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
-use crate::engine::event::ResourceStep;
+use crate::engine::event::{ResourceStep, forced_stop};
 use crate::engine::reason::Reason;
 use crate::engine::retry::Failures;
 use crate::engine::state::{Eligibility, Ownership, Phase, PhaseReport, ResourceReport, Switchover};
@@ -106,7 +106,11 @@ fn end_ownership(
     outcome: &ReleaseOutcome,
     steps: &[ResourceStep],
 ) -> Result<(), Rejected> {
+    let was_forced = step.package(package)?.report.as_ref().is_some_and(|last| forced_stop(&last.note).is_some());
     let line = match outcome {
+        ReleaseOutcome::Stopped if was_forced && step.state.level >= Level::THIRD => {
+            Line::new("released", format!("{holder} has stopped it by force"))
+        }
         ReleaseOutcome::Stopped => Line::new("released", format!("{holder} has stopped it in good order")),
         ReleaseOutcome::Failed { reason } => Line::new("failed", format!("failed on {holder}: {reason}")),
     };

@@ -245,6 +245,11 @@ impl Inventory {
         self.after_stop(place, waiter, answer, now, out);
     }
 
+    pub(super) fn stop_grace(&mut self, place: &Place) -> Option<Millis> {
+        let Body::Program(program) = &self.items.at(place)?.body else { return None };
+        program.stop_grace()
+    }
+
     /// Gives an address up. One that is not here is given up.
     pub fn stop_address(&mut self, place: &Place, waiter: Waiter, now: HolderTime, out: &mut Outbox) {
         let Some(item) = self.stoppable(place, waiter, out) else { return };

@@ -9,7 +9,7 @@ use super::waiter::Waiter;
 use crate::engine::{NodeId, Token};
 use crate::keeper::protocol::{Op, OperationOutcome, Place, Storage};
 use crate::keeper::storage::Task;
-use crate::package::{IpResource, PackageName};
+use crate::package::{IpResource, Millis, PackageName};
 use crate::resource::reservation::ReservationKey;
 
 /// Who waits for an operation of the current connection.
@@ -55,6 +55,11 @@ impl Core {
             Op::Reach { nodes } => self.survey(Subject::Reach, waiter, nodes, now),
             Op::AskSets { nodes } => self.survey(Subject::Sets, waiter, nodes, now),
         }
+    }
+
+    /// The time that a stopping program was given; zero for any other.
+    pub(crate) fn stop_grace(&mut self, place: &Place) -> Millis {
+        self.holdings.at(place).stop_grace(place).unwrap_or_default()
     }
 
     fn take_address(&mut self, place: Place, ip: IpResource, vacated: bool, until: Until, waiter: Waiter, now: Now) {

@@ -8,7 +8,7 @@ use super::outbox::Outbox;
 use super::ports::{Effect, ProgramEvent};
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
-use crate::keeper::protocol::{Exit, OperationOutcome, Place, RunningKind};
+use crate::keeper::protocol::{Exit, OperationOutcome, Place, RunningKind, kill_note};
 use crate::package::Millis;
 
 /// A program.
@@ -255,11 +255,15 @@ impl Program {
         if kill_at <= now {
             // Without any time it was not asked but ended.
             if within > Millis(0) {
-                let what = format!("{} did not end within {within} and is killed", place.resource);
-                out.note(Some(&place.package), what);
+                out.note(Some(&place.package), kill_note(place, within));
             }
             self.kill(place, out);
         }
+    }
+
+    pub(super) fn stop_grace(&self) -> Option<Millis> {
+        let Phase::Asked { within, .. } = self.phase else { return None };
+        Some(within)
     }
 
     /// When to be called with [`Self::tick`].

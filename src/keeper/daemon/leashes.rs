@@ -2,8 +2,10 @@
 //! needs the disk is an errand.
 //!
 //! - `state`: all of them, for the program that goes on as their keeper.
+//! - `stops`: graceful stops.
 
 mod state;
+mod stops;
 
 pub use state::LeashesState;
 
@@ -20,6 +22,7 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 
+use self::stops::Stops;
 use super::beside::Beside;
 use super::errands::Errands;
 use super::inits::{InitEntry, Inits};
@@ -28,7 +31,7 @@ use crate::host::clock::boot_now;
 use crate::keeper::core::ProgramEvent;
 use crate::keeper::fork_server::{ForkServer, ForkServerEvent, Forked};
 use crate::keeper::leash::{End, Ends, Leash, LeashEvent, OpId, Outputs};
-use crate::keeper::protocol::{Place, ProgramSpec};
+use crate::keeper::protocol::{Exit, Place, ProgramSpec};
 
 /// This program, whatever was installed over its file since.
 pub const OWN_EXE: &str = "/proc/self/exe";
@@ -62,6 +65,9 @@ pub struct Leashes {
     live: BTreeMap<u64, Live>,
     numbers: BTreeMap<Place, u64>,
     beside: Beside,
+    stops: Stops,
+    /// Leashes in a graceful stop. The exit of the main process is withheld here, because the core would kill the rest.
+    stopping: BTreeMap<u64, Option<Exit>>,
     last_number: u64,
     poll: Epoll,
     ready: VecDeque<u64>,
@@ -121,6 +127,8 @@ impl Leashes {
             live: BTreeMap::new(),
             numbers: BTreeMap::new(),
             beside: Beside::default(),
+            stops: Stops::start()?,
+            stopping: BTreeMap::new(),
             last_number: SERVER,
             poll,
             ready: VecDeque::new(),
@@ -190,6 +198,19 @@ impl Leashes {
     fn failed(&mut self, place: Place, why: String) {
         self.events.push_back((place.clone(), ProgramEvent::Failed { why }));
         self.events.push_back((place, ProgramEvent::Gone { by_deadline: false }));
+    }
+
+    /// Asks every process of a program to exit within `grace`.
+    pub(super) fn stop(&mut self, place: &Place, signal: i32, grace: Duration) {
+        let begin = |number: &u64| {
+            let Live { leash, op, .. } = self.live.get(number)?;
+            self.stops.begin(*number, [leash.gone_fd()?, leash.main_fd((*op)?)?], signal, grace).ok()?;
+            Some(*number)
+        };
+        match self.numbers.get(place).filter(|_| signal != libc::SIGKILL).and_then(begin) {
+            Some(number) => drop(self.stopping.insert(number, None)),
+            None => self.signal(place, signal),
+        }
     }
 
     /// Signals a program's main process.
@@ -333,6 +354,11 @@ impl Leashes {
                 }
                 LeashEvent::Exited { op, exit, left_others } => {
                     let told = self.beside.ended(number, op, Ok(exit));
+                    if let (None, Some(withheld)) = (&told, self.stopping.get_mut(&number)) {
+                        *withheld = Some(exit);
+                        self.stops.main_exited(number);
+                        continue;
+                    }
                     told.unwrap_or(ProgramEvent::Exited { exit, left_others })
                 }
                 LeashEvent::Failed(error) => ProgramEvent::Failed { why: error.to_string() },
@@ -419,10 +445,13 @@ impl Leashes {
         let entry = self.live.remove(&number).and_then(|live| live.entry);
         self.numbers.remove(place);
         self.clear(number, entry);
+        let withheld = self.stopping.remove(&number).flatten();
+        self.events.extend(withheld.map(|exit| (place.clone(), ProgramEvent::Exited { exit, left_others: false })));
         let by_deadline = match end {
             End::Deadline => true,
             End::Killed => false,
             End::Unexpected { .. } if self.is_past_deadline() => true,
+            End::Unexpected { .. } if withheld.is_some() => false,
             End::Unexpected { leash } => {
                 tracing::warn!(package = %place.package, resource = %place.resource, "its leash ended: {leash:?}");
                 false

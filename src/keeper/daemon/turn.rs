@@ -316,7 +316,10 @@ impl Daemon {
                 }
                 self.storages.arm(at);
             }
-            Effect::Signal { place, signal } => self.leashes_of(&place).signal(&place, signal),
+            Effect::Signal { place, signal } => {
+                let grace = self.core.stop_grace(&place);
+                self.leashes_of(&place).stop(&place, signal, grace.duration());
+            }
             Effect::Kill { place } => {
                 self.leashes_of(&place).kill(&place);
                 self.storages.kill(&place);

@@ -248,6 +248,11 @@ impl Leash {
         })
     }
 
+    /// The pidfd of a program's main process, while it runs.
+    pub(crate) fn main_fd(&self, op: OpId) -> Option<BorrowedFd<'_>> {
+        self.running.get(&op).map(Process::as_fd)
+    }
+
     /// Ends the leash and everything in it, now. [`LeashEvent::Gone`] says when that is done.
     pub fn kill(&mut self) {
         self.killed = true;

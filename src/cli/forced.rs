@@ -1,0 +1,62 @@
+//! Reports the resources that a command could not stop gracefully.
+
+use serde::Serialize;
+
+use super::client::Client;
+use super::exit::Failed;
+use super::follow::{GoalStatus, follow_events};
+use super::print::Out;
+use crate::engine::LogIndex;
+use crate::engine::event::{Event, FORCED, forced_stop};
+use crate::engine::view::PackageView;
+use crate::package::{NodeName, PackageName};
+
+/// The forced stops seen by one command.
+#[derive(Default)]
+pub(super) struct ForcedStops(Vec<ForcedStop>);
+
+#[derive(Serialize)]
+struct ForcedStop {
+    package: PackageName,
+    node: Option<NodeName>,
+    resource: String,
+    why: String,
+}
+
+#[derive(Serialize)]
+struct Answer<T> {
+    #[serde(flatten)]
+    value: T,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    forced: Vec<ForcedStop>,
+}
+
+impl ForcedStops {
+    /// Waits for a verdict, and warns of each forced stop after the entry `seen`.
+    pub(super) async fn follow(
+        &mut self,
+        client: &Client,
+        out: &Out,
+        package: &PackageName,
+        mut seen: LogIndex,
+        judge: impl Fn(&PackageView) -> GoalStatus,
+    ) -> Result<PackageView, Failed> {
+        let on_event = |event: &Event| {
+            if event.index > seen
+                && let Some((resource, why)) = forced_stop(&event.why.to_string())
+            {
+                seen = event.index;
+                let on = event.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+                out.warn(&format!("resource '{resource}' of '{package}'{on} was {FORCED}{why}"));
+                let (package, node) = (package.clone(), event.node.clone());
+                self.0.push(ForcedStop { package, node, resource: resource.to_owned(), why: why.to_owned() });
+            }
+        };
+        follow_events(client, out, package, judge, on_event).await
+    }
+
+    /// The command's JSON answer, with the key `forced` if there were any.
+    pub(super) fn added_to(self, value: impl Serialize) -> impl Serialize {
+        Answer { value, forced: self.0 }
+    }
+}
