@@ -9,6 +9,7 @@
 //! - [`engine`] makes every decision: leases, replicated state, planning, supervision. Pure: facts and time come in as
 //!   arguments, values go out.
 //! - [`resource`] brings one resource up and down, a file per kind.
+//! - `blocking` runs calls that may hang outside the async runtime.
 //! - [`bounded`] reads what an operator names up to a limit.
 //! - [`import`] makes package files of what other managers were told. Pure.
 //! - [`host`] is the operating system, and nothing else is: netlink, nftables, processes, the one clock.
@@ -23,6 +24,7 @@
 
 pub mod agent;
 pub mod api;
+mod blocking;
 pub mod bounded;
 pub mod cli;
 pub mod config;

@@ -13,6 +13,7 @@ use super::ops::Hands;
 use super::platform::Platform;
 use crate::engine::supervisor::Finding;
 use crate::package::Question;
+use crate::package::kind::Hold;
 use crate::resource::check::Unwell;
 use crate::resource::{Target, check};
 
@@ -27,6 +28,15 @@ pub(super) async fn finding<P: Platform>(hands: &Hands<P>, target: &Target, know
     // A keeper of the release before runs no commands; it is restarted in its time, and then checks begin.
     if matches!(check.question, Question::Command(_) | Question::Own) && !knows_commands {
         return Finding::Well;
+    }
+    // A program adopted from an agent of 0.2.0 has no saved credentials. A failed lookup says nothing about its health.
+    if let (Question::Command(_), Hold::Program(program)) = (&check.question, target.resource.kind.hold())
+        && let Some(user) = program.user.as_deref().filter(|user| hands.platform.credentials(user).is_err())
+        && let Err(why) = hands.platform.resolve_user(user, check.timeout.duration()).await
+    {
+        hands.platform.log_line(&target.package, &format!("{}: check skipped: {why}", target.resource.name));
+        P::Rt::sleep(check.every.duration()).await;
+        return Finding::Unknown;
     }
     let stood_still = AtomicBool::new(false);
     let seen = {

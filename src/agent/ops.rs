@@ -178,6 +178,10 @@ impl<P: Platform> Host for Hands<P> {
         self.settle(Op::StopStorage { place, within }).await.map(|_| ())
     }
 
+    async fn resolve_user(&self, user: &str, within: Millis) -> Result<(), Trouble> {
+        self.platform.resolve_user(user, within.duration()).await
+    }
+
     fn credentials(&self, user: &str) -> Result<Credentials, Trouble> {
         self.platform.credentials(user)
     }

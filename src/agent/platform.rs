@@ -35,7 +35,12 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// A random key for the datagrams.
     fn datagram_key(&self) -> DatagramKey;
 
-    /// Looks a user up by name or number.
+    /// Queries the user database, so that [`Platform::credentials`] need not.
+    fn resolve_user(&self, _user: &str, _within: Duration) -> impl Future<Output = Result<(), Trouble>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Looks a user up by name or number. Must not block.
     ///
     /// # Errors
     /// There is no such user on this host.

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use crate::blocking;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::fence::metadata::METADATA_MAX_BYTES;
 use crate::engine::fence::secret::{secrets_of, strike};
@@ -22,6 +23,8 @@ use crate::engine::fence::secret::{secrets_of, strike};
 const TAIL_MAX_BYTES: usize = 400;
 /// How long output that its agent has left behind in the pipes may take to be read.
 const DRAIN: Duration = Duration::from_millis(200);
+/// How long exec, and the exit after SIGKILL, may take. Both can hang on a filesystem.
+const KERNEL_WAIT: Duration = Duration::from_secs(10);
 /// Read at one time.
 const READ_BYTES: usize = 16 << 10;
 /// Where agents find what they call.
@@ -66,8 +69,18 @@ pub async fn run_fed(
     carry_out(program, command, input, within, keep).await
 }
 
-async fn carry_out(agent: &str, mut command: Command, input: &str, within: Duration, keep: Keep) -> FenceSaid {
-    let mut child = match command.spawn() {
+/// A child that starts after the timeout gets no input and is killed when it is dropped.
+async fn spawn(program: &str, mut command: Command) -> std::io::Result<Child> {
+    let runtime = tokio::runtime::Handle::current();
+    let spawned = blocking::run(format!("exec {program}"), move || {
+        let _context = runtime.enter();
+        command.spawn()
+    });
+    timeout(KERNEL_WAIT, spawned).await??
+}
+
+async fn carry_out(agent: &str, command: Command, input: &str, within: Duration, keep: Keep) -> FenceSaid {
+    let mut child = match spawn(agent, command).await {
         Ok(child) => child,
         Err(why) if why.kind() == ErrorKind::NotFound => return FenceSaid::Absent,
         Err(why) => return FenceSaid::Failed { why: format!("{agent} cannot be run: {why}") },
@@ -79,7 +92,7 @@ async fn carry_out(agent: &str, mut command: Command, input: &str, within: Durat
         // Gone already, as a rule.
         let _ = killpg(group, Signal::SIGKILL);
     }
-    let _ = child.wait().await;
+    let _ = timeout(KERNEL_WAIT, child.wait()).await;
     said
 }
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::if_nametoindex;
 use nix::unistd::{AccessFlags, access};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::fence_agent::{self, Keep};
 use super::mounts::Mounted;
 use super::users::UserError;
 use super::{block, mounts, units, users};
+use crate::blocking;
 use crate::engine::fence::call::FenceSaid;
 use crate::keeper::storage::lvm::system_id;
 use crate::package::kind::ocf::metadata;
@@ -91,13 +91,13 @@ fn is_needed_to_start(thing: &Thing) -> bool {
 /// Any of it can lie on a file system or a server that does not answer.
 async fn see(need: &Need) -> Option<Amiss> {
     let thing = need.thing.clone();
-    spawn_blocking(move || at_rest(&thing)).await.ok().and_then(Result::err)
+    blocking::run(format!("{thing:?}"), move || at_rest(&thing)).await.ok().and_then(Result::err)
 }
 
 /// Control scripts of the old kind name their own times: `SCRIPT echo start_timeout` prints seconds. Only one that sets
 /// the variable and knows the verb is asked: others may take any word for a start.
 async fn own_times(need: &Need, script: &str) -> Vec<Advice> {
-    let text = beginning(script, SCRIPT_MAX_BYTES);
+    let text = script_text(script).await;
     let knows = |variable: &str| text.contains("echo)") && text.lines().any(|line| sets(line, variable));
     let keys = [("start_timeout", "start_timeout"), ("stop_timeout", "stop_timeout"), ("timeout", "check")];
     let asked = keys.into_iter().filter(|(variable, _)| knows(variable)).map(async |(variable, key)| {
@@ -107,6 +107,11 @@ async fn own_times(need: &Need, script: &str) -> Vec<Advice> {
         Some(need.advises(key, Millis::from_secs(output.trim().parse().ok()?)))
     });
     futures::future::join_all(asked).await.into_iter().flatten().collect()
+}
+
+async fn script_text(script: &str) -> String {
+    let path = script.to_owned();
+    blocking::run(script, move || beginning(&path, SCRIPT_MAX_BYTES)).await.unwrap_or_default()
 }
 
 /// The beginning of a file; nothing of one that cannot be read, which is told elsewhere.
@@ -266,7 +271,8 @@ async fn volume_group(group: &str) -> Result<(), Amiss> {
 /// Whether there is such an agent, and what it says of its parameters itself.
 async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: bool) -> Examination {
     let Some(path) = agent.command(Verb::Probe).into_iter().next() else { return Examination::default() };
-    if !Path::new(&path).exists() {
+    let file = path.clone();
+    if let Ok(false) = blocking::run(&path, move || Path::new(&file).exists()).await {
         let remedy = "install resource-agents there, or correct the name: `ls /usr/lib/ocf/resource.d/*`";
         return lacking(need.lacks(format!("there is no agent {path}"), remedy.to_owned()));
     }

@@ -164,7 +164,12 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// Asks systemd how it is; the error says what is wrong.
     fn unit_ask(&self, unit: String, within: Millis) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Looks a user up by name or number.
+    /// Queries the user database, so that [`Host::credentials`] need not.
+    fn resolve_user(&self, _user: &str, _within: Millis) -> impl Future<Output = Result<(), Trouble>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Looks a user up by name or number. Must not block.
     ///
     /// # Errors
     /// [`Trouble::Failed`] when there is no such user on this host.

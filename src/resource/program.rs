@@ -15,6 +15,10 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// # Errors
 /// There is no such user, or it could not be executed.
 pub async fn start<H: Host>(host: &H, target: &Target, program: &ProgramResource) -> Result<String, Trouble> {
+    if let Some(user) = &program.user {
+        // Less than the whole timeout: nothing may start after the supervisor has given up.
+        host.resolve_user(user, Millis(target.resource.start_timeout.0 / 4 * 3)).await?;
+    }
     let pid = host.program_up(target.place(), spec(host, target, program, &program.command)?).await?;
     Ok(format!("pid {pid}"))
 }

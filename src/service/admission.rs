@@ -89,7 +89,7 @@ impl<P: Platform> Admission<P> {
 
 impl<P: Platform> Tokens for Admission<P> {
     fn secret(&self) -> Result<Option<SharedSecret>, String> {
-        SharedSecret::read(&self.secret).map_err(|e| e.to_string())
+        tokio::task::block_in_place(|| SharedSecret::read(&self.secret)).map_err(|e| e.to_string())
     }
 
     async fn token(&self, there: SocketAddr) -> Result<String, String> {

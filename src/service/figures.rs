@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::histogram::Histogram;
 
+use crate::blocking;
 use crate::engine::tuning::all_but_the_slowest;
 use crate::host::clock::Clock;
 use crate::host::own_files;
@@ -64,10 +65,13 @@ pub(super) async fn measure(clock: Arc<Clock>, directory: PathBuf, over: Duratio
     };
     // As the log is written: at the end of a file, and synced once.
     let path = directory.join(TRIAL_FILE);
-    let _ = fs::remove_file(&path);
-    let file = Arc::new(own_files::append(&path)?);
-    // Its name is not needed any more, however this ends.
-    fs::remove_file(&path)?;
+    let open = move || {
+        let _ = fs::remove_file(&path);
+        let file = Arc::new(own_files::append(&path)?);
+        // Its name is not needed any more, however this ends.
+        fs::remove_file(&path).map(|()| file)
+    };
+    let file = blocking::run(TRIAL_FILE, open).await??;
     let (mut writes, began) = (Vec::new(), clock.now().voter);
     while clock.now().voter.since(began) < over {
         let (clock, file) = (clock.clone(), file.clone());
@@ -77,7 +81,7 @@ pub(super) async fn measure(clock: Arc<Clock>, directory: PathBuf, over: Duratio
             file.sync_data()?;
             io::Result::Ok(clock.now().voter.since(before))
         };
-        writes.push(tokio::task::spawn_blocking(write).await.map_err(io::Error::other)??);
+        writes.push(blocking::run(TRIAL_FILE, write).await??);
         tokio::time::sleep(WRITE_EVERY).await;
     }
     // Its threads are waited for, a tick at most.

@@ -9,9 +9,8 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use tokio::task::spawn_blocking;
-
 use crate::api::figures::Figures;
+use crate::blocking;
 use crate::engine::event::Event;
 use crate::engine::incident::Incidents;
 use crate::engine::{LogIndex, State, WallMillis};
@@ -87,7 +86,7 @@ async fn aside<T: Send + 'static>(
     directory: PathBuf,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    spawn_blocking(move || work(&directory)).await.map_err(io::Error::other)?
+    blocking::run("history", move || work(&directory)).await?
 }
 
 fn after(state: &State, last: LogIndex) -> Vec<Event> {

@@ -6,10 +6,14 @@
 //! follows a log goes on at its new beginning.
 
 use std::fs::{self, DirEntry, File, OpenOptions};
-use std::io::{self, Seek, SeekFrom};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use crate::host::own_files;
 
 /// A log longer than this is rotated.
 const SIZE_MAX_BYTES: u64 = 16 << 20;
@@ -19,6 +23,37 @@ const KEPT: u32 = 3;
 const GROWTH_MAX: u64 = 2;
 /// How often sizes are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Lines that may wait for the disk.
+const QUEUED_LINES_MAX: usize = 8192;
+
+/// Appends the agent's lines to package logs in order, without making the agent wait for the disk.
+#[derive(Clone)]
+pub(super) struct PackageLogs(mpsc::Sender<(PathBuf, String)>);
+
+impl PackageLogs {
+    pub(super) fn start() -> Self {
+        let (sender, mut queue) = mpsc::channel::<(PathBuf, String)>(QUEUED_LINES_MAX);
+        tokio::spawn(async move {
+            while let Some((path, line)) = queue.recv().await {
+                let write = move || {
+                    if let Err(error) = own_files::append(&path).and_then(|mut log| log.write_all(line.as_bytes())) {
+                        tracing::warn!(path = %path.display(), "a log line is lost: {error}");
+                    }
+                };
+                // One at a time, so a hung disk occupies one thread. Fails only at shutdown.
+                let _ = tokio::task::spawn_blocking(write).await;
+            }
+        });
+        Self(sender)
+    }
+
+    pub(super) fn append(&self, path: PathBuf, line: String) {
+        if self.0.try_send((path, line)).is_err() {
+            tracing::warn!("a log line is lost: the log directory does not respond");
+        }
+    }
+}
 
 /// Rotates the logs in these directories, for ever.
 pub(super) async fn rotate(directories: Vec<PathBuf>) {

@@ -8,7 +8,7 @@
 //! - `home`: a node that lives in a directory, without systemd. `setup`: a machine becomes a node.
 //! - `doorway`: one local socket for both lives. `logs`: rotation of logs. `history`: the events of the ledger, kept on disk.
 //! - `figures`: what is measured for `/metrics`. `notify`: people are told. `timing`: another profile. `witness`: a node that only votes.
-//! - `shared_port`: a node's end of a port that is held for it and for others.
+//! - `shared_port`: a node's end of a port that is held for it and for others. `users`: cached credentials.
 
 mod admission;
 mod calls;
@@ -26,12 +26,14 @@ pub mod setup;
 mod shared_port;
 mod standalone;
 mod timing;
+mod users;
 mod witness;
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
@@ -41,6 +43,7 @@ use crate::cli::args;
 use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
 use crate::host::own_files;
 use crate::host::systemd::Systemd;
+use crate::keeper::daemon::log::Lines;
 use crate::net::identity::{Credentials, IdentityDir};
 use crate::package::NodeName;
 
@@ -49,6 +52,12 @@ pub const EXIT_DISK_FAILED: u8 = 74;
 
 /// Its exit code where another start by itself would hardly help: the file is wrong, or somebody else has its port.
 const EXIT_UNUSABLE: u8 = 2;
+
+/// How long an exiting agent waits for blocked threads, and then for its log. Its successor must attach within `agent_grace`.
+const EXIT_WAIT: Duration = Duration::from_secs(2);
+
+/// The queue in front of standard error, so that a stalled journal does not stall the process.
+static LOG: OnceLock<Lines> = OnceLock::new();
 
 /// The store has failed, and not for want of room: it must not be opened again before somebody has looked at the disk.
 #[derive(Debug, thiserror::Error)]
@@ -85,13 +94,16 @@ pub fn run(args: &args::Args, verb: &args::AgentArgs) -> ExitCode {
     };
     // On a worker, where most of what it waits for happens: waking this thread for each would cost more than all else.
     let ended = runtime.block_on(runtime.spawn(live(start)));
-    match ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic())) {
+    runtime.shutdown_timeout(EXIT_WAIT);
+    let code = match ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error:#}");
             ExitCode::from(exit_code(&error))
         }
-    }
+    };
+    drain_log();
+    code
 }
 
 /// Whoever starts it again goes by this.
@@ -181,7 +193,17 @@ fn filter(level: &str) -> String {
 fn log_to_stderr(level: &str) {
     let filter = std::env::var("PKGCTL_LOG").unwrap_or_else(|_| filter(level));
     // A second call in one process (tests) keeps the first logger.
-    let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).try_init();
+    let logger = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    let _ = match Lines::start(std::io::stderr()) {
+        Ok(lines) => logger.with_writer(LOG.get_or_init(|| lines).clone()).try_init(),
+        Err(_no_thread) => logger.with_writer(std::io::stderr).try_init(),
+    };
+}
+
+fn drain_log() {
+    if let Some(lines) = LOG.get() {
+        lines.drain(EXIT_WAIT);
+    }
 }
 
 async fn live(start: Start) -> Result<()> {
@@ -218,6 +240,7 @@ enum Ended {
 
 /// Puts a fresh process in this one's place, with nothing left of the member that it was; answers why that failed.
 fn begin_again() -> anyhow::Error {
+    drain_log();
     let mut words = std::env::args_os();
     let mut command = std::process::Command::new("/proc/self/exe");
     command.arg0(words.next().unwrap_or_default()).args(words);

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::fs::DirBuilder;
-use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 
 use super::figures;
 use super::history::{self, HISTORY_DIR};
+use super::logs::PackageLogs;
 use super::notify;
+use super::users::UserCache;
 use crate::agent::platform::Platform;
 use crate::api::figures::Figures;
 use crate::api::types::NotifyOutcome;
@@ -26,11 +27,9 @@ use crate::host::block;
 use crate::host::clock::{Clock, wall_now};
 use crate::host::fence_agent::{self, Keep};
 use crate::host::needs;
-use crate::host::own_files;
 use crate::host::pressure;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
-use crate::host::users;
 use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
 use crate::package::{Examination, Millis, NodeName, Package, PackageName, Question};
@@ -46,8 +45,8 @@ pub(super) struct HostPlatform {
     places: Places,
     systemd: Arc<Systemd>,
     services: Arc<Services>,
-    /// Lines of one log are written whole.
-    writing: Arc<Mutex<()>>,
+    logs: PackageLogs,
+    users: Arc<UserCache>,
     /// One measurement at a time, or they would measure each other.
     measuring: Arc<tokio::sync::Mutex<()>>,
     figures: Figures,
@@ -56,8 +55,9 @@ pub(super) struct HostPlatform {
 
 impl HostPlatform {
     pub(super) fn new(places: Places, systemd: Arc<Systemd>, figures: Figures, notify: Arc<[Target]>) -> Self {
-        let (services, writing, measuring) = (Arc::default(), Arc::default(), Arc::default());
-        Self { clock: Arc::new(Clock::start()), places, systemd, services, writing, measuring, figures, notify }
+        let (services, logs, measuring) = (Arc::default(), PackageLogs::start(), Arc::default());
+        let users = Arc::new(UserCache::load(places.run_dir().join("users.json")));
+        Self { clock: Arc::new(Clock::start()), places, systemd, services, logs, users, measuring, figures, notify }
     }
 }
 
@@ -82,7 +82,11 @@ impl Platform for HostPlatform {
     }
 
     fn credentials(&self, user: &str) -> Result<Credentials, Trouble> {
-        users::lookup(user).map_err(|error| Trouble::Failed(error.to_string()))
+        self.users.get(user).ok_or_else(|| Trouble::Failed(format!("user \"{user}\" has not been looked up yet")))
+    }
+
+    async fn resolve_user(&self, user: &str, within: Duration) -> Result<(), Trouble> {
+        self.users.clone().refresh(user, within).await.map_err(|error| Trouble::Failed(error.to_string()))
     }
 
     fn make_directory(&self, path: &str) {
@@ -170,12 +174,8 @@ impl Platform for HostPlatform {
     }
 
     fn log_line(&self, package: &PackageName, line: &str) {
-        let _whole = self.writing.lock();
         let at = std::time::UNIX_EPOCH + std::time::Duration::from_millis(wall_now().0);
         let line = format!("{} pkgctl: {line}\n", humantime::format_rfc3339_millis(at));
-        let path = self.places.package_log(package);
-        if let Err(error) = own_files::append(&path).and_then(|mut file| file.write_all(line.as_bytes())) {
-            tracing::warn!(path = %path.display(), "a log line is lost: {error}");
-        }
+        self.logs.append(self.places.package_log(package), line);
     }
 }

@@ -10,6 +10,7 @@ extern crate lab_test;
 mod addresses;
 mod agents;
 mod bench;
+mod blocking;
 mod checks;
 mod crowds;
 mod description;

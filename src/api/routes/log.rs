@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use serde::Deserialize;
 use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
+use tokio::sync::Semaphore;
 
 use super::body::{Called, QueryParams, name};
 use crate::api::door::Door;
@@ -81,6 +82,17 @@ fn other<D: Door>(door: &D, given: &str) -> Result<Option<NodeId>, ApiError> {
 /// # Errors
 /// The file cannot be read; that there is none yet is an empty log.
 pub async fn read_log(path: &FilePath, window: LogWindow) -> std::io::Result<LogPart> {
+    // The task keeps its permit when a client gives up, so a hung disk cannot fill the blocking pool.
+    static READERS: Semaphore = Semaphore::const_new(8);
+    let (permit, path) = (READERS.acquire().await, path.to_owned());
+    let reader = tokio::spawn(async move {
+        let _permit = permit;
+        read_window(&path, window).await
+    });
+    reader.await?
+}
+
+async fn read_window(path: &FilePath, window: LogWindow) -> std::io::Result<LogPart> {
     let Some(mut log) = open(path).await? else { return Ok(LogPart::default()) };
     let length = log.metadata().await?.len();
     if let Some(offset) = window.offset {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::text::encode;
@@ -21,6 +22,7 @@ use crate::api::figures::Figures;
 use crate::api::local::Local;
 use crate::api::types::NodeStatus;
 use crate::api::types::overview::Overview;
+use crate::blocking;
 use crate::engine::view::StateWord;
 use crate::package::{Millis, NodeName};
 use crate::raft::RaftStatus;
@@ -57,7 +59,12 @@ pub async fn metrics<D: Door>(
         None | Some("pkgctl") => {
             let ttl =
                 door.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl())).unwrap_or_default();
-            own(&overview, &door.local(), &door.raft(), &door.figures(), ttl)
+            // Measuring the store reads its directory.
+            let source = door.clone();
+            let figures = blocking::run("metrics", move || source.figures()).await;
+            let figures =
+                figures.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", e.to_string()))?;
+            own(&overview, &door.local(), &door.raft(), &figures, ttl)
         }
         Some("ha_cluster_exporter") => exporter(&overview),
         Some(_) => return Err(ApiError::bad_request("'names' is pkgctl or ha_cluster_exporter")),

@@ -6,16 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
+use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Lines that may wait.
 const LINES_MAX: usize = 1024;
 
+/// A line, and who is told once it has been written.
+type Queued = (Vec<u8>, Option<SyncSender<()>>);
+
 /// Writes lines without waiting.
 #[derive(Clone, Debug)]
 pub struct Lines {
-    queue: SyncSender<Vec<u8>>,
+    queue: SyncSender<Queued>,
     dropped: Arc<AtomicU64>,
 }
 
@@ -31,10 +35,18 @@ impl Lines {
         thread::Builder::new().name("pkgctl-log".into()).spawn(move || write_all(sink, &lines, &counted))?;
         Ok(Self { queue, dropped })
     }
+
+    /// Waits until the queued lines are written, before the process exits.
+    pub(crate) fn drain(&self, within: Duration) {
+        let (written, done) = sync_channel(1);
+        if self.queue.try_send((Vec::new(), Some(written))).is_ok() {
+            let _ = done.recv_timeout(within);
+        }
+    }
 }
 
-fn write_all(mut sink: impl Write, lines: &Receiver<Vec<u8>>, dropped: &AtomicU64) {
-    while let Ok(line) = lines.recv() {
+fn write_all(mut sink: impl Write, lines: &Receiver<Queued>, dropped: &AtomicU64) {
+    while let Ok((line, written)) = lines.recv() {
         let lost = dropped.swap(0, Ordering::Relaxed);
         // Nobody is left to be told that nobody reads.
         if lost > 0 {
@@ -42,12 +54,13 @@ fn write_all(mut sink: impl Write, lines: &Receiver<Vec<u8>>, dropped: &AtomicU6
         }
         let _ = sink.write_all(&line);
         let _ = sink.flush();
+        let _ = written.map(|written| written.send(()));
     }
 }
 
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if self.queue.try_send(line.to_vec()).is_err() {
+        if self.queue.try_send((line.to_vec(), None)).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())

@@ -1,12 +1,14 @@
 //! The agent's Unix socket: 0660 for the group `pkgctl` where there is one, 0600 otherwise.
 //!
-//! It is made in a fresh private directory, given its owner and mode there, and renamed into place: at no moment can
+//! It is made in a fresh private directory, given mode 0600 there, and renamed into place: at no moment can
 //! anybody connect whom the mode keeps out. A socket that a dead agent left behind is replaced; a live one is not.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
 use nix::unistd::{Gid, Group, chown};
 use tokio::net::UnixListener;
@@ -15,6 +17,9 @@ use crate::net::socket_path::{Found, SocketFile, look};
 
 /// The group whose members may use the socket. Membership is as good as root: a package file is a program run as root.
 pub const GROUP: &str = "pkgctl";
+
+/// How long binding waits for the group lookup, which may go to LDAP. A later answer is applied when it arrives.
+const GROUP_WAIT: Duration = Duration::from_secs(1);
 
 /// Why the socket cannot be served.
 #[derive(Debug, thiserror::Error)]
@@ -57,11 +62,11 @@ impl UnixDoor {
     /// # Errors
     /// [`SocketError`].
     pub fn bind(path: impl Into<PathBuf>) -> Result<Self, SocketError> {
-        let group = Group::from_name(GROUP).ok().flatten().map(|group| group.gid);
+        let group = || Group::from_name(GROUP).ok().flatten().map(|group| group.gid);
         Self::bind_for(path.into(), group)
     }
 
-    fn bind_for(path: PathBuf, group: Option<Gid>) -> Result<Self, SocketError> {
+    fn bind_for(path: PathBuf, group: impl FnOnce() -> Option<Gid> + Send + 'static) -> Result<Self, SocketError> {
         check_free(&path)?;
         let fail = |what| {
             let path = path.clone();
@@ -72,17 +77,22 @@ impl UnixDoor {
         let private = tempfile::Builder::new().prefix(".api.").tempdir_in(dir).map_err(fail("make a directory for"))?;
         let fresh = private.path().join("sock");
         let listener = UnixListener::bind(&fresh).map_err(fail("bind"))?;
-        let shared = group.is_some_and(|gid| match chown(&fresh, None, Some(gid)) {
-            Ok(()) => true,
-            Err(e) => {
-                tracing::warn!("the local socket is not given to group {GROUP}: {e}; only this user can use it");
-                false
-            }
-        });
-        let mode = if shared { 0o660 } else { 0o600 };
-        fs::set_permissions(&fresh, Permissions::from_mode(mode)).map_err(fail("set the mode of"))?;
+        fs::set_permissions(&fresh, Permissions::from_mode(0o600)).map_err(fail("set the mode of"))?;
         let file = SocketFile::at(&fresh).map_err(fail("look at"))?;
         fs::rename(&fresh, &path).map_err(fail("put in place"))?;
+        let (socket, (finished, done)) = (path.clone(), channel());
+        let lookup = std::thread::Builder::new().name("pkgctl-group".into()).spawn(move || {
+            if let Some(Err(e)) = group().filter(|_| file.is_at(&socket)).map(|gid| share(&socket, gid)) {
+                tracing::warn!("the local socket is not given to group {GROUP}: {e}; only this user can use it");
+            }
+            let _ = finished.send(());
+        });
+        lookup.map_err(fail("look up the group for"))?;
+        if done.recv_timeout(GROUP_WAIT).is_err() {
+            tracing::warn!(
+                "the lookup of group {GROUP} is slow; until it returns only this user can use the local socket"
+            );
+        }
         Ok(Self { listener, path, file })
     }
 
@@ -121,6 +131,11 @@ impl Drop for UnixDoor {
     }
 }
 
+fn share(socket: &Path, group: Gid) -> io::Result<()> {
+    chown(socket, None, Some(group))?;
+    fs::set_permissions(socket, Permissions::from_mode(0o660))
+}
+
 fn check_free(path: &Path) -> Result<(), SocketError> {
     match look(path) {
         Ok(Found::Nothing | Found::Dead) => Ok(()),
@@ -150,11 +165,11 @@ mod tests {
         let path = dir.path().join("api.sock");
         let own = nix::unistd::getegid();
         block(|| {
-            let door = UnixDoor::bind_for(path.clone(), None).unwrap();
+            let door = UnixDoor::bind_for(path.clone(), || None).unwrap();
             assert_eq!(mode(&path), 0o600);
             drop(door);
             assert!(!path.exists());
-            let _door = UnixDoor::bind_for(path.clone(), Some(own)).unwrap();
+            let _door = UnixDoor::bind_for(path.clone(), move || Some(own)).unwrap();
             assert_eq!(mode(&path), 0o660);
         });
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "nothing stays behind");
@@ -167,8 +182,8 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         until_dead(&path);
         block(|| {
-            let door = UnixDoor::bind_for(path.clone(), None).unwrap();
-            assert!(matches!(UnixDoor::bind_for(path.clone(), None), Err(SocketError::InUse { .. })));
+            let door = UnixDoor::bind_for(path.clone(), || None).unwrap();
+            assert!(matches!(UnixDoor::bind_for(path.clone(), || None), Err(SocketError::InUse { .. })));
             drop(door);
         });
     }
@@ -178,7 +193,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
         fs::write(&path, "precious").unwrap();
-        assert!(matches!(block(|| UnixDoor::bind_for(path.clone(), None)), Err(SocketError::NotASocket { .. })));
+        assert!(matches!(block(|| UnixDoor::bind_for(path.clone(), || None)), Err(SocketError::NotASocket { .. })));
         assert_eq!(fs::read_to_string(&path).unwrap(), "precious");
     }
 
@@ -187,9 +202,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
         block(|| {
-            let door = UnixDoor::bind_for(path.clone(), None).unwrap();
+            let door = UnixDoor::bind_for(path.clone(), || None).unwrap();
             fs::remove_file(&path).unwrap();
-            let _other = UnixDoor::bind_for(path.clone(), None).unwrap();
+            let _other = UnixDoor::bind_for(path.clone(), || None).unwrap();
             drop(door);
             assert!(path.exists());
         });

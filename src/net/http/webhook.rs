@@ -1,5 +1,6 @@
 //! Posts to an address somewhere on the web: whom the machine's certificates vouch for, and no redirects.
 
+use std::net::ToSocketAddrs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::client::Stream;
+use crate::blocking;
 use crate::net::tls;
 
 /// Posts JSON; any answer of the second hundred is a good one.
@@ -33,7 +35,7 @@ async fn deliver(url: &str, body: Vec<u8>) -> Result<(), String> {
     let is_secret = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_secret { 443 } else { 80 });
     let bare = host.trim_start_matches('[').trim_end_matches(']');
-    let stream = TcpStream::connect((bare, port)).await.map_err(|e| format!("{host} cannot be reached: {e}"))?;
+    let stream = connect(bare.to_owned(), port).await.map_err(|e| format!("{host} cannot be reached: {e}"))?;
     let stream: Box<dyn Stream> = if is_secret { encrypted(bare, stream).await? } else { Box::new(stream) };
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let request = Request::post(path)
@@ -52,9 +54,15 @@ async fn deliver(url: &str, body: Vec<u8>) -> Result<(), String> {
     if status.is_success() { Ok(()) } else { Err(format!("{host} answered {status}")) }
 }
 
+async fn connect(host: String, port: u16) -> std::io::Result<TcpStream> {
+    let addresses = blocking::run(format!("host {host}"), move || (host, port).to_socket_addrs()).await??;
+    TcpStream::connect(addresses.as_slice()).await
+}
+
 async fn encrypted(host: &str, stream: TcpStream) -> Result<Box<dyn Stream>, String> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let loaded = blocking::run("CA certificates", rustls_native_certs::load_native_certs).await;
+    roots.add_parsable_certificates(loaded.map_err(|e| e.to_string())?.certs);
     if roots.is_empty() {
         return Err("this machine has no certificates of authorities: install ca-certificates".to_owned());
     }

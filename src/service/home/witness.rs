@@ -56,6 +56,7 @@ pub fn witness(args: &Args, verb: &WitnessArgs) -> ExitCode {
         let runtime = runtime.map_err(|e| Failed::outcome(format!("cannot start: {e}")))?;
         LocalSet::new().block_on(&runtime, perform(args, verb, &home))
     });
+    crate::service::drain_log();
     done.map_or_else(|failed| report(args, &failed), |()| ExitCode::SUCCESS)
 }
 

@@ -40,6 +40,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// Between two such pauses, and after an exec that failed.
 const BETWEEN_PAUSES: Duration = Duration::from_secs(10);
 
+/// An attempt that takes this long has waited for a thread whose disk may hang. Repeating it every turn would delay renewals.
+const SLOW_ATTEMPT: Duration = Duration::from_millis(40);
+
 /// How far an upgrade is.
 #[derive(Debug, Default)]
 pub(super) enum Upgrade {
@@ -49,7 +52,7 @@ pub(super) enum Upgrade {
     /// The new program is asked whether it can go on from here.
     Trial(Receiver<Result<PathBuf, String>>),
     /// It can. The agent is not heard between these times.
-    Due { program: PathBuf, pause: (HolderTime, HolderTime) },
+    Due { program: PathBuf, pause: (HolderTime, HolderTime), retry_at: HolderTime },
 }
 
 impl Daemon {
@@ -84,22 +87,25 @@ impl Daemon {
             Upgrade::Trial(heard) => match heard.try_recv() {
                 Ok(Ok(program)) => {
                     let now = self.time();
-                    self.upgrade = Upgrade::Due { program, pause: (now, now + PAUSE) };
+                    self.upgrade = Upgrade::Due { program, pause: (now, now + PAUSE), retry_at: now };
                     self.watch_agent();
                 }
                 Ok(Err(why)) => self.stays(&why),
                 Err(TryRecvError::Empty) => {}
                 Err(TryRecvError::Disconnected) => self.stays("nobody could ask the new program"),
             },
-            Upgrade::Due { program, pause } => {
-                let program = program.clone();
-                let is_over = pause.1 <= self.clock.now().holder;
-                if let Some(Err(why)) = self.become_program(&program) {
+            Upgrade::Due { program, pause, retry_at } => {
+                let (program, pause, retry_at, now) = (program.clone(), *pause, *retry_at, self.clock.now().holder);
+                if retry_at <= now
+                    && let Some(Err(why)) = self.become_program(&program)
+                {
                     self.stays(&why);
-                } else if is_over {
+                } else if pause.1 <= now {
                     let next = self.time() + BETWEEN_PAUSES;
-                    self.upgrade = Upgrade::Due { program, pause: (next, next + PAUSE) };
+                    self.upgrade = Upgrade::Due { program, pause: (next, next + PAUSE), retry_at };
                     self.hear_agent_again();
+                } else if now + SLOW_ATTEMPT <= self.clock.now().holder {
+                    self.upgrade = Upgrade::Due { program, pause, retry_at: now + PAUSE / 2 };
                 }
                 self.watch_agent();
             }

@@ -1,0 +1,46 @@
+//! A user database or a log reader that hangs affects neither the agent nor running programs.
+
+use std::fs;
+
+use super::bench::{Bench, PATIENCE, agent};
+use super::stops::script;
+
+#[lab]
+fn checks_continue_while_the_user_database_fails_or_hangs_even_after_an_agent_restart() {
+    let Some(bench) = Bench::unhurried(&["n1"]) else { return };
+    if !bench.lab.privileged() {
+        return test_support::skip!("services have users of their own, which only root can give them");
+    }
+    let check = script(&bench, "check", "echo >>$0.count");
+    bench.run_definition(&format!(
+        "name = 'testpkg1'\nnodes = ['n1']\n[[resource]]\nkind = 'program'\ncommand = ['/bin/sleep', '1000']\nuser = 'root'\n\
+         check = {{ command = ['{check}'], every = '100ms', failures = 1 }}\n"
+    ));
+    let program = || bench.lab.processes("n1").unwrap().into_iter().find(|one| one.argv == ["/bin/sleep", "1000"]);
+    let before = (program().unwrap().pid, bench.token());
+    let count = || fs::read(format!("{check}.count")).unwrap().len();
+    let checks_continue = || {
+        let target = count() + 3;
+        bench.until("three more checks have run", || count() >= target);
+    };
+    // In the node's own mount namespace. Opening a FIFO blocks like an unreachable LDAP server.
+    for (create, file) in [("touch", "/run/empty"), ("mkfifo", "/run/hung")] {
+        let replace = format!("{create} {file} && mount --bind {file} /etc/passwd && mount --bind {file} /etc/group");
+        assert!(bench.lab.run_in("n1", &["/bin/sh", "-c", &replace], PATIENCE).unwrap().success());
+        checks_continue();
+    }
+    bench.kill_role("n1", "agent");
+    checks_continue();
+    assert_eq!((program().unwrap().pid, bench.token()), before);
+}
+
+#[lab]
+fn an_agent_works_while_its_standard_error_is_a_full_pipe() {
+    const STALLED: &str =
+        "mkfifo /run/log; exec 3<>/run/log; dd if=/dev/zero of=/run/log oflag=nonblock; exec \"$@\" 2>&3";
+    let command =
+        |place: &_| ["/bin/sh", "-c", STALLED, "sh"].map(str::to_owned).into_iter().chain(agent(place)).collect();
+    let Some(bench) = Bench::founded_with(&["n1"], "vm", command) else { return };
+    bench.run_package(&["n1"]);
+    assert_eq!(bench.package()["view"]["state"], "running");
+}
