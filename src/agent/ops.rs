@@ -186,6 +186,10 @@ impl<P: Platform> Host for Hands<P> {
         self.platform.credentials(user)
     }
 
+    async fn has_lsb_header(&self, script: &str) -> bool {
+        self.platform.has_lsb_header(script).await
+    }
+
     fn make_directory(&self, path: &str) {
         self.platform.make_directory(path);
     }

@@ -46,6 +46,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// There is no such user on this host.
     fn credentials(&self, user: &str) -> Result<Credentials, Trouble>;
 
+    /// Whether a script has an LSB header; false if it cannot be read.
+    fn has_lsb_header(&self, _script: &str) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
     /// Makes a directory for what commands keep of themselves, unless it is there. A world without disks needs none.
     fn make_directory(&self, _path: &str) {}
 

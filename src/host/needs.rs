@@ -109,6 +109,12 @@ async fn own_times(need: &Need, script: &str) -> Vec<Advice> {
     futures::future::join_all(asked).await.into_iter().flatten().collect()
 }
 
+/// Whether a script declares itself an LSB init script.
+pub(crate) async fn has_lsb_header(script: &str) -> bool {
+    let text = timeout(LOOK_WITHIN, script_text(script)).await.unwrap_or_default();
+    text.lines().any(|line| line.trim() == "### BEGIN INIT INFO")
+}
+
 async fn script_text(script: &str) -> String {
     let path = script.to_owned();
     blocking::run(script, move || beginning(&path, SCRIPT_MAX_BYTES)).await.unwrap_or_default()

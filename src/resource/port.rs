@@ -175,6 +175,11 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// [`Trouble::Failed`] when there is no such user on this host.
     fn credentials(&self, user: &str) -> Result<Credentials, Trouble>;
 
+    /// Whether a script has an LSB header; false if it cannot be read.
+    fn has_lsb_header(&self, _script: &str) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
     /// Makes a directory for what commands keep of themselves, unless it is there.
     fn make_directory(&self, path: &str);
 

@@ -76,6 +76,11 @@ pub async fn stop<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Resu
 /// What is wrong.
 pub async fn ask<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs, within: Millis) -> Result<(), Unwell> {
     let (words, ran) = call(host, target, verbs, Verb::Ask, within).await.map_err(|trouble| trouble.to_string())?;
+    if let Some(script) = verbs.dead_if_lsb(ran.code)
+        && host.has_lsb_header(script).await
+    {
+        return Err(format!("{words}: the service is dead and its lock file exists (LSB status 2)").into());
+    }
     let is_gone = verbs.is_gone(ran.code);
     judged(verbs, Verb::Ask, &words, ran).map(|_| ()).map_err(|why| Unwell { why, is_gone })
 }

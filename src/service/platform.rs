@@ -89,6 +89,10 @@ impl Platform for HostPlatform {
         self.users.clone().refresh(user, within).await.map_err(|error| Trouble::Failed(error.to_string()))
     }
 
+    async fn has_lsb_header(&self, script: &str) -> bool {
+        needs::has_lsb_header(script).await
+    }
+
     fn make_directory(&self, path: &str) {
         // Who needs it says so if there is none.
         let _ = DirBuilder::new().mode(STATE_MODE).create(path);

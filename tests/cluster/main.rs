@@ -50,6 +50,7 @@ mod retries;
 mod shutdowns;
 mod silence;
 mod standalone;
+mod status_codes;
 mod stops;
 mod store;
 mod templates;

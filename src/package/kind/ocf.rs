@@ -147,7 +147,11 @@ impl Verbs for OcfResource {
     fn trouble(&self, verb: Verb, code: Option<i32>) -> Option<String> {
         let words = match (verb, code) {
             (_, Some(0)) | (Verb::Ask, Some(8)) => return None,
-            (_, Some(1)) => "it has failed",
+            // Degraded, unpromoted or promoted: the service runs.
+            (Verb::Ask | Verb::Start, Some(190 | 191)) => return None,
+            // Not running is the goal of a stop.
+            (Verb::Stop, Some(7)) => return None,
+            (_, Some(1 | 9)) => "it has failed",
             (_, Some(2)) => "an argument is wrong",
             (_, Some(3)) => "the agent does not know the action",
             (_, Some(4)) => "it lacks a permission",
@@ -281,5 +285,15 @@ mod tests {
         assert_eq!(ocf.trouble(Verb::Start, Some(0)), None);
         assert_eq!(ocf.trouble(Verb::Ask, Some(8)), None);
         assert!(ocf.trouble(Verb::Start, Some(8)).is_some() && ocf.trouble(Verb::Ask, None).is_some());
+    }
+
+    #[test]
+    fn a_degraded_service_counts_as_running() {
+        let ocf = read("heartbeat:nginx").unwrap();
+        for code in [Some(190), Some(191)] {
+            assert_eq!((ocf.trouble(Verb::Ask, code), ocf.trouble(Verb::Start, code)), (None, None));
+            assert!(!ocf.is_down(code) && ocf.trouble(Verb::Stop, code).is_some());
+        }
+        assert!(ocf.trouble(Verb::Ask, Some(9)).is_some() && ocf.trouble(Verb::Stop, Some(7)).is_none());
     }
 }

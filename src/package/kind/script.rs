@@ -92,6 +92,10 @@ impl Verbs for ScriptResource {
         code == Some(3)
     }
 
+    fn dead_if_lsb(&self, code: Option<i32>) -> Option<&str> {
+        (code == Some(2)).then_some(&self.script)
+    }
+
     fn restarts(&self) -> (u32, Millis) {
         (self.restarts, self.restart_window)
     }

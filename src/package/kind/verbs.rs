@@ -46,6 +46,11 @@ pub trait Verbs: Debug + Send + Sync {
     /// Whether an exit code of [`Verb::Ask`] says for certain that nothing runs, so that no further check is waited for.
     fn is_gone(&self, code: Option<i32>) -> bool;
 
+    /// The script to inspect, if this exit code of [`Verb::Ask`] means "dead" only for a script with an LSB header.
+    fn dead_if_lsb(&self, _code: Option<i32>) -> Option<&str> {
+        None
+    }
+
     /// How often it is restarted in place, and the window in which that is counted.
     fn restarts(&self) -> (u32, Millis);
 }
