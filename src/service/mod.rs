@@ -92,6 +92,10 @@ pub fn run(args: &args::Args, verb: &args::AgentArgs) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    // Only the machine's own node under systemd may write to /etc.
+    if args.root.is_none() && verb.no_keeper {
+        runtime.spawn_blocking(setup::needrestart::install_if_needed);
+    }
     // On a worker, where most of what it waits for happens: waking this thread for each would cost more than all else.
     let ended = runtime.block_on(runtime.spawn(live(start)));
     runtime.shutdown_timeout(EXIT_WAIT);

@@ -2,9 +2,11 @@
 //!
 //! - `address`: which of the machine's addresses the others reach it at. `firewall`: how the one that is there is opened.
 //!   `start`: the services, and why they do not start. `shared`: what is copied from. `remove`: the way back.
+//! - `needrestart`: services that a library upgrade must not restart.
 
 mod address;
 mod firewall;
+pub(super) mod needrestart;
 mod remove;
 mod shared;
 mod start;
@@ -125,7 +127,9 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     for (name, text) in UNIT_FILES {
         written.extend(install_unit(name, text)?.inspect(|path| told(&format!("wrote {}", path.display()))));
     }
-    for path in shared::install(Path::new(shared::DIR))? {
+    for path in
+        shared::install(Path::new(shared::DIR))?.into_iter().chain(needrestart::install(needrestart::PATH.as_ref())?)
+    {
         told(&format!("wrote {}", path.display()));
         written.push(path);
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::start::systemctl;
-use super::{Done, PROGRAM, UNIT_FILES, UNITS, UNITS_OF_PACKAGES, say, shared};
+use super::{Done, PROGRAM, UNIT_FILES, UNITS, UNITS_OF_PACKAGES, needrestart, say, shared};
 use crate::cli::args::Args;
 use crate::cli::exit::Failed;
 use crate::config::Places;
@@ -35,7 +35,7 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     let units = UNIT_FILES.iter().map(|(name, _)| Path::new(UNITS).join(name));
     let shared_dir = Path::new(shared::DIR);
     let mut removed = Vec::new();
-    for path in units.chain(shared::paths(shared_dir)).chain([PROGRAM.into()]) {
+    for path in units.chain(shared::paths(shared_dir)).chain([needrestart::PATH.into(), PROGRAM.into()]) {
         removed.extend(gone(&path)?.then_some(path));
     }
     shared::remove_empty(shared_dir);
