@@ -1,6 +1,6 @@
 //! `pkgctl check P`: whether every node of its list has what the package needs. `init` asks the same before it stores anything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -25,18 +25,19 @@ pub async fn check(client: &Client, out: &Out, verb: &args::CheckArgs) -> Result
         },
     };
     let nodes = ask(client, name, loaded.is_new.then_some(&loaded.definition)).await?;
+    warnings(&nodes).iter().for_each(|warning| out.say(warning));
     let told = told(&loaded.shown, &loaded.text, &nodes);
     if let Some(problems) = &told.problems {
         out.say(&problems.to_string());
     }
     for node in &nodes {
-        match (&node.unasked, node.findings.len()) {
+        match (&node.unasked, defects(node).count()) {
             (Some(why), _) => out.say(&format!("{}: not asked: {why}", node.node)),
             (None, 0) => out.say(&format!("{}: has what '{name}' needs", node.node)),
             (None, found) => out.say(&format!("{}: lacks {found} of what '{name}' needs, see above", node.node)),
         }
     }
-    let lacking = nodes.iter().filter(|node| !node.findings.is_empty()).count();
+    let lacking = nodes.iter().filter(|node| defects(node).next().is_some()).count();
     let unasked = nodes.iter().filter(|node| node.unasked.is_some()).count();
     let all = nodes.len();
     let failed = match (lacking, unasked) {
@@ -50,6 +51,23 @@ pub async fn check(client: &Client, out: &Out, verb: &args::CheckArgs) -> Result
         }
     };
     Err(failed.with_found(&nodes))
+}
+
+/// A node's findings other than warnings.
+pub(super) fn defects(node: &Examined) -> impl Iterator<Item = &Finding> {
+    node.findings.iter().filter(|finding| !finding.is_warning())
+}
+
+/// One line for each warning, with the nodes that report it.
+pub(super) fn warnings(nodes: &[Examined]) -> Vec<String> {
+    let all: BTreeSet<&Finding> = nodes.iter().flat_map(|node| &node.findings).filter(|one| one.is_warning()).collect();
+    let line = |warning: &Finding| {
+        let on: Vec<&str> =
+            nodes.iter().filter(|node| node.findings.contains(warning)).map(|node| node.node.as_str()).collect();
+        let Finding { resource, key, what, remedy, .. } = warning;
+        format!("{what} ('{key}' of resource '{resource}', on {}); {remedy}", on.join(", "))
+    };
+    all.into_iter().map(line).collect()
 }
 
 async fn stored(client: &Client, name: &PackageName) -> Result<Option<Loaded>, Failed> {
@@ -69,7 +87,7 @@ async fn ask(client: &Client, name: &PackageName, definition: Option<&Package>) 
 /// What came of asking before a definition is stored.
 #[derive(Default)]
 pub struct CheckOutcome {
-    /// Nodes that lack something which can yet be installed.
+    /// Nodes that lack something which can yet be installed, or that have warnings.
     pub lacking: Vec<Examined>,
     /// Why it cannot be stored: it is wrong whatever is installed.
     pub refused: Option<Failed>,
@@ -116,7 +134,9 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
         }
     }
     let told = told(shown, text, &nodes);
-    let Some(problems) = told.problems else { return CheckOutcome::default() };
+    warnings(&nodes).iter().for_each(|warning| out.progress(warning));
+    let lacking = nodes.iter().filter(|node| !node.findings.is_empty()).cloned().collect();
+    let Some(problems) = told.problems else { return CheckOutcome { lacking, ..CheckOutcome::default() } };
     let refused =
         || Some(Failed::usage(format!("{problems}; nothing was changed")).with_code(Some(INVALID.to_owned())));
     if told.is_wrong {
@@ -128,7 +148,6 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
             "{problems}\nIt cannot run there before that is mended; `pkgctl check {name} -f {shown}` asks again"
         ));
     }
-    let lacking = nodes.into_iter().filter(|node| !node.findings.is_empty()).collect();
     CheckOutcome { lacking, refused: None, strangers }
 }
 
@@ -161,7 +180,7 @@ struct Told {
 fn told(shown: &str, text: &str, nodes: &[Examined]) -> Told {
     let mut by_finding: BTreeMap<&Finding, Vec<&str>> = BTreeMap::new();
     for node in nodes {
-        for finding in &node.findings {
+        for finding in defects(node) {
             by_finding.entry(finding).or_default().push(node.node.as_str());
         }
     }
@@ -223,5 +242,18 @@ mod tests {
             "{said}"
         );
         assert!(said.ends_with("1 problem in p.toml") && !told.is_wrong, "{said}");
+    }
+
+    #[test]
+    fn a_warning_is_shown_once_and_is_not_a_defect() {
+        let nodes = ["n1", "n2"].map(|node| Examined {
+            node: node.parse().unwrap(),
+            unasked: None,
+            stranger: false,
+            findings: vec![Finding::warning("db".parse().unwrap(), "command", "risk", "remedy")],
+            advice: Vec::new(),
+        });
+        assert_eq!(warnings(&nodes), ["warning: risk ('command' of resource 'db', on n1, n2); remedy"]);
+        assert_eq!(nodes.iter().flat_map(defects).count(), 0);
     }
 }

@@ -37,7 +37,7 @@ pub async fn init(client: &Client, out: &Out, verb: &args::Init) -> Result<(), F
         let lacking = checked.allowed()?;
         let changed = define(client, &definition, None).await.map_err(|refusal| checked.placed(refusal))?;
         out.say(&format!("package '{name}' is stored and halted; `pkgctl run {name}` starts it"));
-        out.value(&Defined { changed, lacking });
+        out.value(&Defined::new(changed, lacking));
         return Ok(());
     };
     if stored.definition == definition {
@@ -60,7 +60,7 @@ pub async fn init(client: &Client, out: &Out, verb: &args::Init) -> Result<(), F
     if restarts && !verb.no_wait {
         follow(client, out, name, |view| runs_again(view, &stored.view)).await?;
     }
-    out.value(&Defined { changed, lacking });
+    out.value(&Defined::new(changed, lacking));
     Ok(())
 }
 
@@ -72,6 +72,16 @@ struct Defined {
     /// Nodes that cannot run it yet, and why.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lacking: Vec<Examined>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+impl Defined {
+    fn new(changed: Changed, mut lacking: Vec<Examined>) -> Self {
+        let warnings = super::check::warnings(&lacking);
+        lacking.retain(|node| super::check::defects(node).next().is_some());
+        Self { changed, lacking, warnings }
+    }
 }
 
 /// Whether it runs by its new definition, or cannot. Until its owner has taken that up, the old one is still said to run.

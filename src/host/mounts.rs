@@ -116,6 +116,15 @@ pub(crate) fn is_network_filesystem(fstype: &str) -> bool {
     known.split(' ').any(|one| one == name)
 }
 
+/// Mount point and type of the writable network filesystem that holds a canonical path, given the text of mountinfo.
+pub(super) fn writable_network_mount(mountinfo: &str, path: &str) -> Option<(String, String)> {
+    let typed = |text| Some((line(text)?, text.split_once(" - ")?.1.split(' ').next()?));
+    let (table, types): (Vec<Mounted>, Vec<&str>) = mountinfo.lines().filter_map(typed).unzip();
+    let mount = reached(&table, path).or_else(|| covering(&table, path))?;
+    let fstype = types[table.iter().position(|other| other.id == mount.id)?];
+    (is_network_filesystem(fstype) && !mount.is_read_only).then(|| (mount.point.clone(), fstype.to_owned()))
+}
+
 /// Mounts a filesystem.
 ///
 /// # Errors

@@ -1,5 +1,7 @@
 //! Looks whether this host has what a package takes for granted. Nothing is changed by it.
 
+mod network;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -49,10 +51,12 @@ pub async fn examine(package: &Package) -> Examination {
         timeout(LOOK_WITHIN, look(&need)).await.unwrap_or_else(|_elapsed| late())
     });
     let mut all = Examination::default();
-    for said in futures::future::join_all(looks).await {
+    let (answers, warnings) = tokio::join!(futures::future::join_all(looks), network::warnings(package));
+    for said in answers {
         all.findings.extend(said.findings);
         all.advice.extend(said.advice);
     }
+    all.findings.extend(warnings);
     // A device that is mounted where the package has it is in the way of both of its keys.
     all.findings.dedup_by(|later, earlier| (&later.resource, &later.what) == (&earlier.resource, &earlier.what));
     all

@@ -69,6 +69,21 @@ pub struct Finding {
     pub prevents_start: bool,
 }
 
+/// Marks a warning in the text, which members of older releases pass on unchanged.
+const WARNING: &str = "warning: ";
+
+impl Finding {
+    /// A risk that does not prevent the package from running.
+    pub(crate) fn warning(resource: ResourceName, key: &str, what: &str, remedy: &str) -> Self {
+        let (key, what, remedy) = (key.to_owned(), format!("{WARNING}{what}"), remedy.to_owned());
+        Self { resource, key, what, remedy, wrong: false, prevents_start: false }
+    }
+
+    pub(crate) fn is_warning(&self) -> bool {
+        self.what.starts_with(WARNING)
+    }
+}
+
 /// A time that a resource's own description advises, for a file that names none.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Advice {
