@@ -37,7 +37,7 @@ fn servers_behind_wrappers_and_stop_commands_exit_gracefully() {
         ),
         (
             "trapping",
-            format!("trap : TERM; sh -c 'trap \"echo clean >>$0; exit\" TERM; : >$0; sleep 1000 & wait' $0.out"),
+            "trap : TERM; sh -c 'trap \"echo clean >>$0; exit\" TERM; : >$0; sleep 1000 & wait' $0.out".to_owned(),
             "4s",
         ),
         ("control", format!("case $1 in start) {server} $0.out 0.2 & ;; status) test -e $0.out ;; esac"), "60s"),
