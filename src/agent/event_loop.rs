@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
+use super::containment::Schedule;
 use super::fencing::Fencer;
 use super::flights::Flights;
 use super::handovers::Handovers;
@@ -34,6 +35,7 @@ use crate::keeper::link::KeeperEvent;
 use crate::keeper::protocol::{Configuration, FromKeeper, LeaseView, ToKeeper, UPGRADES, Welcome};
 use crate::package::{On, PackageName, ResourceName};
 use crate::raft::{Committed, Consensus, ProposeError, RaftStatus, Role};
+use crate::resource::inspector::Inspection;
 
 /// The loop wakes at least this often: to tell the keeper that the agent is fit, and to look again.
 const BEAT: Duration = Duration::from_secs(1);
@@ -97,6 +99,8 @@ pub(super) enum AgentEvent {
         /// What it has come to.
         finding: Finding,
     },
+    /// A containment inspection has ended.
+    Inspected { result: Result<Inspection, String>, as_of: Option<LogIndex> },
     /// A report of a package has been delivered or given up.
     Reported(Part),
     /// A proposal or step of the leader has ended.
@@ -163,6 +167,7 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) current: bool,
     pub(super) runners: BTreeMap<Part, Runner>,
     pub(super) handovers: Handovers,
+    pub(super) inspections: Schedule,
     /// Packages of which a resource is being started.
     pub(super) starts: Lane<Part, VoterTime>,
     pub(super) leading: Option<Leading>,
@@ -235,6 +240,7 @@ impl<P: Platform> EventLoop<P> {
             current: false,
             runners: BTreeMap::new(),
             handovers: Handovers::default(),
+            inspections: Schedule::default(),
             starts: Lane::new(STARTS_MAX, START_HOLDS_PLACE),
             leading: None,
             rules: parts.rules,
@@ -281,7 +287,7 @@ impl<P: Platform> EventLoop<P> {
         let wakes =
             self.runners.values().filter_map(Runner::wake).chain(self.flights.wake(now)).chain(self.starts.wake());
         let links = self.leading.as_ref().and_then(|leading| leading.links.wake()).filter(|at| *at > now);
-        let wakes = wakes.chain(self.tenures.wake(now)).chain(links);
+        let wakes = wakes.chain(self.tenures.wake(now)).chain(links).chain(self.inspections.wake());
         let next = wakes.map(|at| at.since(now)).min().unwrap_or(BEAT);
         next.clamp(Duration::from_millis(1), BEAT)
     }
@@ -304,6 +310,7 @@ impl<P: Platform> EventLoop<P> {
             AgentEvent::Waits { part, resource, token, why } => self.waits(&part, resource, token, why),
             AgentEvent::Opened { part, resource, token, settled } => self.opened(&part, resource, token, settled),
             AgentEvent::Checked { part, resource, token, finding } => self.checked(&part, resource, token, finding),
+            AgentEvent::Inspected { result, as_of } => self.inspected(result, as_of),
             AgentEvent::Log { answers } => self.is_unheard = !answers,
             AgentEvent::Reported(part) => {
                 self.is_unheard = false;
@@ -336,6 +343,7 @@ impl<P: Platform> EventLoop<P> {
             self.bind_units();
             self.run_packages(now);
         }
+        self.inspect(now);
         self.lead(now);
         self.publish();
     }
@@ -486,6 +494,7 @@ impl<P: Platform> EventLoop<P> {
     fn session_over(&mut self, session: SessionId) {
         self.duties_of = None;
         let now = self.platform.now();
+        self.inspections.soon(now);
         let under = |part: &Part| (part.on == On::EveryNode) == (session == SessionId::NONE);
         let runners = self.runners.iter_mut().filter(|(part, _)| under(part));
         runners.for_each(|(_, runner)| runner.session_over(session, now));
@@ -544,6 +553,7 @@ impl<P: Platform> EventLoop<P> {
         keys.into_iter().for_each(|command| self.propose("have-keys".to_owned(), command));
         if clean && self.tenures.may_register(self.platform.now()) {
             let register = self.consensus.read(|state| super::self_report::register(state, self.me, nonce, &lease));
+            let register = register.filter(|_| !self.has_unstopped_services());
             register.into_iter().for_each(|command| self.propose("register".to_owned(), command));
         }
     }

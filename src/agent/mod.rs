@@ -11,6 +11,7 @@
 //! - `programs`: which pkgctl each member runs. `tenures`: which sessions can start anything. `links`: whether words about
 //!   interfaces have settled.
 //! - `check`: asking a resource how it is.
+//! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
 //! - `examine`: asking the nodes of a package whether it could run there.
 //! - `devices`: waiting for those that come late at boot. `units`: services of systemd, bound to their leases beforehand.
 //! - `fencing`: fence agents, run here or on other members.
@@ -20,6 +21,7 @@ pub mod ask;
 pub mod platform;
 
 mod check;
+mod containment;
 mod devices;
 mod door;
 mod event_loop;
@@ -32,6 +34,7 @@ mod isolation;
 mod keeper_configuration;
 mod leadership;
 mod leading;
+mod lifecycle;
 mod links;
 mod ops;
 mod parts;

@@ -92,12 +92,21 @@ impl<P: Platform> Hands<P> {
         }
     }
 
+    fn with_instance_variables(&self, place: &Place, mut command: ProgramSpec) -> ProgramSpec {
+        let names = self.platform.inspector().and_then(|host| host.instances().update(place, |one| one.variables()));
+        for name in names.into_iter().flatten() {
+            command.environment.entry(name.to_owned()).or_insert_with(|| "1".to_owned());
+        }
+        command
+    }
+
     /// Has the keeper record a token as released, with everything down (rule 20).
     pub(super) async fn record_release(
         &self,
         package: PackageName,
         token: crate::engine::Token,
     ) -> Result<(), Trouble> {
+        self.finish_ended(&package).await?;
         self.settle(Op::Release { package, token }).await.map(|_| ())
     }
 }
@@ -116,7 +125,11 @@ impl<P: Platform> Host for Hands<P> {
     }
 
     async fn program_up(&self, place: Place, program: ProgramSpec) -> Result<i32, Trouble> {
-        let pid = self.settle(Op::StartProgram { place, program }).await?;
+        let program = self.with_instance_variables(&place, program);
+        let pid = self.settle(Op::StartProgram { place: place.clone(), program }).await?;
+        if let Some(inspector) = self.platform.inspector() {
+            inspector.instances().update(&place, |instance| instance.leash = pid);
+        }
         pid.ok_or_else(|| Trouble::Failed("the keeper named no process".to_owned()))
     }
 
@@ -136,6 +149,7 @@ impl<P: Platform> Host for Hands<P> {
     }
 
     async fn run(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {
+        let command = self.with_instance_variables(&place, command);
         match self.carry_out(Op::Run { place, command, within }).await {
             OperationOutcome::Ran { exit, said } => {
                 Ok(Ran { code: exit.code(), how: exit.to_string(), said: quoted(&said) })
@@ -146,6 +160,13 @@ impl<P: Platform> Host for Hands<P> {
             | OperationOutcome::Started { .. }
             | OperationOutcome::Reached(_)
             | OperationOutcome::Sets(_) => Err(Trouble::Failed("the keeper answered another question".into())),
+        }
+    }
+
+    async fn run_beside_unit(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {
+        match self.platform.run_on_host(&command, within.duration()).await {
+            Some(result) => result,
+            None => self.run(place, command, within).await,
         }
     }
 

@@ -112,6 +112,7 @@ impl<P: Platform> EventLoop<P> {
 
     /// What an earlier agent of this keeper life left running is found, not started again.
     pub(super) fn adopt_running(&mut self) {
+        self.adopt_instances();
         let (now, session) = (self.platform.now(), self.session());
         let running = self.keeper.as_ref().map(|k| k.running.clone()).unwrap_or_default();
         let duties: Vec<(Part, Duty)> = self.consensus.read(|state| {
@@ -122,8 +123,9 @@ impl<P: Platform> EventLoop<P> {
             };
             state.packages.iter().flat_map(both).collect()
         });
-        let mut unknown: BTreeSet<Place> =
-            running.iter().map(|r| &r.place).filter(|place| !place.is_leased()).cloned().collect();
+        // An unleased place with a token runs a stop command after a lost lease, and its cleanup closes it.
+        let is_every_node = |place: &&Place| !place.is_leased() && place.token == Token::NONE;
+        let mut unknown: BTreeSet<Place> = running.iter().map(|r| &r.place).filter(is_every_node).cloned().collect();
         for (part, duty) in duties {
             let (Duty::Own { token, definition, .. } | Duty::Yield { token, definition, .. }) = &duty else { continue };
             let token = *token;

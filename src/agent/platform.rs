@@ -14,7 +14,8 @@ use crate::engine::state::DatagramKey;
 use crate::engine::{Nonce, VoterTime, WallMillis};
 use crate::package::{Examination, Millis, NodeName, Package, PackageName, Question};
 use crate::raft::peers::Peers;
-use crate::resource::{Credentials, Trouble};
+use crate::resource::inspector::Inspector;
+use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
 /// The world around an agent.
 pub trait Platform: Clone + Send + Sync + 'static {
@@ -119,6 +120,21 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// These services, and no others, run here only under a lease from now on; not all of them yet where one runs on its own.
     fn bind_units(&self, _units: BTreeSet<String>) -> impl Future<Output = Result<bool, String>> + Send {
         async { Ok(true) }
+    }
+
+    /// Verifies containment; none on a platform without real processes.
+    #[doc(hidden)]
+    fn inspector(&self) -> Option<&dyn Inspector> {
+        None
+    }
+
+    /// Runs a command as the agent's user, outside any leash; none on a platform without real processes.
+    fn run_on_host(
+        &self,
+        _command: &ProgramSpec,
+        _within: Duration,
+    ) -> impl Future<Output = Option<Result<Ran, Trouble>>> + Send {
+        async { None }
     }
 
     /// What this node says to a package. A world without devices, users and programs lacks nothing.

@@ -82,6 +82,12 @@ impl Runner {
         self.supervisor.handle(input, now);
     }
 
+    /// Fails a start that has escaped the lease. Returns false if the resource keeps running.
+    pub(super) fn reject_start(&mut self, place: &Place, why: String) -> bool {
+        self.stirred = true;
+        self.supervisor.reject_start(&place.resource, place.token, why)
+    }
+
     /// Whether its supervisor may have something to do now.
     fn is_due(&self, now: VoterTime, may_start: bool) -> bool {
         self.stirred || self.wake().is_some_and(|at| at <= now) || (may_start && self.supervisor.is_held_back())
@@ -171,6 +177,7 @@ impl<P: Platform> EventLoop<P> {
         while let Some(action) = runner.supervisor.next_within(now, self.starts.has_room(now)) {
             if matches!(action, Action::Start { .. }) {
                 self.starts.enter(part.clone(), now);
+                self.inspections.soon(now);
             }
             // Openings and checks go on beside the others, and their ends say which one it was.
             if !matches!(action, Action::Open { .. } | Action::Check { .. }) {
@@ -230,7 +237,7 @@ impl<P: Platform> EventLoop<P> {
                         let _ = back.send(AgentEvent::Waits { part: part.clone(), resource, token, why }).await;
                     };
                     match devices::wait_for(&hands, &resource, say).await {
-                        Ok(()) => resource::start(&hands, &target(resource, token, session)).await,
+                        Ok(()) => hands.start(&consensus, &target(resource, token, session)).await,
                         Err(trouble) => Err(trouble),
                     }
                 }
@@ -239,9 +246,7 @@ impl<P: Platform> EventLoop<P> {
                 }
                 // It was carried out above.
                 Action::Check { .. } => Ok(String::new()),
-                Action::Stop { resource, token, session } => {
-                    resource::stop(&hands, &target(resource, token, session)).await
-                }
+                Action::Stop { resource, token, session } => hands.stop(&target(resource, token, session)).await,
                 Action::Release { token, .. } => match hands.record_release(package.clone(), token).await {
                     Err(trouble) => Err(trouble),
                     Ok(()) => commit_release(&consensus, entry).await,
@@ -296,6 +301,7 @@ impl<P: Platform> EventLoop<P> {
     }
 
     pub(super) fn settled(&mut self, part: &Part, action: u64, settled: Settled) {
+        self.inspections.soon(self.platform.now());
         if self.runners.get(part).is_some_and(|r| r.action == action) {
             self.starts.leave(part);
             self.note_trouble(part, &settled);
@@ -395,6 +401,7 @@ impl<P: Platform> EventLoop<P> {
     /// What was up at the keeper is not any more. An agent that has yet to become current adopts what is up then, not
     /// what was up when it attached.
     pub(super) fn ended(&mut self, place: &Place, exit: Option<Exit>) {
+        self.inspections.soon(self.platform.now());
         let Some(keeper) = self.keeper.as_mut() else { return };
         match exit {
             None => keeper.running.retain(|running| running.place != *place),

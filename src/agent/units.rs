@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
+use super::containment::packages_of;
 use super::event_loop::{AgentEvent, EventLoop};
 use super::platform::Platform;
 use super::spawn;
 use crate::engine::{NodeId, State};
-use crate::package::kind::Hold;
+use crate::resource::inspector::Inspector;
 
 pub(super) const KEY: &str = "units";
 /// How often it is seen to that they still are: `systemctl revert`, or whoever manages a machine's files, sets them free.
@@ -27,8 +28,9 @@ impl<P: Platform> EventLoop<P> {
             (self.units, self.units_of, self.units_due) = (None, None, None);
         }
         let of = self.units_of;
-        let wanted =
-            self.consensus.read(|state| (Some(state.applied) != of).then(|| (state.applied, units(state, self.me))));
+        let wanted = self.consensus.read(|state| {
+            (Some(state.applied) != of).then(|| (state.applied, units(state, self.me, self.platform.inspector())))
+        });
         let Some((applied, wanted)) = wanted else { return };
         if self.units.as_ref() == Some(&wanted) {
             self.units_of = Some(applied);
@@ -58,13 +60,13 @@ impl<P: Platform> EventLoop<P> {
     }
 }
 
-fn units(state: &State, me: NodeId) -> BTreeSet<String> {
-    let Some(name) = state.nodes.get(&me).map(|node| &node.name) else { return BTreeSet::new() };
-    let mine = state.packages.values().filter(|entry| entry.definition.nodes.contains(name));
-    let units = mine.flat_map(|entry| &entry.definition.resources).filter_map(|resource| match resource.kind.hold() {
-        Hold::Unit(service) => Some(service.unit.clone()),
-        Hold::Address(_) | Hold::Program(_) | Hold::Verbs(_) => None,
-        Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => None,
-    });
-    units.collect()
+/// The units of this node's packages. The inspector learns which of them are unfenced.
+fn units(state: &State, me: NodeId, inspector: Option<&dyn Inspector>) -> BTreeSet<String> {
+    let mut units = BTreeSet::new();
+    for resource in packages_of(state, me).flat_map(|entry| &entry.definition.resources) {
+        let Some(unit) = resource.kind.hold().unit() else { continue };
+        inspector.inspect(|inspector| inspector.set_unfenced(unit, resource.is_unfenced()));
+        units.insert(unit.to_owned());
+    }
+    units
 }

@@ -151,7 +151,9 @@ fn rows(detail: &PackageDetail, view: &ResourceView) -> Vec<Vec<String>> {
     };
     match view.resource.on {
         On::Owner => {
-            let guarantee = detail.definition.guarantee(&view.resource).word();
+            // An agent of 0.1.0 reports no guarantee.
+            let nominal = detail.definition.guarantee(&view.resource).word();
+            let guarantee = if view.guarantee.is_empty() { nominal } else { &view.guarantee };
             vec![row(name.to_string(), view.state, guarantee, &view.detail)]
         }
         On::EveryNode => {

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::containment::ContainmentReport;
 use super::event::{ResourceStep, Timeline};
 use super::everywhere::LocalReport;
 use super::fence::{FenceAction, FenceDevice, FenceOutcome};
@@ -301,6 +302,15 @@ pub enum Command {
         /// What they have been through since the node's word before.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         steps: Vec<ResourceStep>,
+    },
+    /// A node reports the result of inspecting a package's processes.
+    ReportContainment {
+        /// The inspected package.
+        package: PackageName,
+        /// The reporting node.
+        node: NodeId,
+        /// Replaces the node's previous report.
+        report: ContainmentReport,
     },
     /// A node is about to end, or stays after all. What it has moves away, and it is given nothing.
     SayEnding {

@@ -38,7 +38,7 @@ pub struct Event {
     /// `fence_set`, `fence_deleted`, `fence_ordered`, `fencing`, `fenced`, `fence_failed`, `fence_confirmed`,
     /// `standalone`, `whole`, `profile`, `removed`, `operator`, `revoked`. Package: `defined`, `deleted`, `run`, `stopped`, `cleared`, `assigned`,
     /// `taken_over`, `unowned`, `moving`, `moved`, `released`, `failed`,
-    /// `failed_everywhere`. Its owner's word: `starting`, `running`,
+    /// `failed_everywhere`, `uncontained`, `duplicate`, `misconfigured`. Its owner's word: `starting`, `running`,
     /// `stopping`, `held`, and `report` when the phase is the same as before.
     pub what: String,
     /// Why.

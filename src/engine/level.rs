@@ -95,6 +95,9 @@ const KINDS: [(&str, Level); 8] = [
 
 /// What a member must be able to read of a resource.
 fn resource_level(resource: &Resource) -> Level {
+    if resource.is_unfenced() {
+        return Level::THIRD;
+    }
     let listed = KINDS.iter().find(|(word, _)| *word == resource.kind.word());
     let of_kind = listed.map_or(Level::PROGRAM, |(_, level)| *level);
     let is_plain = resource.check.is_none() && resource.on.is_owner();
@@ -147,6 +150,7 @@ impl Command {
             | Command::SayTold { .. }
             | Command::SetProfile { .. }
             | Command::Retime { .. } => Level::SECOND,
+            Command::ReportContainment { .. } => Level::THIRD,
             Command::DefinePackage { definition, .. } => definition_level(definition),
             Command::Assign { why, .. } | Command::MovePackage { why, .. } => reason_level(why),
             Command::ExpireSession { moves, .. } => {

@@ -17,6 +17,7 @@
 //! - [`incident`]: failovers, moves and restarts, put together from events.
 //! - [`tuning`]: which profile the machines bear.
 //! - [`forecast`]: what would happen. [`notice`]: what people are told of without asking.
+//! - `containment`: inspection reports, and the guarantee that follows from them.
 //! - [`event`]: what happened, as data; [`reason`]: why; [`ledger`]: the newest events.
 //! - [`codec`]: how values become bytes on disk and wire, [`message_pack`]: how they are read; [`frame`]: values on a byte stream.
 
@@ -24,6 +25,7 @@ pub mod apply;
 pub mod check;
 pub mod codec;
 pub mod command;
+pub(crate) mod containment;
 pub mod dependencies;
 pub mod event;
 pub mod everywhere;

@@ -196,10 +196,12 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         fence_devices: state.fence_devices.clone(),
         down: [(me, wall)].into(),
         packages: state.packages.clone(),
+        containment: state.containment.clone(),
         kv: state.kv.clone(),
         events: state.events.clone(),
         ..State::default()
     };
+    next.containment.values_mut().for_each(|entry| entry.reports.clear());
     disown(&mut next, state, wall);
     if fence {
         let devices = standalone.formers.keys().filter(|id| state.fence_devices.contains_key(id));

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use super::containment::Containment;
 use super::everywhere::LocalReport;
 use super::fence::{Awaiting, FenceDevice, Fencing};
 use super::interfaces::{ContestedAddresses, DeadInterfaces};
@@ -74,9 +75,12 @@ pub struct State {
     /// Where the last fencing of a node that succeeded had begun: no session before it is left.
     #[serde(default)]
     pub fenced: BTreeMap<NodeId, LogIndex>,
-    /// Ownerships whose package had an unenforced resource when they were given, and has none in its definition now.
+    /// Ownerships whose package has had an unenforced resource, by an earlier definition or containment report.
     #[serde(default)]
     pub was_unenforced: BTreeMap<PackageName, Token>,
+    /// Containment reports and exemptions, from level 3 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub containment: BTreeMap<PackageName, Containment>,
     /// Members without a session: since when.
     #[serde(default)]
     pub down: BTreeMap<NodeId, WallMillis>,

@@ -181,7 +181,7 @@ pub fn package_view(state: &State, name: &PackageName) -> Option<PackageView> {
         since,
         reason,
         unreached: unreached && word == StateWord::Running,
-        resources: entry.definition.resources.iter().map(|r| resource(entry, r)).collect(),
+        resources: entry.definition.resources.iter().map(|r| resource(state, entry, r)).collect(),
         nodes: entry.definition.nodes.iter().map(|n| node(state, entry, n)).collect(),
     })
 }
@@ -307,7 +307,7 @@ impl PackageEntry {
     }
 }
 
-fn resource(entry: &PackageEntry, resource: &Resource) -> ResourceView {
+fn resource(state: &State, entry: &PackageEntry, resource: &Resource) -> ResourceView {
     let reports = match resource.on {
         On::Owner => entry.report.as_ref().map(|report| &report.resources),
         On::EveryNode => {
@@ -315,11 +315,14 @@ fn resource(entry: &PackageEntry, resource: &Resource) -> ResourceView {
         }
     };
     let said = reports.and_then(|reports| reports.iter().find(|said| said.name == resource.name));
+    let hazards = state.hazards(&entry.definition.name).filter(|(_, hazard)| hazard.resource == resource.name);
+    let hazards = hazards.map(|(node, hazard)| format!("on {}, {}", state.name_of(node), hazard.message));
+    let reported = said.map(|said| said.detail.clone()).filter(|detail| !detail.is_empty());
     ResourceView {
         resource: resource.clone(),
         state: said.map_or(ResourceState::Down, |said| said.state),
-        detail: said.map(|said| said.detail.clone()).unwrap_or_default(),
-        guarantee: entry.definition.guarantee(resource).word().to_owned(),
+        detail: reported.into_iter().chain(hazards).collect::<Vec<_>>().join("; "),
+        guarantee: state.guarantee(entry, resource).word().to_owned(),
     }
 }
 

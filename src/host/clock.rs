@@ -91,6 +91,11 @@ pub fn boot_now() -> BootTime {
     BootTime(nanos(ClockId::CLOCK_BOOTTIME))
 }
 
+/// CLOCK_MONOTONIC in microseconds, as in systemd's timestamps.
+pub(crate) fn monotonic_us() -> u64 {
+    nanos(ClockId::CLOCK_MONOTONIC) / 1000
+}
+
 /// Wall-clock time now: data for people.
 pub fn wall_now() -> WallMillis {
     WallMillis(nanos(ClockId::CLOCK_REALTIME) / 1_000_000)

@@ -4,6 +4,7 @@
 //! - [`clock`]: the one place that reads clocks.
 //! - [`sched`]: real-time scheduling, locked memory, protection from the OOM killer, and their reset for programs.
 //! - [`process`]: processes held by descriptor, so that a number that was used again is never signalled.
+//! - `procfs`: facts about other processes. `containment`: whether the lease would end all processes of a resource.
 //! - [`kill_timer`]: a kernel timer that kills its own process at an absolute time.
 //! - [`timed`]: a packet socket that a kernel timer takes away from its thread.
 //! - [`inherited`]: descriptors that outlast an exec.
@@ -25,6 +26,7 @@
 pub mod arp;
 pub mod block;
 pub mod clock;
+pub(crate) mod containment;
 pub mod fence_agent;
 pub mod inherited;
 pub mod keeper_link;
@@ -38,6 +40,7 @@ pub mod packets;
 pub mod pr;
 pub mod pressure;
 pub mod process;
+pub(crate) mod procfs;
 pub mod sched;
 pub mod shared_port;
 pub mod stalls;

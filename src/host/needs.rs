@@ -51,8 +51,10 @@ pub async fn examine(package: &Package) -> Examination {
         timeout(LOOK_WITHIN, look(&need)).await.unwrap_or_else(|_elapsed| late())
     });
     let mut all = Examination::default();
-    let (answers, warnings) = tokio::join!(futures::future::join_all(looks), network::warnings(package));
-    for said in answers {
+    let escapes = super::containment::preflight::examine(package);
+    let (answers, escapes, warnings) =
+        tokio::join!(futures::future::join_all(looks), escapes, network::warnings(package));
+    for said in answers.into_iter().chain([escapes]) {
         all.findings.extend(said.findings);
         all.advice.extend(said.advice);
     }

@@ -70,6 +70,13 @@ impl Process {
     }
 }
 
+/// Signals processes that were listed a moment ago, skipping those that have exited.
+pub(crate) fn signal_all(pids: &[Pid], signal: Signal) {
+    for process in pids.iter().filter_map(|pid| Process::open(*pid).ok()) {
+        let _ = process.signal(signal as i32);
+    }
+}
+
 /// How a process ended. (Not nix's type, which knows no real-time signals and so cannot say that one has killed.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessExit {

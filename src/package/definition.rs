@@ -79,6 +79,16 @@ impl Resource {
         }
         self
     }
+
+    /// Whether it consists of processes that must end with the owner's lease.
+    pub(crate) fn has_leased_processes(&self) -> bool {
+        self.on.is_owner() && self.kind.schema().has_processes
+    }
+
+    /// Whether it consists of processes and sets `unfenced = true`.
+    pub(crate) fn is_unfenced(&self) -> bool {
+        self.kind.schema().has_processes && self.kind.spec().guarantee(None) == Guarantee::Nothing
+    }
 }
 
 impl Package {

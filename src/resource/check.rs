@@ -46,7 +46,11 @@ pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<()
     // Asked for as long as it runs, what each leaves would pile up.
     let spec = ProgramSpec { ends_whole: true, ..spec };
     let name = command.first().map_or("", String::as_str);
-    match host.run(target.place(), spec, check.timeout).await {
+    let ran = match hold.unit() {
+        Some(_) => host.run_beside_unit(target.place(), spec, check.timeout).await,
+        None => host.run(target.place(), spec, check.timeout).await,
+    };
+    match ran {
         Ok(ran) if ran.code == Some(0) => Ok(()),
         Ok(ran) if ran.said.is_empty() => Err(format!("{name} ended with {}", ran.how).into()),
         Ok(ran) => Err(format!("{name} ended with {}: {}", ran.how, ran.said).into()),

@@ -3,10 +3,14 @@
 //!
 //! - [`port`]: what may be asked of the host.
 //! - `ip`, `program`, `verbs`, `unit`, `storage`: what is held. [`check`]: how it is.
+//! - `instance`, `launch`, `inspector`: whether the lease ends all processes of a running resource.
 //! - [`reservation`]: how a LUN is taken from an older ownership, and what a device is asked for it.
 
 pub mod check;
+pub(crate) mod inspector;
+pub(crate) mod instance;
 pub mod ip;
+pub(crate) mod launch;
 pub mod port;
 pub mod program;
 pub mod reservation;
@@ -72,7 +76,8 @@ pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble
 pub async fn open<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
     match target.resource.kind.hold() {
         Hold::Address(ip) => ip::open(host, target, ip).await,
-        Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) => Ok(String::new()),
+        Hold::Unit(service) => unit::allow_manual_start(host, target, service).await,
+        Hold::Program(_) | Hold::Verbs(_) => Ok(String::new()),
         Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => Ok(String::new()),
     }
 }

@@ -140,6 +140,16 @@ pub trait Host: Clone + Send + Sync + 'static {
         within: Millis,
     ) -> impl Future<Output = Result<Ran, Trouble>> + Send;
 
+    /// Runs a command where it can see a unit's processes, which are not in the leash.
+    fn run_beside_unit(
+        &self,
+        place: Place,
+        command: ProgramSpec,
+        within: Millis,
+    ) -> impl Future<Output = Result<Ran, Trouble>> + Send {
+        self.run(place, command, within)
+    }
+
     /// Asks whether something answers on this node's network, for so long at most; the error says what was seen.
     fn ask(&self, question: Question, within: Millis) -> impl Future<Output = Result<(), String>> + Send;
 

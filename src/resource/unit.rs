@@ -23,6 +23,16 @@ pub async fn start<H: Host>(host: &H, target: &Target, service: &SystemdResource
     }
 }
 
+/// Opens the leash without starting the service, so that the operator can start it during maintenance.
+pub(super) async fn allow_manual_start<H: Host>(
+    host: &H,
+    target: &Target,
+    service: &SystemdResource,
+) -> Result<String, Trouble> {
+    host.program_up(target.place(), anchor(host, target, service)).await?;
+    Ok("controlled with systemctl during maintenance".to_owned())
+}
+
 /// Has it stopped in good order, then takes its lease away, which ends whatever is left.
 ///
 /// # Errors

@@ -2,6 +2,7 @@
 
 use super::check::Unwell;
 use super::{Host, ProgramSpec, Ran, Target, Trouble, program};
+use crate::engine::SessionId;
 use crate::engine::event::FORCED;
 use crate::package::Millis;
 use crate::package::kind::{Verb, Verbs};
@@ -51,6 +52,10 @@ async fn tidy_up<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) {
         // The start says what is wrong, if anything still is.
         let _ = run(host, target, verbs, Verb::Stop, target.resource.stop_timeout.min(within)).await;
     }
+    if let Some(command) = verbs.recovery_command(&instance_name(target)) {
+        // It can report an error and still have had its effect.
+        let _ = host.run(target.place(), spec(host, target, verbs, Verb::Stop, command), within).await;
+    }
 }
 
 /// Runs the stop command. Processes that remain get SIGTERM and the rest of the timeout.
@@ -68,6 +73,16 @@ pub async fn stop<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Resu
         // Nothing of it was up, or its lease has ended it.
         Ok(_) | Err(Trouble::Refused(_)) => detail,
     })
+}
+
+/// Runs the stop command in a new leash that has no deadline, for a service that has outlived its own leash. On the host,
+/// the command could kill an unrelated process: a pid file written in the old leash holds an id of that namespace.
+pub(crate) async fn stop_without_lease<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<(), Trouble> {
+    let target = &Target { session: SessionId::NONE, ..target.clone() };
+    host.program_up(target.place(), spec(host, target, verbs, Verb::Stop, ANCHOR.map(str::to_owned).to_vec())).await?;
+    let stopped = run(host, target, verbs, Verb::Stop, target.resource.stop_timeout).await;
+    host.program_down(target.place(), SIGKILL, Millis(0)).await?;
+    stopped.map(drop)
 }
 
 /// Has it say how it is.
@@ -138,8 +153,11 @@ pub(super) fn spec<H: Host>(
     };
     let mut spec = program::as_root(host, target, command);
     spec.environment.insert("HOSTNAME".to_owned(), target.node.to_string());
-    // Agents name files after it, which all packages of a node share.
-    let instance = format!("{}-{}", target.package, target.resource.name);
-    spec.environment.extend(verbs.environment(&instance, verb, within));
+    spec.environment.extend(verbs.environment(&instance_name(target), verb, within));
     spec
+}
+
+/// Agents name files after it, which all packages of a node share.
+fn instance_name(target: &Target) -> String {
+    format!("{}-{}", target.package, target.resource.name)
 }

@@ -43,6 +43,7 @@ use crate::cli::args;
 use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
 use crate::host::own_files;
 use crate::host::systemd::Systemd;
+use crate::host::units::Services;
 use crate::keeper::daemon::log::Lines;
 use crate::net::identity::{Credentials, IdentityDir};
 use crate::package::NodeName;
@@ -226,7 +227,13 @@ async fn live(start: Start) -> Result<()> {
     let known = if removed.is_some() { None } else { files.load()? };
     let credentials: Arc<Credentials> = match known {
         Some(credentials) => Arc::new(credentials),
-        None => passive::wait(&start, &files, &doorway, removed).await?,
+        None => {
+            // Only after a removal: a member whose state directory is not mounted yet must keep its units bound.
+            let unbinding = removed.as_ref().map(|_| tokio::spawn(Services::owned_by(&state_dir).unbind_all()));
+            let credentials = passive::wait(&start, &files, &doorway, removed).await?;
+            unbinding.inspect(tokio::task::JoinHandle::abort);
+            credentials
+        }
     };
     match member::live(start, credentials, doorway).await? {
         Ended::Told => Ok(()),

@@ -21,10 +21,12 @@ use crate::config::Places;
 use crate::config::notify::Target;
 use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
+use crate::engine::output::quoted;
 use crate::engine::state::DatagramKey;
 use crate::engine::{Nonce, VoterTime, WallMillis};
 use crate::host::block;
 use crate::host::clock::{Clock, wall_now};
+use crate::host::containment::HostInspector;
 use crate::host::fence_agent::{self, Keep};
 use crate::host::needs;
 use crate::host::pressure;
@@ -33,7 +35,8 @@ use crate::host::units::Services;
 use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
 use crate::package::{Examination, Millis, NodeName, Package, PackageName, Question};
-use crate::resource::{Credentials, Trouble};
+use crate::resource::inspector::Inspector;
+use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
 /// What is kept there is root's, and others may look it up.
 const STATE_MODE: u32 = 0o1755;
@@ -45,6 +48,7 @@ pub(super) struct HostPlatform {
     places: Places,
     systemd: Arc<Systemd>,
     services: Arc<Services>,
+    inspector: Arc<HostInspector>,
     logs: PackageLogs,
     users: Arc<UserCache>,
     /// One measurement at a time, or they would measure each other.
@@ -55,9 +59,11 @@ pub(super) struct HostPlatform {
 
 impl HostPlatform {
     pub(super) fn new(places: Places, systemd: Arc<Systemd>, figures: Figures, notify: Arc<[Target]>) -> Self {
-        let (services, logs, measuring) = (Arc::default(), PackageLogs::start(), Arc::default());
+        let services = Arc::new(Services::owned_by(&places.state_dir()));
+        let inspector = Arc::new(HostInspector::new(&places.run_dir(), services.clone()));
+        let (clock, logs, measuring) = (Arc::new(Clock::start()), PackageLogs::start(), Arc::default());
         let users = Arc::new(UserCache::load(places.run_dir().join("users.json")));
-        Self { clock: Arc::new(Clock::start()), places, systemd, services, logs, users, measuring, figures, notify }
+        Self { clock, places, systemd, services, inspector, logs, users, measuring, figures, notify }
     }
 }
 
@@ -138,6 +144,22 @@ impl Platform for HostPlatform {
 
     async fn bind_units(&self, units: BTreeSet<String>) -> Result<bool, String> {
         self.services.prepare(&units).await
+    }
+
+    fn inspector(&self) -> Option<&dyn Inspector> {
+        Some(self.inspector.as_ref())
+    }
+
+    async fn run_on_host(&self, command: &ProgramSpec, within: Duration) -> Option<Result<Ran, Trouble>> {
+        let (program, arguments) = command.command.split_first()?;
+        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        Some(match fence_agent::run_with(program, &arguments, &command.environment, within, Keep::End).await {
+            FenceSaid::Ran { code, output } => {
+                Ok(Ran { code: Some(code), how: format!("exit code {code}"), said: quoted(&output) })
+            }
+            FenceSaid::Absent => Err(Trouble::Failed("no such file".to_owned())),
+            FenceSaid::Failed { why } => Err(Trouble::Failed(why)),
+        })
     }
 
     async fn examine(&self, package: Package) -> Examination {

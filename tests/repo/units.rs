@@ -101,7 +101,7 @@ fn packages_stop_before_what_their_storage_needs_and_none_of_that_is_pulled_in()
     assert!(words(&agent, "After").contains(UNITS[0]), "and the agent by way of it");
     for key in ["Wants", "Requires", "Requisite", "BindsTo", "PartOf", "Upholds"] {
         assert_eq!(words(&keeper, key), set(&[]), "{key}");
-        let wanted = if key == "Wants" { set(&[UNITS[0]]) } else { set(&[]) };
+        let wanted = if key == "Wants" { set(&[UNITS[0], "pkgctl-shutdown.service"]) } else { set(&[]) };
         assert_eq!(words(&agent, key), wanted, "{key}");
     }
 }

@@ -62,7 +62,7 @@ function section(heading, ...children) {
 /** @param {PackageView} view */
 function resources(view) {
   const row = (/** @type {import("./api.js").ResourceView} */ { resource, state, detail, guarantee }) => {
-    const everywhere = resource.on === "every_node";
+    const everywhere = resource.on === "every-node";
     const ends = everywhere ? "runs on every node" : (GUARANTEES[guarantee] ?? "");
     const shown = everywhere ? "" : h("span", { class: `badge ${state}` }, state);
     return h("li", {}, h("b", {}, resource.name), " ", shown, h("small", {}, ends), detail && h("p", {}, detail));

@@ -86,6 +86,8 @@ pub async fn why<D: Door>(State(door): State<D>, Called(given): Called) -> Resul
                 None if has => "has it".to_owned(),
                 None => "could take it".to_owned(),
             };
+            let hazards = state.hazards(&package).filter(|(node, _)| *node == candidate.node);
+            let why = hazards.fold(why, |why, (_, hazard)| format!("{why}; warning: {}", hazard.message));
             NodeVerdict { name: candidate.name, may: true, why }
         };
         let out = |ruled: Ruled| NodeVerdict { name: ruled.name, may: false, why: ruled.obstacle.to_string() };

@@ -14,6 +14,7 @@ const NAMED_MAX: usize = 3;
 /// Warnings about packages that run; of standbys only where the loss of a node is not already said to stop them.
 pub(super) fn warnings(state: &State, local: &Local, survives: usize) -> Vec<String> {
     let mut all: Vec<String> = contested(state);
+    all.extend(hazards(state));
     all.extend(unanswered(state));
     all.extend(if survives > 0 { without_standby(state, local) } else { None });
     all
@@ -31,6 +32,21 @@ fn contested(state: &State) -> Vec<String> {
     };
     let each = state.contested.iter().filter_map(of);
     each.flat_map(|(node, all)| all.iter().map(|(address, by)| contested_sentence(*address, by, node))).collect()
+}
+
+/// Containment hazards: in full for the first few packages, by package name for the rest.
+fn hazards(state: &State) -> Vec<String> {
+    let mut affected = state.containment.keys().filter(|name| state.hazards(name).next().is_some()).peekable();
+    let mut all = Vec::new();
+    for name in affected.by_ref().take(NAMED_MAX) {
+        all.extend(
+            state.hazards(name).map(|(node, hazard)| format!("'{name}': {}", state.describe_hazard(node, hazard))),
+        );
+    }
+    if let Some(&next) = affected.peek() {
+        all.push(format!("more packages have containment warnings: {}; see `pkgctl status {next}`", named(affected)));
+    }
+    all
 }
 
 fn unanswered(state: &State) -> Option<String> {

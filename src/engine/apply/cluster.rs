@@ -86,6 +86,9 @@ pub(super) fn raise_level(step: &mut Step, to: Level) -> Result<Reply, Rejected>
     if to <= step.state.level {
         return Ok(Reply::Already);
     }
+    if step.state.level < Level::THIRD && to >= Level::THIRD {
+        super::containment::exempt_existing(step.state);
+    }
     step.state.level = to;
     step.record(Line::new(
         "level",
@@ -239,6 +242,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     step.state.capacities.remove(&node);
     step.state.well_since.remove(&node);
     step.state.packages.values_mut().for_each(|entry| drop(entry.every_node.remove(&node)));
+    step.state.containment.values_mut().for_each(|entry| drop(entry.reports.remove(&node)));
     step.state.fence_devices.remove(&node);
     step.state.fencing.remove(&node);
     step.state.fenced.remove(&node);

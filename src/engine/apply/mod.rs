@@ -5,10 +5,12 @@
 //!
 //! - `step`: one entry being applied: its stamps, its facts for the keepers, its lines in the ledger.
 //! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: wishes that cannot all be. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
+//! - `containment`: inspection reports and exemptions.
 //! - `standalone`: what is known of the others by a node that went on alone.
 //! - `keys`: the key of the datagrams. `kv`: the key/value tree. `operator`: who may come in from elsewhere. `fence`: external fencing. `node`: what a node says of its machine. `notice`: how far people have been told. `set`: lease sets. `package`: definitions and what operators want. `owner`: who owns what.
 
 mod cluster;
+mod containment;
 mod contradiction;
 mod everywhere;
 mod expire;
@@ -130,6 +132,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::SayCondition { package, node, report, steps } => {
             everywhere::say(step, package, *node, report.as_ref(), steps)
         }
+        Command::ReportContainment { package, node, report } => containment::report(step, package, *node, report),
         Command::SayEnding { session, ends, stops } => session::say_ending(step, *session, ends.then_some(*stops)),
         Command::DrainNode { node, until } => node::drain(step, node, *until),
         Command::UndrainNode { node } => node::undrain(step, node),

@@ -25,6 +25,7 @@ pub(super) fn define(step: &mut Step, definition: &Package, replaces: Option<Log
     let before = old.map(|entry| entry.revision);
     check_definition(step, definition)?;
     remember_unenforced(step, definition);
+    super::containment::redefine(step.state, definition);
     let revision = step.index;
     let nodes = listed(&definition.nodes);
     let why = match before {
@@ -66,7 +67,8 @@ pub(super) fn define(step: &mut Step, definition: &Package, replaces: Option<Log
 fn remember_unenforced(step: &mut Step, definition: &Package) {
     let Some(entry) = step.state.packages.get(&definition.name) else { return };
     let token = entry.last_token;
-    if entry.owner.is_some() && entry.definition.unenforced().is_some() {
+    let Some(owner) = &entry.owner else { return };
+    if entry.definition.unenforced().is_some() || step.state.is_uncontained(&definition.name, owner.node) {
         step.state.was_unenforced.insert(definition.name.clone(), token);
     }
 }
@@ -193,6 +195,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
         entry.needed_by.remove(package);
     });
     step.state.was_unenforced.remove(package);
+    step.state.containment.remove(package);
     step.record(Line::new("deleted", "its definition is forgotten").package(package));
     Ok(Reply::Done)
 }

@@ -203,7 +203,7 @@ impl State {
         // What the owner runs may be an older definition.
         let unenforced = self.packages.get(package).is_some_and(|entry| {
             let was = self.was_unenforced.get(package) == Some(&entry.last_token);
-            was || entry.definition.unenforced().is_some()
+            was || entry.definition.unenforced().is_some() || self.is_uncontained(package, node)
         });
         let fenced = self.fenced.get(&node).is_some_and(|begun| begun.0 > session.0);
         unenforced && self.fence_devices.contains_key(&node) && !fenced

@@ -209,6 +209,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::BeginMaintenance { .. }
         | Command::SayInterfaces { .. }
         | Command::SayCondition { .. }
+        | Command::ReportContainment { .. }
         | Command::SayEnding { ends: true, .. }
         | Command::SayWatchdog { .. }
         | Command::SayHttp { .. }) => write!(f, "{other:?}"),

@@ -160,7 +160,7 @@ impl Supervisor {
                 slot.health.next_at = Some(now + pause.min(check.every.duration()));
                 slot.health.failed += 1;
                 // Most need a moment; what takes longer is said, once.
-                if slot.health.failed == SAID_AFTER {
+                if slot.health.failed == SAID_AFTER && !slot.is_manual {
                     let note = format!("{name} has started and is not well yet: {why}");
                     self.reports.push(work.report(note));
                 }

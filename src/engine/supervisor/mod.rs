@@ -19,6 +19,7 @@ mod course;
 mod duty;
 mod ended;
 mod health;
+mod manual;
 mod progress;
 mod restarts;
 
@@ -285,6 +286,8 @@ struct Slot {
     /// It was lost while the session lives, and something of it may be left, to which a stop is owed.
     lost: Option<Lost>,
     health: Health,
+    /// The operator starts and stops it until maintenance ends.
+    is_manual: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -501,6 +504,7 @@ impl Slot {
             restarts: Restarts::default(),
             lost: None,
             health: Health::default(),
+            is_manual: false,
         }
     }
 
@@ -510,6 +514,9 @@ impl Slot {
 
     /// One that is ill is started again, and nothing else is said of it before it is up.
     fn reported_state(&self) -> ResourceState {
+        if self.is_manual && self.state == ResourceState::Starting {
+            return ResourceState::Down;
+        }
         if self.health.is_ill { ResourceState::Starting } else { self.state }
     }
 

@@ -159,6 +159,15 @@ impl Supervisor {
         }
     }
 
+    /// Fails a completed start whose processes turned out not to be contained. Returns false if the resource keeps running.
+    pub(crate) fn reject_start(&mut self, name: &ResourceName, token: Token, why: String) -> bool {
+        let applies = self.work.as_ref().is_some_and(|work| work.token == token && !work.hands_off);
+        if applies && self.asked().is_some() {
+            self.failed_trial(name, why);
+        }
+        applies
+    }
+
     fn failed_trial(&mut self, name: &ResourceName, why: String) {
         let Some(work) = &mut self.work else { return };
         work.set(name, ResourceState::Failed, why.clone());
@@ -411,8 +420,9 @@ impl Work {
         if !self.hands_off {
             self.take_settings(definition);
         }
+        self.update_manual_control();
         if let Some(slot) = self.slots.iter_mut().find(|s| s.opening == Some(Opening::Due)) {
-            slot.opening = Some(Opening::UnderWay { until: now + slot.resource.start_timeout.duration() });
+            slot.opening = Some(Opening::UnderWay { until: now + slot.open_timeout() });
             let resource = slot.resource.clone();
             return Some(Action::Open { resource, token: self.token, session: self.session });
         }

@@ -1,17 +1,21 @@
 //! What binds a service to its lease: a setting of ours in a directory of the administrator's.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use crate::keeper::unit::tag::Tag;
+
 /// Where an administrator's settings of units lie; those in /run would be gone at the next boot, and the service with it free.
 const UNITS: &str = "/etc/systemd/system";
 /// Ours there.
-const DROP_IN: &str = "60-pkgctl.conf";
+pub(super) const DROP_IN: &str = "60-pkgctl.conf";
 /// What a service needs that belongs to a package.
 const LEASE: &str = "pkgctl-lease@";
 const SERVICE: &str = ".service";
+/// The owner of a drop-in that names none, as those of 0.2.0 do: the system's own agent.
+pub(super) const DEFAULT_OWNER: &str = "/var/lib/pkgctl";
 
 pub(super) fn lease_of(unit: &str) -> String {
     format!("{LEASE}{unit}")
@@ -21,29 +25,66 @@ pub(super) fn path(unit: &str) -> PathBuf {
     Path::new(UNITS).join(format!("{unit}.d")).join(DROP_IN)
 }
 
-fn text(unit: &str) -> String {
-    let lease = lease_of(unit);
-    format!(
-        "# Written by pkgctl: this service belongs to a package and runs where that does. Taken away with the package.\n\
-         [Unit]\nBindsTo={lease}\nAfter={lease}\nBefore=pkgctl-agent.service\nStartLimitIntervalSec=0\n\n\
-         [Service]\nRestart=no\n"
-    )
+/// The variable settings of a drop-in. systemd ignores keys that begin with `X-`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Binding {
+    /// The state directory of the agent that wrote it. Other agents on the host, such as witnesses, leave it alone.
+    pub owner: String,
+    /// Marks the unit's processes.
+    pub tag: Option<Tag>,
+    /// The end of the lease stops the unit gracefully instead of killing it.
+    pub unfenced: bool,
 }
 
-/// Whether what binds it is what this release writes.
-pub(super) fn is_current(unit: &str) -> bool {
-    fs::read_to_string(path(unit)).is_ok_and(|there| there == text(unit))
+impl Binding {
+    /// Reads a unit's drop-in.
+    pub fn of(unit: &str) -> Option<Self> {
+        fs::read_to_string(path(unit)).ok().map(|text| Self::parse(&text))
+    }
+
+    fn parse(text: &str) -> Self {
+        let value = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        Self {
+            owner: value("X-PkgctlOwner").unwrap_or(DEFAULT_OWNER).to_owned(),
+            tag: value("TimerSlackNSec").and_then(|ns| ns.parse().ok()).map(Tag),
+            unfenced: value("X-PkgctlUnfenced") == Some("true"),
+        }
+    }
+
+    fn text(&self, unit: &str) -> String {
+        let (lease, Self { owner, tag, unfenced }) = (lease_of(unit), self);
+        let tag = tag.map(|Tag(ns)| format!("TimerSlackNSec={ns}\n")).unwrap_or_default();
+        format!(
+            "# Written by pkgctl: this service runs only on the node that owns its package. Removed with the package.\n\
+             [Unit]\nBindsTo={lease}\nAfter={lease}\nBefore=pkgctl-shutdown.service\nStartLimitIntervalSec=0\n\
+             X-PkgctlOwner={owner}\nX-PkgctlUnfenced={unfenced}\n\n\
+             [Service]\nRestart=no\n# These identify the service's processes outside its cgroup.\n\
+             Environment=PKG_UNIT=%n\n{tag}"
+        )
+    }
 }
 
-/// Has a service run only while its lease does, whoever starts it.
-pub(super) fn make(unit: &str) -> Result<(), String> {
+/// Makes a service run only while its lease does, whoever starts it. Returns whether the drop-in changed.
+pub(super) fn write(unit: &str, owner: String, unfenced: bool) -> Result<bool, String> {
     let path = path(unit);
-    let made = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, text(unit)));
-    made.map_err(|error| format!("{}: {error}", path.display()))
+    let old = fs::read_to_string(&path).unwrap_or_default();
+    let tag = match Binding::parse(&old).tag {
+        Some(tag) => Some(tag),
+        None => Tag::allocate(unit, &all()?.values().filter_map(|binding| binding.tag).collect()),
+    };
+    let new = Binding { owner, tag, unfenced }.text(unit);
+    if new == old {
+        return Ok(false);
+    }
+    // A reload that found the file half written would unbind a running service.
+    let temporary = path.with_extension("new");
+    let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&temporary, new));
+    written.and_then(|()| fs::rename(&temporary, &path)).map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(true)
 }
 
 /// Sets it free.
-pub(super) fn remove(unit: &str) -> Result<(), String> {
+pub(crate) fn remove(unit: &str) -> Result<(), String> {
     let path = path(unit);
     fs::remove_file(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     // Somebody else's settings may lie there too.
@@ -52,14 +93,31 @@ pub(super) fn remove(unit: &str) -> Result<(), String> {
 }
 
 /// The services that are bound.
-pub(super) fn all() -> Result<BTreeSet<String>, String> {
+pub(crate) fn all() -> Result<BTreeMap<String, Binding>, String> {
     let said = |error: io::Error| format!("{UNITS}: {error}");
     let entries = match fs::read_dir(UNITS) {
         Ok(entries) => entries,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
         Err(error) => return Err(said(error)),
     };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     let units = names.filter_map(|name| name.strip_suffix(".d").map(str::to_owned));
-    Ok(units.filter(|unit| unit.ends_with(SERVICE) && path(unit).exists()).collect())
+    Ok(units
+        .filter(|unit| unit.ends_with(SERVICE))
+        .filter_map(|unit| Binding::of(&unit).map(|binding| (unit, binding)))
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drop_in_reads_back_and_one_without_an_owner_belongs_to_the_system_agent() {
+        let binding = Binding { owner: "/srv/a b/var/lib/pkgctl".into(), tag: Some(Tag(50_003)), unfenced: true };
+        assert_eq!(Binding::parse(&binding.text("a.service")), binding);
+        let old = Binding::parse("[Unit]\nBindsTo=pkgctl-lease@a.service\n\n[Service]\nRestart=no\n");
+        assert_eq!(old, Binding { owner: DEFAULT_OWNER.into(), tag: None, unfenced: false });
+        assert_eq!(crate::config::Places::under(None).state_dir(), Path::new(DEFAULT_OWNER));
+    }
 }

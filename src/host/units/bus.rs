@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::sync::broadcast::{self, Receiver, error::RecvError};
 use tokio::task::JoinHandle;
 use zbus::proxy::CacheProperties;
 use zbus::{Connection, OwnedObjectPath, proxy};
+
+use crate::package::parse::resource::TIMEOUT_MAX;
 
 /// Ends of jobs that may wait to be heard: a machine that boots has some hundreds.
 const JOBS_MAX: usize = 1024;
@@ -24,6 +27,9 @@ pub(super) trait Units {
     fn start_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
     fn stop_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
     fn reload(&self) -> zbus::Result<()>;
+    fn get_unit_file_state(&self, name: &str) -> zbus::Result<String>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn system_state(&self) -> zbus::Result<String>;
     #[zbus(signal)]
     fn job_removed(&self, id: u32, job: OwnedObjectPath, unit: String, result: String) -> zbus::Result<()>;
 }
@@ -37,9 +43,23 @@ pub(super) trait Unit {
     #[zbus(property(emits_changed_signal = "false"))]
     fn active_state(&self) -> zbus::Result<String>;
     #[zbus(property(emits_changed_signal = "false"))]
-    fn unit_file_state(&self) -> zbus::Result<String>;
-    #[zbus(property(emits_changed_signal = "false"))]
     fn binds_to(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn wants(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn requires(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn part_of(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn wanted_by(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn required_by(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn triggered_by(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn inactive_exit_timestamp_monotonic(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn active_exit_timestamp_monotonic(&self) -> zbus::Result<u64>;
 }
 
 #[proxy(interface = "org.freedesktop.systemd1.Service", default_service = "org.freedesktop.systemd1")]
@@ -50,7 +70,18 @@ pub(super) trait Service {
     fn result(&self) -> zbus::Result<String>;
     #[zbus(property(emits_changed_signal = "false"))]
     fn exec_main_status(&self) -> zbus::Result<i32>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn exec_start(&self) -> zbus::Result<Vec<ExecCommand>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn restart(&self) -> zbus::Result<String>;
+    #[zbus(property(emits_changed_signal = "false"), name = "Type")]
+    fn service_type(&self) -> zbus::Result<String>;
+    #[zbus(property(emits_changed_signal = "false"), name = "TimeoutStopUSec")]
+    fn timeout_stop_us(&self) -> zbus::Result<u64>;
 }
+
+/// An entry of `ExecStart`: path, arguments, and the status of its last run.
+type ExecCommand = (String, Vec<String>, bool, u64, u64, u64, u64, u32, i32, i32);
 
 pub(super) type UnitResult<T> = Result<T, String>;
 
@@ -65,6 +96,20 @@ impl Loaded {
     pub async fn is_active(&self) -> UnitResult<bool> {
         let state = self.unit.active_state().await.map_err(said)?;
         Ok(!matches!(state.as_str(), "inactive" | "failed"))
+    }
+
+    pub async fn is_bound(&self, name: &str) -> UnitResult<bool> {
+        Ok(self.unit.binds_to().await.map_err(said)?.contains(&super::bond::lease_of(name)))
+    }
+
+    /// The command lines of `ExecStart`.
+    pub async fn commands(&self) -> UnitResult<Vec<Vec<String>>> {
+        Ok(self.service.exec_start().await.map_err(said)?.into_iter().map(|command| command.1).collect())
+    }
+
+    /// `TimeoutStopSec`, limited to the longest timeout that a package can have.
+    pub async fn stop_timeout(&self) -> UnitResult<Duration> {
+        Ok(Duration::from_micros(self.service.timeout_stop_us().await.map_err(said)?).min(TIMEOUT_MAX.duration()))
     }
 }
 
@@ -102,17 +147,27 @@ impl Bus {
         }
         // One that is not there is told by its state.
         let is_kept = self.manager.ref_unit(name).await.is_ok();
+        let loaded = self.peek(name).await?;
+        if is_kept {
+            self.kept().insert(name.to_owned(), loaded.clone());
+        }
+        Ok(loaded)
+    }
+
+    /// Loads a unit without pinning it in systemd's memory, which would prevent the reuse of a transient unit's name.
+    pub async fn peek(&self, name: &str) -> UnitResult<Loaded> {
         let path = self.manager.load_unit(name).await.map_err(said)?;
         // Whoever keeps properties asks for all of them first, which are hundreds.
         let unit = UnitProxy::builder(&self.connection).path(path.clone());
         let service = ServiceProxy::builder(&self.connection).path(path);
         let unit = unit.cache_properties(CacheProperties::No).build().await.map_err(said)?;
         let service = service.cache_properties(CacheProperties::No).build().await.map_err(said)?;
-        let loaded = Loaded { unit, service };
-        if is_kept {
-            self.kept().insert(name.to_owned(), loaded.clone());
-        }
-        Ok(loaded)
+        Ok(Loaded { unit, service })
+    }
+
+    /// Asks the manager, because the unit's own property is cached until the next reload.
+    pub async fn is_enabled(&self, name: &str) -> bool {
+        self.manager.get_unit_file_state(name).await.is_ok_and(|state| state == "enabled")
     }
 
     fn kept(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Loaded>> {
@@ -126,6 +181,7 @@ impl Bus {
         let begun = match wanted {
             Wanted::Up => self.manager.start_unit(unit, "replace").await,
             Wanted::Down => self.manager.stop_unit(unit, "replace").await,
+            Wanted::DownUnordered => self.manager.stop_unit(unit, "ignore-dependencies").await,
         };
         let job = begun.map_err(said)?;
         loop {
@@ -142,6 +198,8 @@ impl Bus {
 pub(super) enum Wanted {
     Up,
     Down,
+    /// During a shutdown the queued stop job waits for pkgctl-shutdown.service, which waits for this stop.
+    DownUnordered,
 }
 
 /// Hears the ends of all jobs, for as long as the connection is in use: to ask for them anew each time takes milliseconds.

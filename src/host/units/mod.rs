@@ -1,11 +1,17 @@
 //! Services of systemd, over the system's bus: bound to their leases, started, stopped and asked.
 //!
-//! - `bus`: the connection. `bond`: what binds a service to its lease.
+//! - `bus`: the connection. `bond`: what binds a service to its lease. `binding`: when that is written and removed.
+//! - `stop`: graceful stops. `inspect`, `dependencies`: facts for containment checks.
 
-mod bond;
+mod binding;
+pub(crate) mod bond;
 mod bus;
+mod dependencies;
+pub(crate) mod inspect;
+mod stop;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, oneshot};
@@ -22,9 +28,19 @@ pub struct Services {
     bus: Mutex<Option<Bus>>,
     /// Those that were bound when it was last looked at.
     bound: Mutex<BTreeSet<String>>,
+    /// Units of resources that set `unfenced = true`.
+    unfenced: std::sync::Mutex<BTreeSet<String>>,
+    /// Identifies this agent in drop-ins; none for the system's own agent.
+    owner: Option<String>,
 }
 
 impl Services {
+    /// For the agent with this state directory.
+    pub(crate) fn owned_by(state_dir: &Path) -> Self {
+        let path = std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.to_owned());
+        Self { owner: Some(path.to_string_lossy().escape_debug().to_string()), ..Self::default() }
+    }
+
     /// The way to systemd; one that was restarted is found again.
     async fn bus(&self) -> UnitResult<Bus> {
         let mut kept = self.bus.lock().await;
@@ -53,43 +69,13 @@ impl Services {
         let begin = async {
             let bus = self.bus().await?;
             let loaded = bus.unit(unit).await?;
-            check(&bus, &loaded, unit).await?;
+            can_be_held(&loaded, unit).await?.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
+            self.bind(&bus, &loaded, unit).await?;
             open.await.map_err(|_| "its leash was not opened".to_owned())?;
             begin(&bus, &loaded, unit).await
         };
         let (opened, begun) = futures::join!(leash, timeout(within, begin));
         opened.and_then(|_| begun.unwrap_or_else(late).map_err(Trouble::Failed))
-    }
-
-    /// Stops a service in good order.
-    ///
-    /// # Errors
-    /// It still runs.
-    pub async fn stop(&self, unit: &str, within: Duration) -> Result<(), String> {
-        let stopped = async {
-            let bus = match self.bus().await {
-                // What has no processes does not run, whoever cannot be asked about it.
-                Err(_) if cgroup::of(unit).is_none() => return Ok(()),
-                other => other?,
-            };
-            // "done": it is down, and whoever comes after it waits for this.
-            let ended = bus.job(unit, Wanted::Down).await;
-            if ended.as_deref() == Ok("done") {
-                return Ok(());
-            }
-            let loaded = bus.unit(unit).await?;
-            // One that was never installed here, or not any more, has no job.
-            if ended.is_err() && loaded.unit.load_state().await.is_ok_and(|state| state == "not-found") {
-                return Ok(());
-            }
-            ended?;
-            match loaded.is_active().await? {
-                true => Err(format!("{unit} is {}", loaded.unit.active_state().await.map_err(said)?)),
-                false => Ok(()),
-            }
-        };
-        let late = |_| Err(format!("it did not stop within {within:?}"));
-        timeout(within, stopped).await.unwrap_or_else(late)
     }
 
     /// Asks how a service is.
@@ -99,84 +85,26 @@ impl Services {
     pub async fn ask(&self, unit: &str, within: Duration) -> Result<(), String> {
         let asked = async {
             let loaded = self.bus().await?.unit(unit).await?;
-            match loaded.unit.active_state().await.map_err(said)?.as_str() {
-                "active" | "reloading" => Ok(()),
-                other => {
-                    Err(format!("it is {other} ({})", how(&loaded, "it was stopped, or has ended by itself").await))
-                }
+            let state = loaded.unit.active_state().await.map_err(said)?;
+            if is_healthy(&state) {
+                return UnitResult::Ok(Ok(()));
             }
+            Ok(Err(format!("it is {state} ({})", how(&loaded, "it was stopped, or has ended by itself").await)))
         };
-        timeout(within, asked).await.unwrap_or_else(|_| Err("systemd did not answer".to_owned()))
-    }
-
-    /// Binds the services that packages of this node name, as far as they do not run, and sets those free that none names any more.
-    /// A takeover has no time for it.
-    ///
-    /// # Errors
-    /// What could not be done; it is done again at the start of each.
-    pub async fn prepare(&self, wanted: &BTreeSet<String>) -> Result<bool, String> {
-        let (mut before, bound) = (self.bound.lock().await, bond::all()?);
-        let outdated: Vec<&String> = bound.intersection(wanted).filter(|unit| !bond::is_current(unit)).collect();
-        if bound == *wanted && outdated.is_empty() {
-            before.clone_from(&bound);
-            // Read now, and not when one is to start.
-            for unit in wanted {
-                let _ = self.bus().await?.unit(unit).await;
-            }
-            return Ok(true);
-        }
-        let bus = self.bus().await?;
-        let (mut changed, mut now) = (!outdated.is_empty(), wanted.clone());
-        outdated.into_iter().try_for_each(|unit| bond::make(unit))?;
-        for unit in wanted.difference(&bound) {
-            let was_set_free = before.contains(unit);
-            // It would be stopped by that: an operator is told when the package is to start. Where somebody has set it free, that is
-            // what is wanted: it may run on another node.
-            if !was_set_free && bus.unit(unit).await?.is_active().await? {
-                now.remove(unit);
-                continue;
-            }
-            if was_set_free {
-                tracing::warn!(
-                    "somebody took away {}; {unit} is bound to its package again",
-                    bond::path(unit).display()
-                );
-            }
-            bond::make(unit)?;
-            changed = true;
-        }
-        for unit in bound.difference(wanted) {
-            bond::remove(unit)?;
-            changed = true;
-        }
-        let is_whole = now == *wanted;
-        *before = now;
-        if changed {
-            bus.manager.reload().await.map_err(said)?;
-        }
-        Ok(is_whole)
+        let answer = timeout(within, asked).await.unwrap_or_else(|_| Err("systemd did not answer".to_owned()));
+        // An outage of D-Bus is not a failure of the service. Its lease unit runs for exactly as long as it does.
+        answer.unwrap_or_else(|why| cgroup::of(&bond::lease_of(unit)).map(drop).ok_or(why))
     }
 }
 
-/// Whether it can be started under a lease, to which it is bound at the latest now.
-async fn check(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<()> {
-    let lease = bond::lease_of(unit);
-    let is_bound = async || Ok::<_, String>(loaded.unit.binds_to().await.map_err(said)?.contains(&lease));
-    // Asked all at once: each answer takes as long as the others together.
-    let (can_be_held, was_bound) = futures::join!(can_be_held(loaded, unit), is_bound());
-    can_be_held.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
-    if was_bound? {
-        return Ok(());
-    }
-    if loaded.is_active().await? {
-        return Err(format!("{unit} runs here already, without the package: `systemctl stop {unit}`"));
-    }
-    bond::make(unit)?;
-    bus.manager.reload().await.map_err(said)?;
-    match is_bound().await? {
-        true => Ok(()),
-        false => Err(format!("{} has no effect: see `systemctl cat {unit}`", bond::path(unit).display())),
-    }
+/// Whether an `ActiveState` means that the service runs.
+fn is_healthy(state: &str) -> bool {
+    matches!(state, "active" | "reloading" | "refreshing")
+}
+
+/// Runs file operations off the async runtime.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())
 }
 
 async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
@@ -203,30 +131,44 @@ pub async fn examine(unit: &str) -> Result<(), (String, String)> {
     let asked = |why: String| (why, "start the agent where systemd runs".to_owned());
     let bus = Bus::open().await.map_err(asked)?;
     let loaded = bus.unit(unit).await.map_err(asked)?;
-    can_be_held(&loaded, unit).await?;
-    let bound = loaded.unit.binds_to().await.map_err(said).map_err(asked)?;
-    if !bound.contains(&bond::lease_of(unit)) && loaded.is_active().await.map_err(asked)? {
-        return Err((format!("{unit} runs there already, without the package"), format!("`systemctl stop {unit}`")));
-    }
-    Ok(())
-}
-
-async fn can_be_held(loaded: &Loaded, unit: &str) -> Result<(), (String, String)> {
-    let unsaid = |error| (said(error), format!("see `systemctl status {unit}`"));
-    let of = &loaded.unit;
-    let (id, load_state, file_state) = futures::join!(of.id(), of.load_state(), of.unit_file_state());
-    let id = id.map_err(unsaid)?;
-    if id != unit {
-        return Err((format!("{unit} is another name of {id}"), format!("write unit = \"{id}\" in the package file")));
-    }
-    if load_state.map_err(unsaid)? != "loaded" {
-        return Err((format!("there is no {unit}"), format!("install it, see `systemctl status {unit}`")));
-    }
-    if file_state.is_ok_and(|state| state == "enabled") {
+    can_be_held(&loaded, unit).await.map_err(asked)??;
+    if bus.is_enabled(unit).await {
         let remedy = format!("`systemctl disable --now {unit}` on every node of the package");
         return Err((format!("{unit} is started at boot too"), remedy));
     }
-    Ok(())
+    if !loaded.is_bound(unit).await.map_err(asked)? && loaded.is_active().await.map_err(asked)? {
+        return Err((format!("{unit} runs there already, without the package"), format!("`systemctl stop {unit}`")));
+    }
+    inspect::active_trigger(&bus, unit).await.map_err(asked)?.map_or(Ok(()), Err)
+}
+
+/// The outer error means that systemd did not answer; the inner one is a problem and its remedy.
+async fn can_be_held(loaded: &Loaded, unit: &str) -> UnitResult<Result<(), (String, String)>> {
+    let (id, load_state) = futures::try_join!(loaded.unit.id(), loaded.unit.load_state()).map_err(said)?;
+    let id = match load_state.as_str() {
+        "not-found" => blocking(move || unit_with_alias(&id).unwrap_or(id)).await?,
+        _ => id,
+    };
+    Ok(match load_state.as_str() {
+        _ if id != unit => {
+            Err((format!("{unit} is another name of {id}"), format!("write unit = \"{id}\" in the package file")))
+        }
+        "loaded" => Ok(()),
+        "masked" => Err((format!("{unit} is masked"), format!("run `systemctl unmask {unit}`"))),
+        _ => Err((format!("there is no {unit}"), format!("install it, see `systemctl status {unit}`"))),
+    })
+}
+
+/// The installed unit that declares this alias. systemd knows an alias only while its unit is enabled.
+fn unit_with_alias(alias: &str) -> Option<String> {
+    let declares = |text: String| {
+        text.lines()
+            .filter_map(|line| line.strip_prefix("Alias="))
+            .flat_map(str::split_whitespace)
+            .any(|name| name == alias)
+    };
+    let mut files = std::fs::read_dir("/lib/systemd/system").ok()?.flatten();
+    files.find(|file| std::fs::read_to_string(file.path()).is_ok_and(declares))?.file_name().into_string().ok()
 }
 
 /// How it ended, as systemd has it, or else these words.
@@ -235,5 +177,16 @@ async fn how(loaded: &Loaded, otherwise: &str) -> String {
         (Ok(result), Ok(status)) if result == "exit-code" => format!("exit code {status}"),
         (Ok(result), _) if result != "success" => result,
         (_, _) => otherwise.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_unit_is_healthy_while_it_reloads_or_refreshes_its_mounts() {
+        assert!(["active", "reloading", "refreshing"].into_iter().all(super::is_healthy));
+        assert!(
+            !["inactive", "failed", "activating", "deactivating", "maintenance"].into_iter().any(super::is_healthy)
+        );
     }
 }

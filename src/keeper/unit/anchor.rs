@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode, Stdio};
 use nix::fcntl::OFlag;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, poll};
-use nix::sys::signal::{Signal, raise};
+use nix::sys::signal::{SigSet, Signal, raise};
 use nix::unistd::{pause, pipe2};
 
 use super::line;
@@ -32,6 +32,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
             pause();
         }
     };
+    stop_on_sigterm(unit.clone());
     let socket = line(&unit.to_string_lossy());
     if let Err(error) = hold(&socket) {
         println!("pkgctl: {}: {error}", socket.display());
@@ -42,11 +43,23 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     match how(&unit) {
         Some(Exit::Code(code)) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
         Some(Exit::Signal(number)) => {
+            let _ = SigSet::from(Signal::SIGTERM).thread_unblock();
             let _ = Signal::try_from(number).map(raise);
             ExitCode::FAILURE
         }
         None => ExitCode::FAILURE,
     }
+}
+
+/// A keeper that stops without an agent sends SIGTERM. Exiting at once would close the pipe and kill the service.
+fn stop_on_sigterm(unit: OsString) {
+    let term = SigSet::from(Signal::SIGTERM);
+    let _ = term.thread_block();
+    std::thread::spawn(move || {
+        let _ = term.wait();
+        let _ = Command::new("systemctl").args(["stop", "--"]).arg(unit).status();
+        std::process::exit(0);
+    });
 }
 
 /// How the service's main process has ended, if systemd says so soon.

@@ -17,8 +17,9 @@ pub fn of(unit: &str) -> Option<PathBuf> {
 }
 
 fn below(directory: &Path, unit: &str, depth: usize) -> Option<PathBuf> {
-    let here = directory.join(unit);
-    if here.is_dir() {
+    // systemd prefixes an underscore to names that could clash with a controller's files, and to names that begin with one.
+    let names = [Some(unit.to_owned()).filter(|_| !unit.starts_with('_')), Some(format!("_{unit}"))];
+    if let Some(here) = names.into_iter().flatten().map(|name| directory.join(name)).find(|path| path.is_dir()) {
         return Some(here);
     }
     let deeper = depth.checked_sub(1)?;
@@ -55,5 +56,14 @@ mod tests {
         assert_eq!(below(root.path(), "a@b.service", DEPTH_MAX).as_deref(), Some(service.as_path()));
         assert_eq!(below(root.path(), "b.service", DEPTH_MAX), None);
         assert_eq!(processes(&service), [12, 13, 14].map(Pid::from_raw));
+    }
+
+    #[test]
+    fn an_escaped_name_is_found_and_not_confused_with_another_unit() {
+        let root = tempfile::tempdir().unwrap();
+        let escaped = root.path().join("_memory.service");
+        fs::create_dir(&escaped).unwrap();
+        assert_eq!(below(root.path(), "memory.service", DEPTH_MAX), Some(escaped));
+        assert_eq!(below(root.path(), "_memory.service", DEPTH_MAX), None);
     }
 }

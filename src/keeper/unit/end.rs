@@ -7,9 +7,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use nix::poll::{PollTimeout, poll};
+use nix::sys::signal::Signal;
 
 use super::cgroup;
-use crate::host::process::Process;
+use super::tag::Tag;
+use crate::host::process::signal_all;
+use crate::host::units::bond::Binding;
 
 const LOOK_EVERY_MS: u16 = 2;
 /// Looks at an empty cgroup after which nothing more is expected in it: a fifth of a second.
@@ -23,10 +26,21 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         eprintln!("pkgctl end is started by systemd, not by people; nothing was done");
         return ExitCode::from(2);
     };
-    let Some(cgroup) = cgroup::of(&unit.to_string_lossy()) else { return ExitCode::SUCCESS };
+    let unit = unit.to_string_lossy();
+    let binding = Binding::of(&unit).unwrap_or_default();
+    if binding.unfenced {
+        return ExitCode::SUCCESS;
+    }
+    let cgroup = cgroup::of(&unit);
     let (mut looks, mut empty) = (0, 0);
-    while cgroup.is_dir() && empty < EMPTY_LOOKS && looks < LOOKS_MAX {
-        let left = kill(&cgroup);
+    while empty < EMPTY_LOOKS && looks < LOOKS_MAX {
+        let in_cgroup = cgroup.as_deref().filter(|cgroup| cgroup.is_dir()).map(kill);
+        let tagged = binding.tag.map(Tag::processes).unwrap_or_default();
+        signal_all(&tagged, Signal::SIGKILL);
+        if in_cgroup.is_none() && tagged.is_empty() {
+            break;
+        }
+        let left = in_cgroup.unwrap_or(0) + tagged.len();
         empty = if left == 0 { empty + 1 } else { 0 };
         looks += 1;
         let _ = poll(&mut [], PollTimeout::from(LOOK_EVERY_MS));
@@ -42,9 +56,7 @@ fn kill(cgroup: &Path) -> usize {
     }
     // Kernels before 5.14, and cgroups of version 1, know no kill at once.
     if fs::write(cgroup.join("cgroup.kill"), "1").is_err() {
-        for process in left.iter().filter_map(|pid| Process::open(*pid).ok()) {
-            let _ = process.kill();
-        }
+        signal_all(&left, Signal::SIGKILL);
     }
     left.len()
 }

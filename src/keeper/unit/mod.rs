@@ -12,11 +12,14 @@
 //! lease's last command kills until the service's cgroup is gone.
 //!
 //! - `anchor`: the process in the leash. `tie`: that of the service's lease. `end`: the lease's last command.
-//! - `cgroup`: which processes a service has.
+//! - `cgroup`: which processes a service has. `tag`: those that have left its cgroup.
+//!
+//! An `unfenced` service is not killed: PID 1 stops it gracefully when its lease ends.
 
 mod anchor;
 pub mod cgroup;
 mod end;
+pub(crate) mod tag;
 mod tie;
 
 use std::path::{Path, PathBuf};

@@ -13,19 +13,25 @@ use std::process::ExitCode;
 use nix::errno::Errno;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, getpgid, getpgrp, getpid};
 
+use super::tag::{Tag, Tracker};
 use super::{cgroup, line};
 use crate::host::packets::{Packets, Wait};
-use crate::host::process::Process;
+use crate::host::process::{Process, signal_all};
 use crate::host::sched;
 use crate::host::systemd::Systemd;
+use crate::host::units::bond::Binding;
 
 /// fcntl(2): with which signal the owner of a descriptor is told. The libc crate does not have it.
 const F_SETSIG: libc::c_int = 10;
 /// Time between two looks for new process groups, while there is none yet and later.
 const LOOK_SOON_MS: u16 = 5;
 const LOOK_EVERY_MS: u16 = 100;
+/// A oneshot unit may never have a process; the short interval is used for two seconds at most.
+const SOON_LOOKS_MAX: u64 = 400;
 /// How long an anchor may take to listen.
 const LISTENS_WITHIN_MS: u16 = 2000;
 
@@ -52,7 +58,8 @@ fn lease(unit: &str) -> io::Result<()> {
     let line = Packets::from_fd(OwnedFd::from(reach(&line(unit))?));
     let packet = line.receive(Wait::Forever)?.ok_or(Errno::EPIPE)?;
     let pipe = packet.fds.into_iter().next().ok_or(Errno::EBADMSG)?;
-    let mut ties = Ties { pipe, of: BTreeMap::new() };
+    let binding = Binding::of(unit).unwrap_or_default();
+    let mut ties = Ties { pipe, of: BTreeMap::new(), tagged: binding.tag.map(Tracker::new) };
     let _own = ties.tie(getpid().as_raw())?;
     // A pipe that was closed before signals nobody.
     if ties.is_closed() {
@@ -64,15 +71,36 @@ fn lease(unit: &str) -> io::Result<()> {
     let _ = sched::prefer_fifo(sched::HANDS_PRIORITY);
     let _ = sched::protect_from_oom();
     let _ = sched::lock_memory();
-    let mut found = None;
-    loop {
+    if binding.unfenced {
+        // Only this process dies with the lease, and systemd then stops the service.
+        return line.receive(Wait::Forever).map(drop).map_err(io::Error::from);
+    }
+    follow(unit, binding.tag, &mut ties, &line)
+}
+
+/// Ties the service's processes until the lease ends, or until the service has stopped and none of them remains.
+fn follow(unit: &str, tag: Option<Tag>, ties: &mut Ties, line: &Packets) -> io::Result<()> {
+    let term = SigSet::from(Signal::SIGTERM);
+    term.thread_block()?;
+    let stop_request = SignalFd::with_flags(&term, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+    let remaining = || tag.map(Tag::processes).unwrap_or_default();
+    let (mut found, mut is_stopping) = (None, false);
+    for looks in 0_u64.. {
         ties.look(unit, &mut found);
-        let pause = if ties.of.is_empty() { LOOK_SOON_MS } else { LOOK_EVERY_MS };
-        let mut fds = [PollFd::new(line.as_fd(), PollFlags::POLLIN)];
-        if poll(&mut fds, PollTimeout::from(pause)).is_ok_and(|ready| ready > 0) {
-            return Ok(());
+        let is_starting = ties.of.is_empty() && looks < SOON_LOOKS_MAX;
+        let pause = if is_starting { LOOK_SOON_MS } else { LOOK_EVERY_MS };
+        let mut fds = [line.as_fd(), stop_request.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        let _ = poll(&mut fds, PollTimeout::from(pause));
+        if stop_request.read_signal()?.is_some() {
+            // systemd has stopped the service, but has not signalled processes outside its cgroup.
+            signal_all(&remaining(), Signal::SIGTERM);
+            is_stopping = true;
+        }
+        if fds[0].any() == Some(true) || (is_stopping && remaining().is_empty()) {
+            break;
         }
     }
+    Ok(())
 }
 
 /// The anchor's end of the line. Its leash is open before the anchor listens: on a busy machine PID 1 may be sooner.
@@ -93,6 +121,8 @@ struct Ties {
     pipe: OwnedFd,
     /// By process group.
     of: BTreeMap<i32, File>,
+    /// Follows processes that leave the cgroup.
+    tagged: Option<Tracker>,
 }
 
 impl Ties {
@@ -101,7 +131,10 @@ impl Ties {
         if found.as_ref().is_none_or(|cgroup| !cgroup.is_dir()) {
             *found = cgroup::of(unit);
         }
-        let processes = found.as_deref().map(cgroup::processes).unwrap_or_default();
+        let mut processes = found.as_deref().map(cgroup::processes).unwrap_or_default();
+        if let Some(tagged) = &mut self.tagged {
+            processes = tagged.update(&processes).iter().copied().collect();
+        }
         let mut here = BTreeMap::new();
         for pid in processes {
             // Held while it is asked and tied, so that its number means no other.

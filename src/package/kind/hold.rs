@@ -33,6 +33,11 @@ impl<'s> Hold<'s> {
         }
     }
 
+    /// The name of the unit, if it is a systemd service.
+    pub(crate) fn unit(self) -> Option<&'s str> {
+        if let Hold::Unit(service) = self { Some(&service.unit) } else { None }
+    }
+
     /// What is still going on when a start is late, where that is something to look at.
     pub fn starting(self) -> Option<String> {
         match self {

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
 
-use self::not_here::NOT_HERE;
-use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
+use self::not_here::{ALLOWED_IF_UNFENCED, NOT_HERE};
+use super::verbs::{RESTART_WINDOW, RESTARTS, UNFENCED, Verb, Verbs, read_restarts, restart_values, unfenced_value};
 use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec};
 use crate::package::file::keys::kind_of;
 use crate::package::file::{Diagnostics, Keys};
@@ -40,6 +40,7 @@ pub static SCHEMA: Schema = Schema {
         ),
         RESTARTS,
         RESTART_WINDOW,
+        UNFENCED,
     ],
     has_processes: true,
     asks_itself: true,
@@ -65,6 +66,9 @@ pub struct OcfResource {
     pub restarts: u32,
     /// The sliding window in which restarts are counted.
     pub restart_window: Millis,
+    /// The operator accepts that the service can outlive the lease.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unfenced: bool,
 }
 
 impl OcfResource {
@@ -86,6 +90,7 @@ impl Spec for OcfResource {
             values.push(("parameters", table.into()));
         }
         values.extend(restart_values(self.restarts, self.restart_window));
+        values.extend(unfenced_value(self.unfenced));
         values
     }
 
@@ -98,7 +103,7 @@ impl Spec for OcfResource {
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
-        Guarantee::Kernel
+        if self.unfenced { Guarantee::Nothing } else { Guarantee::Kernel }
     }
 
     fn passed_on(&self) -> Vec<&str> {
@@ -144,6 +149,13 @@ impl Verbs for OcfResource {
         Some(STATE)
     }
 
+    /// The lease kills a container together with its monitor, so Podman lists it as running and refuses to replace it.
+    fn recovery_command(&self, resource: &str) -> Option<Vec<String>> {
+        let container = self.parameters.get("name").map_or(resource, String::as_str);
+        let command = ["podman", "stop", "--ignore", "--time", "0", "--", container];
+        (self.halves().1 == "podman").then(|| command.map(str::to_owned).to_vec())
+    }
+
     fn trouble(&self, verb: Verb, code: Option<i32>) -> Option<String> {
         let words = match (verb, code) {
             (_, Some(0)) | (Verb::Ask, Some(8)) => return None,
@@ -179,13 +191,14 @@ impl Verbs for OcfResource {
 
 /// Reads an ocf resource; none when something was reported.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<OcfResource> {
-    let agent = agent(keys, report);
+    let unfenced = keys.truth(UNFENCED.key, false, report);
+    let agent = agent(keys, unfenced, report);
     let parameters = parameters(keys, report);
     let (restarts, restart_window) = read_restarts(keys, report);
-    Some(OcfResource { agent: agent?, parameters, restarts, restart_window })
+    Some(OcfResource { agent: agent?, parameters, restarts, restart_window, unfenced })
 }
 
-fn agent(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
+fn agent(keys: &Keys<'_>, unfenced: bool, report: &mut Diagnostics) -> Option<String> {
     let given = keys.need_text("agent", AGENT, report)?;
     let text = *given.get_ref();
     // As pcs and crmsh write it: ocf:heartbeat:nginx, and ocf::heartbeat:nginx before.
@@ -199,7 +212,8 @@ fn agent(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     match short.split_once(':') {
         Some((provider, agent)) if is_word(provider) && is_word(agent) => {
             let name = format!("{provider}:{agent}");
-            if let Some((_, why)) = NOT_HERE.iter().find(|(refused, _)| *refused == name) {
+            let is_accepted = unfenced && ALLOWED_IF_UNFENCED.contains(&name.as_str());
+            if let Some((_, why)) = NOT_HERE.iter().find(|(refused, _)| *refused == name && !is_accepted) {
                 report.add(given.span(), format!("{} is of no use here", quoted(text)), *why);
                 return None;
             }

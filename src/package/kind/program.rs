@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
 
+use super::verbs::{UNFENCED, unfenced_value};
 use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec, mask_arguments};
 use crate::package::file::keys::{kind_of, text};
 use crate::package::file::{At, Diagnostics, Keys};
@@ -40,6 +41,7 @@ pub static SCHEMA: Schema = Schema {
             "the sliding window in which restarts are counted",
         )
         .live(),
+        UNFENCED,
     ],
     has_processes: true,
     asks_itself: false,
@@ -66,6 +68,9 @@ pub struct ProgramResource {
     pub restarts: u32,
     /// The sliding window in which restarts are counted.
     pub restart_window: Millis,
+    /// The operator accepts that the service can outlive the lease.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unfenced: bool,
 }
 
 impl Spec for ProgramResource {
@@ -86,6 +91,7 @@ impl Spec for ProgramResource {
         values.push(("stop_signal", signal::word(self.stop_signal).into()));
         values.push(("restarts", i64::from(self.restarts).into()));
         values.push(("restart_window", self.restart_window.to_string().into()));
+        values.extend(unfenced_value(self.unfenced));
         values
     }
 
@@ -101,7 +107,7 @@ impl Spec for ProgramResource {
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
-        Guarantee::Kernel
+        if self.unfenced { Guarantee::Nothing } else { Guarantee::Kernel }
     }
 
     fn passed_on(&self) -> Vec<&str> {
@@ -139,6 +145,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ProgramResource
     let restarts = keys.number("restarts", RESTARTS_DEFAULT, 0..=RESTARTS_MAX, report);
     let window = RESTART_WINDOW_MIN..=RESTART_WINDOW_MAX;
     let restart_window = keys.duration("restart_window", RESTART_WINDOW_DEFAULT, window, report);
+    let unfenced = keys.truth(UNFENCED.key, false, report);
     Some(ProgramResource {
         command: command?,
         user,
@@ -147,6 +154,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ProgramResource
         stop_signal,
         restarts,
         restart_window,
+        unfenced,
     })
 }
 

@@ -37,6 +37,11 @@ pub trait Verbs: Debug + Send + Sync {
         None
     }
 
+    /// A command that runs before each start to repair state that a kill leaves behind and the stop command does not remove.
+    fn recovery_command(&self, _resource: &str) -> Option<Vec<String>> {
+        None
+    }
+
     /// What is wrong, by the exit code of such a command; none if it did as it was asked or is as it should be.
     fn trouble(&self, verb: Verb, code: Option<i32>) -> Option<String>;
 
@@ -67,6 +72,19 @@ pub(super) const RESTART_WINDOW: Field = Field::new(
     "the sliding window in which restarts are counted",
 )
 .live();
+
+/// Accepts that the lease cannot end a resource's processes.
+pub(super) const UNFENCED: Field = Field::new(
+    "unfenced",
+    "true or false",
+    "`false`",
+    "accept that the service can outlive the lease; its guarantee is `none`",
+);
+
+/// The key is omitted when false, so that earlier releases can read the file.
+pub(super) fn unfenced_value(unfenced: bool) -> Option<(&'static str, Value)> {
+    unfenced.then(|| (UNFENCED.key, true.into()))
+}
 
 pub(super) fn read_restarts(keys: &Keys<'_>, report: &mut Diagnostics) -> (u32, Millis) {
     let restarts = keys.number("restarts", RESTARTS_DEFAULT, 0..=RESTARTS_MAX, report);

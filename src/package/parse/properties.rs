@@ -55,9 +55,9 @@ fn program() -> impl Strategy<Value = Kind> {
     let variable = "[a-zA-Z_][a-zA-Z0-9_]{0,20}".prop_filter("kept", |v| !v.starts_with(program::OWN_PREFIX));
     let environment = prop::collection::btree_map(variable, text(), 0..4);
     let signal = (1..=64).prop_filter_map("ends a program", by_number);
-    let window = millis(program::RESTART_WINDOW_MIN, program::RESTART_WINDOW_MAX);
-    let parts = (command, user, directory, environment, signal, 0..=program::RESTARTS_MAX, window);
-    parts.prop_map(|((path, mut rest), user, working_directory, environment, stop_signal, restarts, restart_window)| {
+    let parts = (command, user, directory, environment, signal, restarts());
+    parts.prop_map(|((path, mut rest), user, working_directory, environment, stop_signal, limits)| {
+        let (restarts, restart_window, unfenced) = limits;
         rest.insert(0, format!("/{path}x"));
         let command = rest;
         let (user, environment): (_, BTreeMap<String, String>) = (user, environment);
@@ -69,6 +69,7 @@ fn program() -> impl Strategy<Value = Kind> {
             stop_signal,
             restarts,
             restart_window,
+            unfenced,
         })
     })
 }
@@ -89,27 +90,31 @@ fn filesystem() -> impl Strategy<Value = Kind> {
     )
 }
 
-fn restarts() -> impl Strategy<Value = (u32, Millis)> {
-    (0..=program::RESTARTS_MAX, millis(program::RESTART_WINDOW_MIN, program::RESTART_WINDOW_MAX))
+fn restarts() -> impl Strategy<Value = (u32, Millis, bool)> {
+    (0..=program::RESTARTS_MAX, millis(program::RESTART_WINDOW_MIN, program::RESTART_WINDOW_MAX), any::<bool>())
 }
 
 fn script() -> impl Strategy<Value = Kind> {
-    ("(/[a-z0-9.]{1,10}){1,3}", restarts()).prop_map(|(script, (restarts, restart_window))| {
-        Kind::Script(ScriptResource { script, restarts, restart_window })
+    ("(/[a-z0-9.]{1,10}){1,3}", restarts()).prop_map(|(script, (restarts, restart_window, unfenced))| {
+        Kind::Script(ScriptResource { script, restarts, restart_window, unfenced })
     })
 }
 
 fn ocf() -> impl Strategy<Value = Kind> {
     let parameters = prop::collection::btree_map("[a-zA-Z][a-zA-Z0-9_]{0,15}", "[^\0]{0,20}", 0..4);
-    ("heartbeat:[a-z]{1,7}0", parameters, restarts()).prop_map(|(agent, parameters, (restarts, restart_window))| {
-        Kind::Ocf(OcfResource { agent, parameters, restarts, restart_window })
-    })
+    ("heartbeat:[a-z]{1,7}0", parameters, restarts()).prop_map(
+        |(agent, parameters, (restarts, restart_window, unfenced))| {
+            Kind::Ocf(OcfResource { agent, parameters, restarts, restart_window, unfenced })
+        },
+    )
 }
 
 fn systemd() -> impl Strategy<Value = Kind> {
-    ("[a-z][a-z0-9:_.-]{0,15}(@[a-z0-9-]{1,10})?0", restarts()).prop_map(|(name, (restarts, restart_window))| {
-        Kind::Systemd(SystemdResource { unit: format!("{name}.service"), restarts, restart_window })
-    })
+    ("[a-z][a-z0-9:_.-]{0,15}(@[a-z0-9-]{1,10})?0", restarts()).prop_map(
+        |(name, (restarts, restart_window, unfenced))| {
+            Kind::Systemd(SystemdResource { unit: format!("{name}.service"), restarts, restart_window, unfenced })
+        },
+    )
 }
 
 fn volume_group() -> impl Strategy<Value = Kind> {

@@ -35,10 +35,11 @@ const UNITS: &str = "/etc/systemd/system";
 /// Where distributions' packages have theirs.
 const UNITS_OF_PACKAGES: [&str; 2] = ["/usr/lib/systemd/system", "/lib/systemd/system"];
 const CONFIG_TEMPLATE: &str = include_str!("../../../conf/agent.toml");
-const UNIT_FILES: [(&str, &str); 3] = [
+const UNIT_FILES: [(&str, &str); 4] = [
     ("pkgctl-keeper.service", include_str!("../../../systemd/pkgctl-keeper.service")),
     ("pkgctl-agent.service", include_str!("../../../systemd/pkgctl-agent.service")),
     ("pkgctl-lease@.service", include_str!("../../../systemd/pkgctl-lease@.service")),
+    ("pkgctl-shutdown.service", include_str!("../../../systemd/pkgctl-shutdown.service")),
 ];
 
 /// What was done, for machines.

@@ -9,6 +9,7 @@ use super::{Done, PROGRAM, UNIT_FILES, UNITS, UNITS_OF_PACKAGES, needrestart, sa
 use crate::cli::args::Args;
 use crate::cli::exit::Failed;
 use crate::config::Places;
+use crate::host::units::bond;
 use crate::service::removal::Record;
 
 /// What is left for whoever comes back, or looks why it went wrong.
@@ -31,6 +32,8 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     }
     if Path::new(UNITS).join(first).exists() {
         systemctl(&[&["disable", "--quiet", "--now", "pkgctl-agent.service", "pkgctl-keeper.service"]])?;
+        // A pattern, because earlier releases did not install this unit.
+        systemctl(&[&["stop", "pkgctl-shutdown.*"]])?;
     }
     let units = UNIT_FILES.iter().map(|(name, _)| Path::new(UNITS).join(name));
     let shared_dir = Path::new(shared::DIR);
@@ -38,6 +41,8 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     for path in units.chain(shared::paths(shared_dir)).chain([needrestart::PATH.into(), PROGRAM.into()]) {
         removed.extend(gone(&path)?.then_some(path));
     }
+    // Without the lease unit, a bound service could never start again.
+    bond::all().and_then(|bound| bound.keys().try_for_each(|unit| bond::remove(unit))).map_err(Failed::outcome)?;
     shared::remove_empty(shared_dir);
     systemctl(&[&["daemon-reload"]])?;
     if !args.json {

@@ -53,6 +53,24 @@ fn unenforced() -> (Log, Token) {
 }
 
 #[test]
+fn a_reported_escape_lowers_the_guarantee_and_the_takeover_waits_even_if_it_is_withdrawn() {
+    use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
+    let mut log = Log::three();
+    log.run();
+    log.say(Command::SetFence { node: node_name(0), device: device() });
+    let (token, node) = (log.assign(0), log.nodes[0]);
+    let resource = log.state.packages[&p1()].definition.resources[1].clone();
+    let hazard = Hazard { class: HazardClass::Uncontained, resource: resource.name.clone(), message: "escaped".into() };
+    for (hazards, guarantee) in [([hazard].into(), "none"), ([].into(), "kernel")] {
+        let report = ContainmentReport { hazards, ..ContainmentReport::default() };
+        assert_eq!(log.say(Command::ReportContainment { package: p1(), node, report }), Reply::Done);
+        assert_eq!(log.state.guarantee(&log.state.packages[&p1()], &resource).word(), guarantee);
+        let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
+        assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
+    }
+}
+
+#[test]
 fn the_entry_that_ends_the_session_begins_the_wait_and_moves_nothing_that_must_wait() {
     let (mut log, token) = unenforced();
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);

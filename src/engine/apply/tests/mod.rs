@@ -83,6 +83,7 @@ pub(super) fn package(name: &str, address: &str, nodes: &[usize]) -> Package {
         stop_signal: 15,
         restarts: 1,
         restart_window: Millis(1000),
+        unfenced: false,
     };
     let ip = IpResource { address: address.parse().unwrap(), prefix: 24, device: "eth0".into() };
     Package {

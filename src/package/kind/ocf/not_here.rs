@@ -3,6 +3,9 @@
 //! What an agent starts ends with its leash. What it has the kernel or another daemon do would outlast the lease, and there is
 //! no Pacemaker here that promotes one of several nodes or reads its attributes.
 
+/// Refused agents that `unfenced = true` admits.
+pub(super) const ALLOWED_IF_UNFENCED: [&str; 2] = ["heartbeat:docker", "heartbeat:docker-compose"];
+
 /// By `PROVIDER:TYPE`.
 pub const NOT_HERE: &[(&str, &str)] = &[
     (
@@ -26,10 +29,10 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ),
     ("heartbeat:crypt", "its device outlasts the lease; open it at boot on every node"),
     ("heartbeat:CTDB", "it is a cluster of its own"),
-    ("heartbeat:docker", "dockerd starts its container, and outlasts the lease; use heartbeat:podman"),
+    ("heartbeat:docker", "dockerd runs the container outside the lease; use heartbeat:podman, or set unfenced = true"),
     (
         "heartbeat:docker-compose",
-        "dockerd starts its containers, and outlasts the lease; use heartbeat:podman for each",
+        "dockerd runs the containers outside the lease; use heartbeat:podman for each, or set unfenced = true",
     ),
     (
         "heartbeat:ethmonitor",

@@ -1,0 +1,190 @@
+//! Starts and stops a resource while tracking it as an instance, and cleans up whatever its leash did not end.
+
+use std::time::Duration;
+
+use openraft::AsyncRuntime;
+
+use super::ops::Hands;
+use super::platform::Platform;
+use crate::engine::containment::HazardClass;
+use crate::engine::event::FORCED;
+use crate::engine::{NodeId, State};
+use crate::package::PackageName;
+use crate::package::kind::{Hold, Verb};
+use crate::raft::Consensus;
+use crate::resource::inspector::Inspector;
+use crate::resource::instance::{Instance, service_unit};
+use crate::resource::{self, Place, Target, Trouble, verbs};
+
+/// A start waits up to 2.5 s for standbys to report on a new package, or to notice that a copy was stopped.
+const STANDBY_POLLS: u32 = 50;
+const STANDBY_POLL_EVERY: Duration = Duration::from_millis(50);
+
+impl<P: Platform> Hands<P> {
+    /// Starts a resource, unless it must be contained and its service already runs elsewhere.
+    pub(super) async fn start(
+        &self,
+        consensus: &Consensus<P::Rt, P::Peers>,
+        target: &Target,
+    ) -> Result<String, Trouble> {
+        let Some(inspector) = self.inspector_for(target) else { return resource::start(self, target).await };
+        let (instances, place, asked) = (inspector.instances(), target.place(), self.platform.now());
+        let must_be_contained = consensus.read(|state| state.requires_containment(&target.package, &target.resource));
+        self.finish_previous(inspector, &place).await?;
+        if must_be_contained && service_unit(&target.resource).is_some() {
+            verify_standbys::<P>(consensus, target).await?;
+        }
+        // The supervisor has given up by then, and may already have stopped the resource.
+        if self.platform.now().since(asked) >= target.resource.start_timeout.duration() {
+            return Err(Trouble::Failed("the previous run was still being stopped".to_owned()));
+        }
+        if let Some(unit) = target.resource.kind.hold().unit() {
+            inspector.set_unfenced(unit, target.resource.is_unfenced());
+        }
+        let new = Instance::new(place.clone(), target.node.clone(), target.resource.clone(), must_be_contained);
+        let new = Instance { began_us: Some(inspector.now_us()), ..new };
+        instances.with(|all| all.entry(place.clone()).or_insert(new).operation = Some(Verb::Start));
+        let result = resource::start(self, target).await;
+        let problem = instances.update(&place, |instance| {
+            instance.operation.take_if(|verb| *verb == Verb::Start);
+            instance.started_us = instance.started_us.or(result.is_ok().then(|| inspector.now_us()));
+            instance.start_problem().filter(|_| must_be_contained)
+        });
+        match (result, problem.flatten()) {
+            (Err(Trouble::Failed(why)), Some(problem)) => Err(Trouble::Failed(format!("{problem} ({why})"))),
+            (result, _) => result,
+        }
+    }
+
+    /// Stops a resource, including any part of it that runs outside the lease.
+    pub(super) async fn stop(&self, target: &Target) -> Result<String, Trouble> {
+        let Some(inspector) = self.inspector_for(target) else { return resource::stop(self, target).await };
+        let (instances, place) = (inspector.instances(), target.place());
+        let _exclusive = instances.cleanup_lock(&place.package).lock_owned().await;
+        let instance = instances.update(&place, |instance| {
+            (instance.operation, instance.resource.stop_timeout) = (Some(Verb::Stop), target.resource.stop_timeout);
+            instance.clone()
+        });
+        let stopped = async {
+            let Some(instance) = instance.filter(|instance| !instance.is_verified()) else {
+                return resource::stop(self, target).await;
+            };
+            let (instance, was_open) = reinspect(inspector, instance).await;
+            let detail = resource::stop(self, target).await?;
+            // A stop command needs the leash, and reports a detail only if it did not complete.
+            let forced = self.clean_up(inspector, instance, !was_open || !detail.is_empty()).await?;
+            Ok(forced.unwrap_or(detail))
+        };
+        let result = stopped.await;
+        match result {
+            Ok(_) => drop(instances.with(|all| all.remove(&place))),
+            Err(_) => drop(instances.update(&place, |instance| instance.operation = None)),
+        }
+        result
+    }
+
+    /// Cleans up after the package's resources that ended without a stop: by an exit, or with the lease.
+    pub(super) async fn finish_ended(&self, package: &PackageName) -> Result<(), Trouble> {
+        let Some(inspector) = self.platform.inspector() else { return Ok(()) };
+        self.finish(inspector, package, |_| true).await.map(drop)
+    }
+
+    /// Cleans up before a start. A program that escaped and then exited fails here, because a restart would repeat that.
+    async fn finish_previous(&self, inspector: &dyn Inspector, place: &Place) -> Result<(), Trouble> {
+        let is_previous = |other: &Place| other.resource == place.resource || other.token != place.token;
+        let finished = self.finish(inspector, &place.package, is_previous).await?;
+        let rejected = finished.iter().find(|old| old.place == *place && old.is_on_probation(inspector.now_us()));
+        rejected.and_then(Instance::escape).map_or(Ok(()), |why| Err(Trouble::Failed(why)))
+    }
+
+    /// Cleans up and removes the selected instances whose leash has ended, in reverse start order.
+    async fn finish(
+        &self,
+        inspector: &dyn Inspector,
+        package: &PackageName,
+        selects: impl Fn(&Place) -> bool,
+    ) -> Result<Vec<Instance>, Trouble> {
+        let instances = inspector.instances();
+        let _exclusive = instances.cleanup_lock(package).lock_owned().await;
+        let mut idle =
+            instances.select(|one| one.place.package == *package && one.operation.is_none() && selects(&one.place));
+        idle.sort_by_key(|instance| std::cmp::Reverse(instance.began_us));
+        let mut finished = Vec::new();
+        for instance in idle {
+            if inspector.is_leash_open(&instance).await {
+                continue;
+            }
+            let instance = if instance.is_verified() { instance } else { reinspect(inspector, instance).await.0 };
+            if instance.outlives_leash() {
+                let (name, why) = (&instance.resource.name, instance.escape().unwrap_or("it is unfenced".to_owned()));
+                self.platform.log_line(package, &format!("{name}: stopping the service after its leash ended; {why}"));
+                let forced = self.clean_up(inspector, instance.clone(), true).await?;
+                forced.inspect(|forced| self.platform.log_line(package, &format!("{name}: {forced}")));
+            }
+            instances.with(|all| all.remove(&instance.place));
+            finished.push(instance);
+        }
+        Ok(finished)
+    }
+
+    /// Stops whatever outlives the leash. Returns a description if that needed force.
+    async fn clean_up(
+        &self,
+        inspector: &dyn Inspector,
+        instance: Instance,
+        owes_stop: bool,
+    ) -> Result<Option<String>, Trouble> {
+        if !instance.outlives_leash() {
+            return Ok(None);
+        }
+        let mut failure = None;
+        if let (Hold::Verbs(commands), true, Some(_)) = (instance.resource.kind.hold(), owes_stop, instance.leash) {
+            match verbs::stop_without_lease(self, &instance.target(), commands).await {
+                Err(Trouble::Failed(why)) => failure = Some(why),
+                other => other?,
+            }
+        }
+        // Only the stop command can end an unfenced service, so a switchover waits until it has succeeded.
+        let is_planned = instance.operation == Some(Verb::Stop) && instance.started_us.is_some();
+        if let Some(why) = failure.take_if(|_| is_planned && instance.resource.is_unfenced()) {
+            return Err(Trouble::Failed(why));
+        }
+        let killed = inspector.stop_escaped(instance).await.map_err(Trouble::Failed)?;
+        let why = failure.or(killed.then(|| "processes outside the lease ignored SIGTERM".to_owned()));
+        Ok(why.map(|why| format!("{FORCED}{why}")))
+    }
+
+    fn inspector_for(&self, target: &Target) -> Option<&dyn Inspector> {
+        self.platform.inspector().filter(|_| target.resource.has_leased_processes())
+    }
+}
+
+/// The instance with fresh evidence, and whether its leash is open. If the inspection fails, the old evidence is used.
+async fn reinspect(inspector: &dyn Inspector, instance: Instance) -> (Instance, bool) {
+    let inspection = inspector.inspect(vec![instance.clone()], Vec::new()).await;
+    let Some((_, seen)) = inspection.ok().and_then(|mut all| all.observations.pop()) else { return (instance, false) };
+    let is_open = seen.is_leash_open;
+    (inspector.instances().observe(&instance, seen, inspector.now_us()).unwrap_or(instance), is_open)
+}
+
+/// Fails if a node reports that it runs the service without the package.
+async fn verify_standbys<P: Platform>(consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Result<(), Trouble> {
+    let duplicate = |state: &State| {
+        let mut hazards = state.hazards(&target.package).filter(|(_, hazard)| hazard.resource == target.resource.name);
+        let (node, hazard) = hazards.find(|(_, hazard)| hazard.class == HazardClass::Duplicate)?;
+        Some(format!("on {}, {}", state.name_of(node), hazard.message))
+    };
+    let have_all_reported = |state: &State| {
+        let names = state.packages.get(&target.package).into_iter().flat_map(|entry| &entry.definition.nodes);
+        let is_done =
+            |id: NodeId| state.session_of(id).is_none() || state.containment_report(&target.package, id).is_some();
+        names.filter_map(|name| state.node_named(name)).all(is_done)
+    };
+    for _ in 0..STANDBY_POLLS {
+        if consensus.read(|state| have_all_reported(state) && duplicate(state).is_none()) {
+            break;
+        }
+        P::Rt::sleep(STANDBY_POLL_EVERY).await;
+    }
+    consensus.read(duplicate).map_or(Ok(()), |why| Err(Trouble::Failed(why)))
+}

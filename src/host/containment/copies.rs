@@ -1,0 +1,62 @@
+//! Finds a package's service running without the package, and configuration that would break a failover.
+
+use super::table::{Table, fingerprint};
+use crate::engine::containment::{Hazard, HazardClass};
+use crate::host::procfs;
+use crate::host::units::Services;
+use crate::package::PackageName;
+use crate::package::kind::Hold;
+use crate::resource::inspector::{Instances, Listed};
+use crate::resource::instance::service_unit;
+
+/// Checks the unit of a systemd resource or of an init script.
+pub(super) async fn in_systemd(
+    services: &Services,
+    instances: &Instances,
+    listed: &Listed,
+) -> Result<Vec<(PackageName, Hazard)>, String> {
+    let Some(unit) = service_unit(&listed.resource) else { return Ok(Vec::new()) };
+    let was_standby = is_standby(instances, listed);
+    let running = services.running_unbound(&unit, 0).await?;
+    if let Some(copy) = running.first().filter(|_| was_standby && is_standby(instances, listed)) {
+        let units = if *copy == unit { unit } else { format!("{unit} {copy}") };
+        let message = format!("{copy} is running without the package: run `systemctl disable --now {units}` there");
+        return Ok(vec![hazard(listed, HazardClass::Duplicate, message)]);
+    }
+    let (class, messages) = match listed.resource.kind.hold().unit() {
+        Some(_) => (HazardClass::Warning, services.drift(&unit).await?),
+        // The unit of an init script is not bound to the lease, so any client of its socket would start a second copy.
+        None if listed.resource.on.is_owner() => {
+            (HazardClass::Duplicate, Vec::from_iter(services.activation(&unit).await?))
+        }
+        None => return Ok(Vec::new()),
+    };
+    Ok(messages.into_iter().map(|message| hazard(listed, class, message)).collect())
+}
+
+/// Searches a standby for processes that resemble those of a program or script. A resemblance is only a warning.
+pub(super) fn in_table(table: &Table, instances: &Instances, listed: &Listed) -> Option<(PackageName, Hazard)> {
+    let hold = listed.resource.kind.hold();
+    let defined = if let Hold::Program(program) = hold { fingerprint(&program.command) } else { None };
+    let similar = listed.fingerprints.iter().copied().chain(defined).flat_map(|command| table.running(command));
+    // A process with package variables belongs to the resource that they name.
+    let similar = similar.copied().filter(|pid| procfs::package_variables(*pid).is_empty());
+    let found = table.marked(&listed.package, &listed.node, &listed.resource).into_iter().chain(similar);
+    let (_, pid) = found.filter_map(|pid| Some((table.stat(pid)?.started_us, pid))).min()?;
+    // In this order, a process of an instance that has just stopped is not reported.
+    let name = is_standby(instances, listed).then(|| procfs::stat(pid))??.name;
+    let message = format!(
+        "process {pid} ({}) appears to be this service, running without the package: stop it and disable its automatic start",
+        name.escape_debug()
+    );
+    Some(hazard(listed, HazardClass::Warning, message))
+}
+
+/// Whether the resource must not be running on this node. An update can rename a resource that is still stopping.
+fn is_standby(instances: &Instances, listed: &Listed) -> bool {
+    listed.resource.on.is_owner() && !instances.with(|all| all.keys().any(|place| place.package == listed.package))
+}
+
+fn hazard(listed: &Listed, class: HazardClass, message: String) -> (PackageName, Hazard) {
+    (listed.package.clone(), Hazard { class, resource: listed.resource.name.clone(), message })
+}

@@ -1,0 +1,87 @@
+//! Divides the processes of an instance into those that the lease ends and those that it does not.
+
+use std::collections::BTreeSet;
+
+use nix::unistd::Pid;
+
+use super::table::{LEASH_INIT, Table, fingerprint};
+use crate::host::procfs;
+use crate::host::units::bond::Binding;
+use crate::keeper::unit::cgroup;
+use crate::keeper::unit::tag::Tag;
+use crate::package::kind::Hold;
+use crate::resource::instance::{CHECK_VARIABLE, Instance, Observation};
+use crate::resource::launch::Launch;
+
+/// The processes of an instance, without health checks and pkgctl's own.
+pub(super) struct Members {
+    pub contained: BTreeSet<Pid>,
+    pub escaped: BTreeSet<Pid>,
+    is_leash_open: bool,
+    is_up: bool,
+}
+
+impl Members {
+    /// `unit_main` is the main process of the instance's unit, if that is active.
+    pub fn of(table: &Table, instance: &Instance, unit_main: Option<Pid>) -> Self {
+        let (hold, main) = (instance.resource.kind.hold(), instance.leash.map(Pid::from_raw));
+        let leash = main.and_then(|main| table.leash(main));
+        let is_leash_open = leash.is_some();
+        let contained = match hold.unit() {
+            Some(unit) => in_unit(table, unit),
+            None => in_leash(table, leash.unwrap_or_default(), main, hold),
+        };
+        let mut related = table.marked(&instance.place.package, &instance.node, &instance.resource);
+        if hold.unit().is_some() {
+            related.extend(contained.iter().copied().chain(unit_main));
+        }
+        let mut escaped = table.with_descendants(related);
+        // A process that has exited since the table was read is in no cgroup either.
+        escaped.retain(|pid| !contained.contains(pid) && !procfs::arguments(*pid).is_empty());
+        let is_settled = instance.started_us.is_some() && instance.operation.is_none();
+        let is_up = is_leash_open && is_settled && (hold.unit().is_none() || unit_main.is_some());
+        Self { contained, escaped, is_leash_open, is_up }
+    }
+
+    /// The parts of an observation that follow from the processes.
+    pub fn observation(&self, table: &Table, instance: &Instance) -> Observation {
+        let launch = |pid: &Pid| {
+            let name = &table.stat(*pid)?.name;
+            Launch::parse(Launch::programs().find(|program| program == name)?, &procfs::arguments(*pid))
+        };
+        let is_script = matches!(instance.resource.kind.hold(), Hold::Verbs(_));
+        let daemons = table.roots(&self.contained).filter(|_| is_script && self.is_up);
+        Observation {
+            is_leash_open: self.is_leash_open,
+            has_processes: self.is_up.then_some(!self.contained.is_empty()),
+            launches: self.contained.iter().filter(|_| self.is_up).filter_map(launch).collect(),
+            processes: table.roots(&self.escaped).map(|(_, stat)| stat.name.escape_debug().to_string()).collect(),
+            fingerprints: daemons.filter_map(|(pid, _)| fingerprint(&procfs::arguments(pid))).collect(),
+            ..Observation::default()
+        }
+    }
+}
+
+/// The processes that the unit's lease kills, found in the same way as the lease finds them.
+fn in_unit(table: &Table, unit: &str) -> BTreeSet<Pid> {
+    let mut found: BTreeSet<Pid> = cgroup::of(unit).iter().flat_map(|cgroup| cgroup::processes(cgroup)).collect();
+    if let Some(tag) = Binding::of(unit).and_then(|binding| binding.tag) {
+        found.extend(table.pids().filter(|pid| Tag::of(*pid) == Some(tag)));
+    }
+    found
+}
+
+fn in_leash(table: &Table, mut all: BTreeSet<Pid>, main: Option<Pid>, hold: Hold<'_>) -> BTreeSet<Pid> {
+    all.retain(|pid| table.stat(*pid).is_some_and(|stat| stat.name != LEASH_INIT));
+    let is_service = |pid: &Pid| match Some(*pid) == main {
+        // The main process of a script's leash only keeps the leash open.
+        true => matches!(hold, Hold::Program(_)),
+        false => !is_check(&procfs::package_variables(*pid)) && !procfs::arguments(*pid).is_empty(),
+    };
+    table.with_descendants(table.roots(&all).map(|(pid, _)| pid).filter(is_service))
+}
+
+/// Whether these `PKG_*` variables are those of a health check.
+pub(super) fn is_check(variables: &[String]) -> bool {
+    variables.iter().any(|entry| entry.split('=').next() == Some(CHECK_VARIABLE))
+}

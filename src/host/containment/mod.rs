@@ -1,0 +1,183 @@
+//! Verifies on this host that the lease would end every process of a resource. See docs/containment.md.
+//!
+//! A process or unit is attributed to a resource only by evidence of its origin, never because it started at the same
+//! time: a false attribution fails a takeover and stops an unrelated service.
+//!
+//! - `table`: a snapshot of the host's processes. `members`: those of one instance, inside and outside its lease.
+//! - `clients`: catches short-lived commands such as `systemctl start`. `writes`: open files on network filesystems.
+//! - `copies`: services that run without their package. `records`: instances saved for the next agent.
+//! - `preflight`: escapes that are visible before the first start.
+
+mod clients;
+mod copies;
+mod members;
+pub(super) mod preflight;
+mod records;
+mod table;
+mod writes;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use tokio::time::{sleep, timeout};
+
+use self::clients::ClientWatch;
+use self::members::Members;
+use self::records::Records;
+use self::table::{LEASH_INIT, Table};
+use super::clock::monotonic_us;
+use super::process::signal_all;
+use super::procfs;
+use super::units::{Services, blocking};
+use crate::resource::inspector::{Inspection, Inspector, Instances, Listed};
+use crate::resource::instance::{Instance, Observation, service_unit};
+
+/// Time for systemd to answer the questions about one resource.
+const SYSTEMD_WITHIN: Duration = Duration::from_secs(3);
+/// Time to read /proc. A process that is blocked on a dead filesystem can block its readers too.
+const PROCFS_WITHIN: Duration = Duration::from_secs(5);
+/// Time for killed processes to disappear.
+const KILL_WITHIN: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// The inspector of a real host.
+pub(crate) struct HostInspector {
+    instances: Instances,
+    services: Arc<Services>,
+    records: Arc<Records>,
+    clients: Arc<ClientWatch>,
+    /// Held by the thread that reads /proc, so that blocked threads cannot accumulate.
+    scanning: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl HostInspector {
+    /// Loads the previous agent's instances from the run directory.
+    pub fn new(run_dir: &Path, services: Arc<Services>) -> Self {
+        let (records, instances) = Records::load(run_dir);
+        let clients = Arc::new(ClientWatch::new(instances.clone()));
+        Self { instances, services, records: Arc::new(records), clients, scanning: Arc::default() }
+    }
+
+    async fn scan<T: Send + 'static>(&self, read: impl FnOnce(&Table) -> T + Send + 'static) -> Result<T, String> {
+        let scanned = async {
+            let exclusive = self.scanning.clone().lock_owned().await;
+            blocking(move || (read(&Table::read()), exclusive).0).await
+        };
+        timeout(PROCFS_WITHIN, scanned).await.map_err(|_| "reading /proc timed out".to_owned())?
+    }
+
+    async fn inspect_all(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> Result<Inspection, String> {
+        let mut asked = Vec::new();
+        for instance in instances {
+            let main = match instance.resource.kind.hold().unit() {
+                Some(unit) => ask(self.services.main_process(unit)).await.flatten(),
+                None => None,
+            };
+            asked.push((ask(self.escaped_units(&instance)).await, main, instance));
+        }
+        let mut hazards = Vec::new();
+        for resource in &listed {
+            hazards
+                .extend(ask(copies::in_systemd(&self.services, &self.instances, resource)).await.unwrap_or_default());
+        }
+        let (clients, all) = (self.clients.clone(), self.instances.clone());
+        self.scan(move |table| {
+            clients.refresh();
+            hazards.extend(listed.iter().filter_map(|resource| copies::in_table(table, &all, resource)));
+            let mounts = writes::NetworkMounts::read();
+            let observe = |(units, main, instance): (_, Option<Pid>, Instance)| {
+                let members = Members::of(table, &instance, main);
+                let network_mounts = mounts.written_by(&members.contained);
+                let seen = Observation { units, network_mounts, ..members.observation(table, &instance) };
+                (instance, seen)
+            };
+            Inspection { observations: asked.into_iter().map(observe).collect(), hazards, process_count: table.count() }
+        })
+        .await
+    }
+
+    /// The services that systemd runs for an instance outside any lease.
+    async fn escaped_units(&self, instance: &Instance) -> Result<BTreeSet<String>, String> {
+        let (since_us, mut found) = (instance.began_us.unwrap_or(0), BTreeSet::new());
+        // An init script that must be contained does not use its unit. If that runs, it is a copy.
+        let uses_unit = instance.resource.kind.hold().unit().is_some() || !instance.must_be_contained;
+        let own = service_unit(&instance.resource).filter(|_| uses_unit);
+        for unit in own.iter().chain(&instance.evidence.units) {
+            found.extend(self.services.running_unbound(unit, since_us).await?);
+        }
+        for launch in &instance.evidence.launches {
+            found.extend(self.services.launched(launch, since_us).await?);
+        }
+        Ok(found)
+    }
+
+    /// Signals the escaped processes, and waits until none remains.
+    async fn signal_escaped(&self, instance: &Instance, signal: Signal) -> Result<(), String> {
+        let mut first = true;
+        loop {
+            let instance = instance.clone();
+            let escaped = self.scan(move |table| Vec::from_iter(Members::of(table, &instance, None).escaped)).await?;
+            if escaped.is_empty() {
+                return Ok(());
+            }
+            // Processes that appear after SIGTERM are part of the service's shutdown.
+            if std::mem::take(&mut first) || signal == Signal::SIGKILL {
+                signal_all(&escaped, signal);
+            }
+            sleep(POLL_EVERY).await;
+        }
+    }
+}
+
+async fn ask<T>(question: impl Future<Output = Result<T, String>>) -> Option<T> {
+    timeout(SYSTEMD_WITHIN, question).await.ok()?.inspect_err(|why| tracing::debug!("containment: {why}")).ok()
+}
+
+impl Inspector for HostInspector {
+    fn instances(&self) -> &Instances {
+        &self.instances
+    }
+
+    fn now_us(&self) -> u64 {
+        monotonic_us()
+    }
+
+    fn set_unfenced(&self, unit: &str, unfenced: bool) {
+        self.services.set_unfenced(unit, unfenced);
+    }
+
+    fn inspect(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> BoxFuture<'_, Result<Inspection, String>> {
+        Box::pin(self.inspect_all(instances, listed))
+    }
+
+    fn stop_escaped(&self, instance: Instance) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(async move {
+            let within = instance.resource.stop_timeout.duration();
+            let units = instance.evidence.units.iter().map(String::as_str);
+            for unit in instance.resource.kind.hold().unit().into_iter().chain(units) {
+                self.services.stop(unit, within).await.map_err(|why| format!("{unit}: {why}"))?;
+            }
+            if let Ok(ended) = timeout(within, self.signal_escaped(&instance, Signal::SIGTERM)).await {
+                return ended.map(|()| false);
+            }
+            let killed = timeout(KILL_WITHIN, self.signal_escaped(&instance, Signal::SIGKILL)).await;
+            killed.map_err(|_| "processes outside the lease did not exit after SIGKILL".to_owned())?.map(|()| true)
+        })
+    }
+
+    fn is_leash_open(&self, instance: &Instance) -> BoxFuture<'_, bool> {
+        let main = instance.leash.map(Pid::from_raw);
+        let parent = move || procfs::stat(procfs::stat(main?)?.parent);
+        Box::pin(async move { blocking(parent).await.ok().flatten().is_some_and(|stat| stat.name == LEASH_INIT) })
+    }
+
+    fn save(&self) {
+        let (records, instances) = (self.records.clone(), self.instances.clone());
+        tokio::task::spawn_blocking(move || records.save(&instances));
+    }
+}

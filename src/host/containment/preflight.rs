@@ -1,0 +1,43 @@
+//! Finds escapes that are visible in a definition or a unit file, so that `init` refuses them before anything starts.
+
+use super::ask;
+use crate::host::units::inspect;
+use crate::package::kind::Hold;
+use crate::package::{Advice, Examination, Finding, Package, Resource};
+use crate::resource::launch::{Launch, daemon_problem};
+
+/// The escapes, and the stop timeouts that the package's units advise.
+pub(in crate::host) async fn examine(package: &Package) -> Examination {
+    let units: Vec<&str> = package.resources.iter().filter_map(|resource| resource.kind.hold().unit()).collect();
+    let mut all = Examination::default();
+    for resource in &package.resources {
+        let hold = resource.kind.hold();
+        if let Hold::Program(program) = hold {
+            let escape = Launch::daemon_client(&program.command).as_deref().map(daemon_problem);
+            all.findings.extend(refusal(resource, "command", escape));
+        } else if let Some(unit) = hold.unit() {
+            // The check that the unit exists reports that systemd does not answer.
+            let Some(found) = ask(inspect::preflight(unit, &units)).await else { break };
+            all.findings.extend(refusal(resource, "unit", found.escape));
+            all.advice.push(Advice {
+                resource: resource.name.clone(),
+                key: "stop_timeout".into(),
+                time: found.stop_timeout,
+            });
+        }
+    }
+    all
+}
+
+fn refusal(resource: &Resource, key: &str, escape: Option<(String, String)>) -> Option<Finding> {
+    let (what, remedy) = escape.filter(|_| resource.has_leased_processes() && !resource.is_unfenced())?;
+    // A resource stored by an earlier release still starts, so the finding must not block a switchover.
+    Some(Finding {
+        resource: resource.name.clone(),
+        key: key.to_owned(),
+        what,
+        remedy,
+        wrong: true,
+        prevents_start: false,
+    })
+}

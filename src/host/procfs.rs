@@ -1,0 +1,91 @@
+//! Facts about other processes, from /proc. A process can exit at any time, so every answer is optional.
+//!
+//! Command lines and environments are read from the process's memory. That can block, so async code must not call these.
+
+use std::fs;
+use std::path::PathBuf;
+
+use nix::unistd::Pid;
+
+/// Microseconds per clock tick in /proc: USER_HZ is 100 on all supported architectures.
+const TICK_US: u64 = 10_000;
+
+/// The fields of /proc/PID/stat that are used here.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Stat {
+    /// The first 15 bytes of the name of the program or script.
+    pub name: String,
+    pub parent: Pid,
+    /// Running, or waiting for a disk.
+    pub is_busy: bool,
+    /// Time from boot to the fork.
+    pub started_us: u64,
+}
+
+/// The ids of all processes, in ascending order.
+pub(crate) fn pids() -> Vec<Pid> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok().map(Pid::from_raw)).collect()
+}
+
+/// The most recently assigned process id.
+pub(crate) fn last_pid() -> Option<i32> {
+    fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim().parse().ok()
+}
+
+/// None for a process that has exited, even if it has not been reaped.
+pub(crate) fn stat(pid: Pid) -> Option<Stat> {
+    parse_stat(&String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
+}
+
+fn parse_stat(text: &str) -> Option<Stat> {
+    let (name, rest) = text.split_once('(')?.1.rsplit_once(") ")?;
+    let mut fields = rest.split(' ');
+    let (state, parent, threads, started) = (fields.next()?, fields.next()?, fields.nth(15)?, fields.nth(1)?);
+    // The first thread is also a zombie while the other threads continue.
+    if matches!(state, "Z" | "X") && matches!(threads, "0" | "1") {
+        return None;
+    }
+    Some(Stat {
+        name: name.to_owned(),
+        parent: Pid::from_raw(parent.parse().ok()?),
+        is_busy: matches!(state, "R" | "D"),
+        started_us: started.parse::<u64>().ok()? * TICK_US,
+    })
+}
+
+/// The command line; empty for kernel threads, and during exec and exit.
+pub(crate) fn arguments(pid: Pid) -> Vec<String> {
+    words(pid, "cmdline").collect()
+}
+
+/// The `PKG_*=value` entries of the environment that the process started with.
+pub(crate) fn package_variables(pid: Pid) -> Vec<String> {
+    words(pid, "environ").filter(|entry| entry.starts_with("PKG_")).collect()
+}
+
+/// The target of a link in /proc/PID, such as `exe` or `ns/pid`.
+pub(crate) fn link(pid: Pid, name: &str) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/{name}")).ok()
+}
+
+fn words(pid: Pid, file: &str) -> impl Iterator<Item = String> {
+    let bytes = fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let all: Vec<String> = String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned).collect();
+    all.into_iter()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_may_contain_parentheses_and_only_a_zombie_without_threads_has_exited() {
+        let line =
+            |state, threads| format!("7 (a) S (b) {state} 5 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 123 0 0");
+        let expected = Stat { name: "a) S (b".into(), parent: Pid::from_raw(5), is_busy: true, started_us: 1_230_000 };
+        assert_eq!(parse_stat(&line("R", 1)), Some(expected));
+        assert_eq!(parse_stat(&line("Z", 1)), None);
+        assert!(parse_stat(&line("Z", 2)).is_some());
+    }
+}

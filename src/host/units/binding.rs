@@ -1,0 +1,97 @@
+//! Keeps the drop-ins of this agent's units in line with its packages.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use super::bond::{self, Binding};
+use super::bus::{Bus, Loaded, UnitResult, said};
+use super::{Services, blocking};
+
+const UNBIND_RETRY: Duration = Duration::from_secs(3);
+
+impl Services {
+    /// Sets whether the unit's stop command may outlast the lease. It takes effect when the unit is next bound or started.
+    pub(crate) fn set_unfenced(&self, unit: &str, unfenced: bool) {
+        let mut all = self.unfenced.lock().unwrap_or_else(PoisonError::into_inner);
+        if unfenced {
+            all.insert(unit.to_owned())
+        } else {
+            all.remove(unit)
+        };
+    }
+
+    /// Binds the wanted units in advance, because a takeover has no time for a reload, and unbinds this agent's other units.
+    /// Either change would stop a running unit, so it is postponed; the result is false in that case.
+    ///
+    /// # Errors
+    /// A drop-in could not be changed. Each start binds its unit again.
+    pub async fn prepare(&self, wanted: &BTreeSet<String>) -> Result<bool, String> {
+        let mut before = self.bound.lock().await;
+        let existing = blocking(bond::all).await??;
+        let (mut changed, mut is_complete) = (false, true);
+        for unit in wanted {
+            // This also loads the unit before it is needed.
+            let loaded = self.bus().await?.unit(unit).await?;
+            if !existing.contains_key(unit) {
+                if before.contains(unit) {
+                    // Stopping it is intended here: the package may be running on another node.
+                    tracing::warn!("{} was removed; binding {unit} to its package again", bond::path(unit).display());
+                } else if loaded.is_active().await? {
+                    is_complete = false;
+                    continue;
+                }
+            }
+            changed |= self.write_drop_in(unit).await?;
+            before.insert(unit.clone());
+        }
+        before.retain(|unit| wanted.contains(unit));
+        let is_obsolete = |(unit, binding): &(String, Binding)| !wanted.contains(unit) && binding.owner == self.owner();
+        for (unit, _) in existing.into_iter().filter(is_obsolete) {
+            if self.bus().await?.peek(&unit).await?.is_active().await? {
+                is_complete = false;
+            } else {
+                blocking(move || bond::remove(&unit)).await??;
+                changed = true;
+            }
+        }
+        if changed {
+            self.bus().await?.manager.reload().await.map_err(said)?;
+        }
+        Ok(is_complete)
+    }
+
+    /// Unbinds all of this agent's units, each as soon as it has stopped.
+    pub(crate) async fn unbind_all(self) {
+        while self.prepare(&BTreeSet::new()).await != Ok(true) {
+            tokio::time::sleep(UNBIND_RETRY).await;
+        }
+    }
+
+    /// Binds a unit that is about to start, unless that was done in advance.
+    pub(super) async fn bind(&self, bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<()> {
+        let _exclusive = self.bound.lock().await;
+        let was_bound = loaded.is_bound(unit).await?;
+        if !was_bound && loaded.is_active().await? {
+            return Err(format!("{unit} is already running without the package: run `systemctl disable --now {unit}`"));
+        }
+        if !self.write_drop_in(unit).await? && was_bound {
+            return Ok(());
+        }
+        bus.manager.reload().await.map_err(said)?;
+        match loaded.is_bound(unit).await? {
+            true => Ok(()),
+            false => Err(format!("{} has no effect: see `systemctl cat {unit}`", bond::path(unit).display())),
+        }
+    }
+
+    async fn write_drop_in(&self, unit: &str) -> UnitResult<bool> {
+        let unfenced = self.unfenced.lock().unwrap_or_else(PoisonError::into_inner).contains(unit);
+        let (unit, owner) = (unit.to_owned(), self.owner().to_owned());
+        blocking(move || bond::write(&unit, owner, unfenced)).await?
+    }
+
+    fn owner(&self) -> &str {
+        self.owner.as_deref().unwrap_or(bond::DEFAULT_OWNER)
+    }
+}

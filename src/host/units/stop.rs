@@ -1,0 +1,85 @@
+//! Stops a unit gracefully, and verifies that its processes are gone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::bond::Binding;
+use super::bus::{Bus, UnitResult, Wanted, said};
+use super::{Services, blocking};
+use crate::engine::fence::call::FenceSaid;
+use crate::host::fence_agent::{self, Keep};
+use crate::keeper::unit::cgroup;
+use crate::package::kind::systemd::SCHEMA;
+
+/// Time for systemd to answer a query before `systemctl` is used instead.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// Interval between searches for processes that remain after the stop job.
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+impl Services {
+    /// Stops a service gracefully. The default timeout is extended to the unit's own `TimeoutStopSec`.
+    ///
+    /// # Errors
+    /// The service is still running, or systemd had to kill it.
+    pub async fn stop(&self, unit: &str, within: Duration) -> Result<(), String> {
+        let connect = async {
+            let bus = self.bus().await?;
+            let own_timeout = bus.peek(unit).await?.stop_timeout().await?;
+            UnitResult::Ok((bus, own_timeout))
+        };
+        let (bus, own_timeout) = timeout(ANSWER_WITHIN, connect).await.ok().and_then(Result::ok).unzip();
+        let is_default = within == SCHEMA.timeout.duration();
+        let within = within.max(own_timeout.filter(|_| is_default).unwrap_or_default());
+        let stopped = async {
+            let outcome = match &bus {
+                Some(bus) => stop_by_bus(bus, unit).await.ok(),
+                None => None,
+            };
+            match outcome {
+                Some(outcome) => outcome?,
+                None => stop_by_systemctl(unit, within).await?,
+            }
+            wait_for_tagged_processes(unit).await
+        };
+        timeout(within, stopped).await.unwrap_or_else(|_| Err(format!("it did not stop within {within:?}")))
+    }
+}
+
+/// The outer error means that D-Bus failed.
+async fn stop_by_bus(bus: &Bus, unit: &str) -> UnitResult<Result<(), String>> {
+    let loaded = bus.peek(unit).await?;
+    let (was_active, system) = futures::join!(loaded.is_active(), bus.manager.system_state());
+    let wanted = if system.map_err(said)? == "stopping" { Wanted::DownUnordered } else { Wanted::Down };
+    let result = bus.job(unit, wanted).await?;
+    if result != "done" && loaded.is_active().await? {
+        return Ok(Err(format!("{unit} is {}", loaded.unit.active_state().await.map_err(said)?)));
+    }
+    if was_active? && loaded.service.result().await.is_ok_and(|result| result == "timeout") {
+        return Ok(Err(format!("{unit} exceeded its TimeoutStopSec, and systemd killed it")));
+    }
+    Ok(Ok(()))
+}
+
+/// `systemctl` reaches systemd without D-Bus, so an outage of the bus is no reason to kill the service.
+async fn stop_by_systemctl(unit: &str, within: Duration) -> Result<(), String> {
+    let arguments = ["stop", "--job-mode=ignore-dependencies", "--", unit];
+    match fence_agent::run_with("systemctl", &arguments, &BTreeMap::new(), within, Keep::End).await {
+        FenceSaid::Ran { code: 0, .. } => Ok(()),
+        // The unit is not installed, or this host has no systemd.
+        _ if cgroup::of(unit).is_none() => Ok(()),
+        FenceSaid::Ran { output: why, .. } | FenceSaid::Failed { why } => Err(why),
+        FenceSaid::Absent => Err("neither D-Bus nor systemctl is available".to_owned()),
+    }
+}
+
+/// systemd does not wait for processes outside the unit's cgroup. The lease unit sends them SIGTERM.
+async fn wait_for_tagged_processes(unit: &str) -> Result<(), String> {
+    let unit = unit.to_owned();
+    let tag = blocking(move || Binding::of(&unit).filter(|binding| !binding.unfenced)?.tag).await?;
+    while blocking(move || tag.is_some_and(|tag| !tag.processes().is_empty())).await? {
+        sleep(POLL_EVERY).await;
+    }
+    Ok(())
+}
