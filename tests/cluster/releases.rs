@@ -144,12 +144,12 @@ fn upgrade(bench: &Bench, node: &str) {
 
 #[lab]
 fn a_cluster_of_0_1_0_is_upgraded_node_by_node_while_its_package_runs() {
-    rolling_upgrade("0.1.0", 1, &[CHECK]);
+    rolling_upgrade("0.1.0", 1, &[CHECK, UNFENCED]);
 }
 
 #[lab]
 fn a_cluster_of_0_2_0_is_upgraded_node_by_node_while_its_package_runs() {
-    rolling_upgrade("0.2.0", 2, &[]);
+    rolling_upgrade("0.2.0", 2, &[UNFENCED]);
 }
 
 /// A setting of a `program` resource, and the release that introduced it.
@@ -159,6 +159,7 @@ struct Setting {
 }
 
 const CHECK: Setting = Setting { line: "check = { command = [\"/bin/true\"] }", since: "0.2.0" };
+const UNFENCED: Setting = Setting { line: "unfenced = true", since: "0.3.0" };
 
 /// Defines a package with that setting on n3, which is upgraded first.
 fn define_with(bench: &Bench, setting: &Setting) -> (i32, String) {
