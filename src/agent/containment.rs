@@ -17,9 +17,9 @@ use crate::resource::instance::{Instance, service_unit};
 
 /// Delay after a start or stop: after a failover has completed, but before the package counts as running.
 const SOON: Duration = Duration::from_millis(300);
-/// Inspections repeat at the short interval for this long after a start.
+/// Inspections are repeated for this long after a start.
 const SETTLING: Duration = Duration::from_secs(2);
-/// Interval while a start is on probation, a copy blocks starts, or a report is undelivered.
+/// Interval while a start is recent or suspect, a copy blocks starts, or a report is undelivered.
 const RETRY: Duration = Duration::from_secs(1);
 /// The regular interval grows with the number of processes, which keeps the CPU usage constant.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -111,9 +111,8 @@ impl<P: Platform> EventLoop<P> {
             if !is_open && !self.is_supervised(&instance) {
                 ended.insert(instance.place.package.clone());
             }
-            if instance.is_younger_than(SETTLING, now_us) {
-                self.inspections.soon(now);
-            } else if instance.is_on_probation(now_us) && !instance.is_verified() {
+            let is_suspect = instance.is_on_probation(now_us) && !instance.is_verified();
+            if is_suspect || instance.is_younger_than(SETTLING, now_us) {
                 self.inspections.by(now + RETRY);
             }
             if !self.reject(&instance, now_us) {

@@ -9,12 +9,12 @@ use super::platform::Platform;
 use crate::engine::containment::HazardClass;
 use crate::engine::event::FORCED;
 use crate::engine::{NodeId, State};
-use crate::package::PackageName;
 use crate::package::kind::{Hold, Verb};
+use crate::package::{Millis, PackageName};
 use crate::raft::Consensus;
 use crate::resource::inspector::Inspector;
 use crate::resource::instance::{Instance, service_unit};
-use crate::resource::{self, Place, Target, Trouble, verbs};
+use crate::resource::{self, Host, Place, Target, Trouble, verbs};
 
 /// A start waits up to 2.5 s for standbys to report on a new package, or to notice that a copy was stopped.
 const STANDBY_POLLS: u32 = 50;
@@ -65,6 +65,10 @@ impl<P: Platform> Hands<P> {
             (instance.operation, instance.resource.stop_timeout) = (Some(Verb::Stop), target.resource.stop_timeout);
             instance.clone()
         });
+        if instance.is_none() && target.resource.kind.hold().unit().is_some() {
+            // The package did not start the unit. If it runs, it is the operator's copy, which may have clients.
+            return self.program_down(place, libc::SIGKILL, Millis(0)).await.map(|()| String::new());
+        }
         let stopped = async {
             let Some(instance) = instance.filter(|instance| !instance.is_verified()) else {
                 return resource::stop(self, target).await;
