@@ -38,6 +38,7 @@ pub(super) async fn finding<P: Platform>(hands: &Hands<P>, target: &Target, know
         P::Rt::sleep(check.every.duration()).await;
         return Finding::Unknown;
     }
+    let inspector = hands.platform.inspector().map(|inspector| (inspector.instances(), inspector.now_us()));
     let stood_still = AtomicBool::new(false);
     let seen = {
         let asked = pin!(check::ask(hands, target, check));
@@ -46,6 +47,9 @@ pub(super) async fn finding<P: Platform>(hands: &Hands<P>, target: &Target, know
             Either::Right((never, _)) => match never {},
         }
     };
+    if let Some((instances, began_us)) = inspector.filter(|_| seen.is_ok()) {
+        instances.update(&target.place(), |instance| instance.passed_check(began_us));
+    }
     match seen {
         Ok(()) => Finding::Well,
         Err(_) if stood_still.load(Ordering::Relaxed) => Finding::Unknown,

@@ -6,9 +6,8 @@ use openraft::AsyncRuntime;
 
 use super::ops::Hands;
 use super::platform::Platform;
-use crate::engine::containment::HazardClass;
 use crate::engine::event::FORCED;
-use crate::engine::{NodeId, State};
+use crate::engine::{NodeId, State, VoterTime};
 use crate::package::kind::{Hold, Verb};
 use crate::package::{Millis, PackageName};
 use crate::raft::Consensus;
@@ -44,7 +43,7 @@ impl<P: Platform> Hands<P> {
         let new = Instance::new(place.clone(), target.node.clone(), target.resource.clone(), must_be_contained);
         let new = Instance { began_us: Some(inspector.now_us()), ..new };
         instances.with(|all| all.entry(place.clone()).or_insert(new).operation = Some(Verb::Start));
-        let result = resource::start(self, target).await;
+        let result = self.start_recovering(inspector, target, asked).await;
         let problem = instances.update(&place, |instance| {
             instance.operation.take_if(|verb| *verb == Verb::Start);
             instance.started_us = instance.started_us.or(result.is_ok().then(|| inspector.now_us()));
@@ -53,6 +52,33 @@ impl<P: Platform> Hands<P> {
         match (result, problem.flatten()) {
             (Err(Trouble::Failed(why)), Some(problem)) => Err(Trouble::Failed(format!("{problem} ({why})"))),
             (result, _) => result,
+        }
+    }
+
+    /// The lease also kills a unit's `ExecStopPost`, so stale state, such as Podman's record of the container, can fail the
+    /// next start. That failure runs the cleanup, and the start is retried once.
+    async fn start_recovering(
+        &self,
+        inspector: &dyn Inspector,
+        target: &Target,
+        asked: VoterTime,
+    ) -> Result<String, Trouble> {
+        let was_killed = match target.resource.kind.hold().unit() {
+            Some(unit) => inspector.was_killed(unit).await,
+            None => false,
+        };
+        let result = resource::start(self, target).await;
+        let left = target.resource.start_timeout.duration().saturating_sub(self.platform.now().since(asked));
+        let is_wanted = inspector.instances().update(&target.place(), |one| one.operation == Some(Verb::Start));
+        match result {
+            Err(Trouble::Failed(why)) if was_killed && is_wanted == Some(true) && !left.is_zero() => {
+                let line = format!("{}: retrying the first start after a kill; {why}", target.resource.name);
+                self.platform.log_line(&target.package, &line);
+                let mut retry = target.clone();
+                retry.resource.start_timeout = left.into();
+                resource::start(self, &retry).await
+            }
+            result => result,
         }
     }
 
@@ -173,11 +199,7 @@ async fn reinspect(inspector: &dyn Inspector, instance: Instance) -> (Instance, 
 
 /// Fails if a node reports that it runs the service without the package.
 async fn verify_standbys<P: Platform>(consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Result<(), Trouble> {
-    let duplicate = |state: &State| {
-        let mut hazards = state.hazards(&target.package).filter(|(_, hazard)| hazard.resource == target.resource.name);
-        let (node, hazard) = hazards.find(|(_, hazard)| hazard.class == HazardClass::Duplicate)?;
-        Some(format!("on {}, {}", state.name_of(node), hazard.message))
-    };
+    let duplicate = |state: &State| state.duplicate(&target.package, &target.resource);
     let have_all_reported = |state: &State| {
         let names = state.packages.get(&target.package).into_iter().flat_map(|entry| &entry.definition.nodes);
         let is_done =

@@ -53,7 +53,9 @@ pub enum HazardClass {
     Uncontained,
     /// The service runs without the package: guarantee `none`, and the resource does not start.
     Duplicate,
-    /// A configuration problem, or an unconfirmed suspicion. It is only reported.
+    /// A process on a standby has the service's command line: guarantee `none`. It may be unrelated, so starts proceed.
+    Suspected,
+    /// A configuration problem. It is only reported.
     Warning,
 }
 
@@ -93,6 +95,13 @@ impl State {
         hazards.any(|hazard| hazard.class == HazardClass::Uncontained)
     }
 
+    /// Why the resource would not start on any node: its service already runs without the package.
+    pub(crate) fn duplicate(&self, package: &PackageName, resource: &Resource) -> Option<String> {
+        let blocks = |hazard: &Hazard| hazard.resource == resource.name && hazard.class == HazardClass::Duplicate;
+        let (node, hazard) = self.hazards(package).find(|(_, hazard)| blocks(hazard))?;
+        self.requires_containment(package, resource).then(|| format!("on {}, {}", self.name_of(node), hazard.message))
+    }
+
     /// The guarantee of the resource's kind, unless an inspection contradicts it.
     pub(crate) fn guarantee(&self, entry: &PackageEntry, resource: &Resource) -> Guarantee {
         let voids = |hazard: &Hazard| hazard.resource == resource.name && hazard.class != HazardClass::Warning;
@@ -105,7 +114,7 @@ impl State {
     /// A hazard as a sentence that follows the package's name.
     pub(crate) fn describe_hazard(&self, node: NodeId, hazard: &Hazard) -> String {
         let effect = match hazard.class {
-            HazardClass::Uncontained | HazardClass::Duplicate => " has guarantee none",
+            HazardClass::Uncontained | HazardClass::Duplicate | HazardClass::Suspected => " has guarantee none",
             HazardClass::Warning => "",
         };
         format!("resource '{}'{effect}: on {}, {}", hazard.resource, self.name_of(node), hazard.message)

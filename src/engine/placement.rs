@@ -282,6 +282,13 @@ fn judge(state: &State, entry: &PackageEntry, barred: &Barred, name: &NodeName) 
     if let Some(obstacle) = barred.get(session) {
         return Err(obstacle);
     }
+    // A running package is not stopped for a start that would be refused.
+    let duplicate = |resource| state.duplicate(&entry.definition.name, resource);
+    if entry.owner.as_ref().is_some_and(|owner| owner.node != node)
+        && let Some(why) = entry.definition.resources.iter().find_map(duplicate)
+    {
+        return Err(Obstacle::Unfit { why: format!("could not start it: {why}") });
+    }
     let is_coming = everywhere::condition(entry, node) == Some(LocalHealth::Coming);
     Ok(Candidate {
         node,

@@ -21,6 +21,9 @@ pub trait Inspector: Send + Sync {
     /// Sets whether a unit's stop command may outlast the lease.
     fn set_unfenced(&self, unit: &str, unfenced: bool);
 
+    /// Whether a unit's last run ended with a signal, as it does when the lease is lost.
+    fn was_killed<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, bool>;
+
     /// Inspects the given instances, and searches the host for copies of the given resources.
     fn inspect(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> BoxFuture<'_, Result<Inspection, String>>;
 

@@ -135,6 +135,13 @@ impl Instance {
         }
     }
 
+    /// Records a successful health check. A service that is healthy without its processes has not crashed, but runs elsewhere.
+    pub fn passed_check(&mut self, began_us: u64) {
+        if self.evidence.empty_since_us.is_some_and(|since| since <= began_us) {
+            self.evidence.has_processes = Some(false);
+        }
+    }
+
     /// The part of the service that is known to run outside the lease, and the remedy.
     pub fn escape(&self) -> Option<String> {
         let Evidence { launches, units, processes, .. } = &self.evidence;
@@ -246,6 +253,17 @@ mod tests {
         for (has_processes, at, risks) in [(true, 1, 0), (false, 5, 0), (false, 7, 0), (false, 8, 1), (true, 9, 0)] {
             instance.observe(seen(has_processes), at * SECOND);
             assert_eq!(instance.risks().len(), risks, "at {at} s");
+        }
+    }
+
+    #[test]
+    fn a_service_that_is_healthy_without_its_processes_loses_its_guarantee() {
+        let mut instance = script();
+        instance.observe(seen(true), SECOND);
+        instance.observe(seen(false), 5 * SECOND);
+        for (began, risks) in [(4, 0), (6, 1)] {
+            instance.passed_check(began * SECOND);
+            assert_eq!(instance.risks().len(), risks, "at {began} s");
         }
     }
 

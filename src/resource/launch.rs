@@ -96,11 +96,16 @@ fn units(arguments: &[String], now: bool) -> Option<Launch> {
         _ => None,
     })?;
     let full_name = |word: &String| match word.trim_start_matches("string:") {
-        name if name.ends_with(".service") || name.ends_with(".target") => name.to_owned(),
+        name if can_start_service(name) => name.to_owned(),
         name => format!("{}.service", name.trim_end_matches(".socket")),
     };
     let names = arguments[at + 1..].iter().filter(|word| !word.starts_with('-')).map(full_name).collect();
     Some(Launch::Units { names, restart })
+}
+
+/// Whether a unit is a service, or starts services without waiting for a client.
+pub fn can_start_service(unit: &str) -> bool {
+    [".service", ".target", ".timer", ".path"].iter().any(|suffix| unit.ends_with(suffix))
 }
 
 fn file_name(path: &str) -> &str {

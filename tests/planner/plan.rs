@@ -156,7 +156,6 @@ impl Scenario {
                         script: "/etc/init.d/proxy".into(),
                         restarts: 0,
                         restart_window: Millis(0),
-                        unfenced: false,
                     }),
                 };
                 self.entry(package).definition.resources.push(resource);

@@ -10,6 +10,7 @@ use pkgctl::service::EXIT_DISK_FAILED;
 const UNITS: [&str; 2] = ["pkgctl-keeper.service", "pkgctl-agent.service"];
 /// What a service of systemd's hangs on that belongs to a package.
 const LEASE: &str = "pkgctl-lease@.service";
+const SHUTDOWN: &str = "pkgctl-shutdown.service";
 /// Keys that a systemd before 254 does not know, and says so: the pause between restarts does not grow there.
 const NEWER_KEYS: [&str; 2] = ["RestartSteps", "RestartMaxDelaySec"];
 /// The shortest `agent_grace` that agent.toml may have, in seconds: an agent that is back within it disturbs nothing.
@@ -55,11 +56,12 @@ fn systemd_accepts_every_unit() {
     let binary = scratch.path().join("pkgctl");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_pkgctl"), &binary).unwrap();
     let mut units: Vec<PathBuf> = vec![];
-    for name in UNITS.into_iter().chain([LEASE]) {
+    for name in UNITS.into_iter().chain([LEASE, SHUTDOWN]) {
         let text = text(name);
         assert!(text.contains("/usr/bin/pkgctl "), "{name} runs the installed binary");
         let kept = format!("RestartPreventExitStatus={EXIT_DISK_FAILED}");
-        assert!(text.contains("\nType=notify\n") && (name != "pkgctl-agent.service" || text.contains(&kept)), "{name}");
+        assert!(name == SHUTDOWN || text.contains("\nType=notify\n"), "{name}");
+        assert!(name != "pkgctl-agent.service" || text.contains(&kept), "{name}");
         for namespace in ["PrivateTmp", "ProtectSystem", "ProtectHome", "PrivateMounts", "ReadOnlyPaths"] {
             assert_eq!(value(&text, namespace), None, "{name}: that gives it a mount namespace of its own");
         }

@@ -30,7 +30,7 @@ pub(super) fn report(
         let event = match hazard.class {
             HazardClass::Uncontained => "uncontained",
             HazardClass::Duplicate => "duplicate",
-            HazardClass::Warning => "misconfigured",
+            HazardClass::Suspected | HazardClass::Warning => "misconfigured",
         };
         let text = step.state.describe_hazard(node, hazard);
         step.record(Line::new(event, text).package(package).node(Some(name.clone())));

@@ -41,7 +41,6 @@ fn package(restarts: u32) -> Arc<Package> {
         stop_signal: 15,
         restarts,
         restart_window: Millis::from_secs(600),
-        unfenced: false,
     };
     let ip = IpResource { address: "10.0.0.1".parse().unwrap(), prefix: 24, device: "eth0".into() };
     Arc::new(Package {

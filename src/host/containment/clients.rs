@@ -106,6 +106,8 @@ fn examine(pid: Pid, instances: &Instances) -> Option<Progress> {
     let launch = Launch::parse(program?, &command)?;
     // su, sudo and `env -i` clear the environment, but their callers still have it.
     let ancestors = successors(Some(stat.parent), |pid| Some(procfs::stat(*pid)?.parent)).take(ANCESTORS_MAX);
+    // An administrator's login session is not part of the service, even if the SSH server is.
+    let ancestors = ancestors.take_while(|pid| procfs::stat(*pid).is_some_and(|stat| !stat.name.starts_with("sshd")));
     let variables = [pid].into_iter().chain(ancestors).map(procfs::package_variables).find(|all| !all.is_empty())?;
     let is_untraceable = launch.client().is_some();
     if is_untraceable && is_check(&variables) {

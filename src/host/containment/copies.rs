@@ -34,7 +34,7 @@ pub(super) async fn in_systemd(
     Ok(messages.into_iter().map(|message| hazard(listed, class, message)).collect())
 }
 
-/// Searches a standby for processes that resemble those of a program or script. A resemblance is only a warning.
+/// Searches a standby for processes that resemble those of a program or script.
 pub(super) fn in_table(table: &Table, instances: &Instances, listed: &Listed) -> Option<(PackageName, Hazard)> {
     let hold = listed.resource.kind.hold();
     let defined = if let Hold::Program(program) = hold { fingerprint(&program.command) } else { None };
@@ -49,7 +49,7 @@ pub(super) fn in_table(table: &Table, instances: &Instances, listed: &Listed) ->
         "process {pid} ({}) appears to be this service, running without the package: stop it and disable its automatic start",
         name.escape_debug()
     );
-    Some(hazard(listed, HazardClass::Warning, message))
+    Some(hazard(listed, HazardClass::Suspected, message))
 }
 
 /// Whether the resource must not be running on this node. An update can rename a resource that is still stopping.

@@ -33,7 +33,8 @@ use self::table::{LEASH_INIT, Table};
 use super::clock::monotonic_us;
 use super::process::signal_all;
 use super::procfs;
-use super::units::{Services, blocking};
+use super::units::Services;
+use crate::blocking;
 use crate::resource::inspector::{Inspection, Inspector, Instances, Listed};
 use crate::resource::instance::{Instance, Observation, service_unit};
 
@@ -51,8 +52,6 @@ pub(crate) struct HostInspector {
     services: Arc<Services>,
     records: Arc<Records>,
     clients: Arc<ClientWatch>,
-    /// Held by the thread that reads /proc, so that blocked threads cannot accumulate.
-    scanning: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl HostInspector {
@@ -60,15 +59,7 @@ impl HostInspector {
     pub fn new(run_dir: &Path, services: Arc<Services>) -> Self {
         let (records, instances) = Records::load(run_dir);
         let clients = Arc::new(ClientWatch::new(instances.clone()));
-        Self { instances, services, records: Arc::new(records), clients, scanning: Arc::default() }
-    }
-
-    async fn scan<T: Send + 'static>(&self, read: impl FnOnce(&Table) -> T + Send + 'static) -> Result<T, String> {
-        let scanned = async {
-            let exclusive = self.scanning.clone().lock_owned().await;
-            blocking(move || (read(&Table::read()), exclusive).0).await
-        };
-        timeout(PROCFS_WITHIN, scanned).await.map_err(|_| "reading /proc timed out".to_owned())?
+        Self { instances, services, records: Arc::new(records), clients }
     }
 
     async fn inspect_all(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> Result<Inspection, String> {
@@ -86,7 +77,7 @@ impl HostInspector {
                 .extend(ask(copies::in_systemd(&self.services, &self.instances, resource)).await.unwrap_or_default());
         }
         let (clients, all) = (self.clients.clone(), self.instances.clone());
-        self.scan(move |table| {
+        scan(move |table| {
             clients.refresh();
             hazards.extend(listed.iter().filter_map(|resource| copies::in_table(table, &all, resource)));
             let mounts = writes::NetworkMounts::read();
@@ -104,10 +95,7 @@ impl HostInspector {
     /// The services that systemd runs for an instance outside any lease.
     async fn escaped_units(&self, instance: &Instance) -> Result<BTreeSet<String>, String> {
         let (since_us, mut found) = (instance.began_us.unwrap_or(0), BTreeSet::new());
-        // An init script that must be contained does not use its unit. If that runs, it is a copy.
-        let uses_unit = instance.resource.kind.hold().unit().is_some() || !instance.must_be_contained;
-        let own = service_unit(&instance.resource).filter(|_| uses_unit);
-        for unit in own.iter().chain(&instance.evidence.units) {
+        for unit in service_unit(&instance.resource).iter().chain(&instance.evidence.units) {
             found.extend(self.services.running_unbound(unit, since_us).await?);
         }
         for launch in &instance.evidence.launches {
@@ -121,7 +109,7 @@ impl HostInspector {
         let mut first = true;
         loop {
             let instance = instance.clone();
-            let escaped = self.scan(move |table| Vec::from_iter(Members::of(table, &instance, None).escaped)).await?;
+            let escaped = scan(move |table| Vec::from_iter(Members::of(table, &instance, None).escaped)).await?;
             if escaped.is_empty() {
                 return Ok(());
             }
@@ -132,6 +120,11 @@ impl HostInspector {
             sleep(POLL_EVERY).await;
         }
     }
+}
+
+async fn scan<T: Send + 'static>(read: impl FnOnce(&Table) -> T + Send + 'static) -> Result<T, String> {
+    let scanned = timeout(PROCFS_WITHIN, blocking::run("process table", move || read(&Table::read()))).await;
+    scanned.map_err(|_| "reading /proc timed out".to_owned())?.map_err(|error| error.to_string())
 }
 
 async fn ask<T>(question: impl Future<Output = Result<T, String>>) -> Option<T> {
@@ -151,6 +144,10 @@ impl Inspector for HostInspector {
         self.services.set_unfenced(unit, unfenced);
     }
 
+    fn was_killed<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async move { ask(self.services.was_killed(unit)).await == Some(true) })
+    }
+
     fn inspect(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> BoxFuture<'_, Result<Inspection, String>> {
         Box::pin(self.inspect_all(instances, listed))
     }
@@ -160,6 +157,7 @@ impl Inspector for HostInspector {
             let within = instance.resource.stop_timeout.duration();
             let units = instance.evidence.units.iter().map(String::as_str);
             for unit in instance.resource.kind.hold().unit().into_iter().chain(units) {
+                tracing::info!(package = %instance.place.package, "stopping {unit}, which the lease does not end");
                 self.services.stop(unit, within).await.map_err(|why| format!("{unit}: {why}"))?;
             }
             if let Ok(ended) = timeout(within, self.signal_escaped(&instance, Signal::SIGTERM)).await {
@@ -172,8 +170,8 @@ impl Inspector for HostInspector {
 
     fn is_leash_open(&self, instance: &Instance) -> BoxFuture<'_, bool> {
         let main = instance.leash.map(Pid::from_raw);
-        let parent = move || procfs::stat(procfs::stat(main?)?.parent);
-        Box::pin(async move { blocking(parent).await.ok().flatten().is_some_and(|stat| stat.name == LEASH_INIT) })
+        let parent = blocking::run(format!("leash {main:?}"), move || procfs::stat(procfs::stat(main?)?.parent));
+        Box::pin(async move { parent.await.ok().flatten().is_some_and(|stat| stat.name == LEASH_INIT) })
     }
 
     fn save(&self) {

@@ -55,6 +55,8 @@ pub(super) trait Unit {
     #[zbus(property(emits_changed_signal = "false"))]
     fn required_by(&self) -> zbus::Result<Vec<String>>;
     #[zbus(property(emits_changed_signal = "false"))]
+    fn triggers(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
     fn triggered_by(&self) -> zbus::Result<Vec<String>>;
     #[zbus(property(emits_changed_signal = "false"))]
     fn inactive_exit_timestamp_monotonic(&self) -> zbus::Result<u64>;

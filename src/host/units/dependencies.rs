@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::bond;
 use super::bus::{Bus, Loaded, UnitResult, said};
+use crate::resource::launch::can_start_service;
 
 /// Limit on the units visited from one root.
 const VISITED_MAX: usize = 64;
@@ -22,9 +23,9 @@ pub(super) async fn private_services(bus: &Bus, root: &str) -> UnitResult<Vec<De
     let mut family = BTreeSet::from([root.to_owned()]);
     let (mut pending, mut found) = (vec![bus.peek(root).await?.unit], Vec::new());
     while let Some(unit) = pending.pop().filter(|_| family.len() < VISITED_MAX) {
-        let (wants, requires, binds_to) =
-            futures::try_join!(unit.wants(), unit.requires(), unit.binds_to()).map_err(said)?;
-        for name in [wants, requires, binds_to].concat().into_iter().filter(|name| may_be_private(name)) {
+        let (wants, requires, binds_to, triggers) =
+            futures::try_join!(unit.wants(), unit.requires(), unit.binds_to(), unit.triggers()).map_err(said)?;
+        for name in [wants, requires, binds_to, triggers].concat().into_iter().filter(|name| may_be_private(name)) {
             let loaded = bus.peek(&name).await?;
             let of = &loaded.unit;
             let (part_of, binds_to, wanted_by, required_by, triggered_by) =
@@ -46,5 +47,5 @@ pub(super) async fn private_services(bus: &Bus, root: &str) -> UnitResult<Vec<De
 
 fn may_be_private(name: &str) -> bool {
     let is_standard = name.starts_with("pkgctl-") || matches!(name, "sysinit.target" | "network-online.target");
-    (name.ends_with(".service") || name.ends_with(".target")) && !is_standard
+    can_start_service(name) && !is_standard
 }

@@ -67,23 +67,27 @@ impl Services {
         Ok(super::is_healthy(&state).then(|| Pid::from_raw(pid.cast_signed())))
     }
 
+    /// Whether the unit's last run ended with a signal.
+    pub(crate) async fn was_killed(&self, unit: &str) -> UnitResult<bool> {
+        Ok(self.bus().await?.unit(unit).await?.service.result().await.map_err(said)? == "signal")
+    }
+
     /// The services that run outside any lease because `unit` was started at or after `since_us`.
     pub(crate) async fn running_unbound(&self, unit: &str, since_us: u64) -> UnitResult<BTreeSet<String>> {
         let bus = self.bus().await?;
         let root = bus.peek(unit).await?;
         let name = root.unit.id().await.map_err(said)?;
         let mut found = BTreeSet::new();
-        if !root.started_since(since_us).await? {
-            return Ok(found);
-        }
+        // Starting a target or an umbrella unit that is already active still starts its dependencies.
+        let is_new = root.started_since(since_us).await?;
         for other in private_services(&bus, &name).await? {
             // Without a start time, a plain dependency cannot be told from a service that was running anyway.
-            let is_ours = other.is_part || (since_us > 0 && other.loaded.started_since(since_us).await?);
+            let is_ours = (is_new && other.is_part) || (since_us > 0 && other.loaded.started_since(since_us).await?);
             if is_ours && other.loaded.runs_unbound(&other.name).await? {
                 found.insert(other.name);
             }
         }
-        if name.ends_with(".service") && root.runs_unbound(&name).await? {
+        if is_new && name.ends_with(".service") && root.runs_unbound(&name).await? {
             found.insert(name);
         }
         Ok(found)

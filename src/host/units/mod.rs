@@ -103,8 +103,8 @@ fn is_healthy(state: &str) -> bool {
 }
 
 /// Runs file operations off the async runtime.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+    crate::blocking::run("units", work).await.map_err(|error| error.to_string())
 }
 
 async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {

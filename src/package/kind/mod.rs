@@ -19,6 +19,7 @@ mod schema;
 pub mod script;
 mod spec;
 pub mod systemd;
+mod unfenced;
 mod verbs;
 pub mod volume_group;
 
@@ -35,6 +36,8 @@ pub use self::schema::{Field, Schema};
 pub use self::script::ScriptResource;
 pub use self::spec::{Guarantee, MASK, Spec, mask_arguments};
 pub use self::systemd::SystemdResource;
+pub use self::unfenced::Unfenced;
+use self::unfenced::{Flag, UNFENCED};
 pub use self::verbs::{Verb, Verbs};
 pub use self::volume_group::VolumeGroupResource;
 use crate::package::file::{Diagnostics, Keys};
@@ -43,9 +46,41 @@ macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident($settings:ty) in $module:ident;)*) => {
         /// What a resource is, with the settings of its kind.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-        #[serde(tag = "kind", rename_all = "snake_case")]
+        #[serde(from = "Serialized", into = "Serialized")]
         pub enum Kind {
             $($(#[$doc])* $kind($settings),)*
+            /// One of the kinds with processes, with `unfenced = true`.
+            Unfenced(Unfenced),
+        }
+
+        /// The settings come first, so that storage kinds read their own `unfenced`.
+        #[derive(Serialize, Deserialize)]
+        #[serde(tag = "kind", rename_all = "snake_case")]
+        enum Serialized {
+            $($kind { #[serde(flatten)] settings: $settings, #[serde(flatten)] flag: Flag },)*
+        }
+
+        impl Serialized {
+            fn new(kind: Kind, unfenced: bool) -> Self {
+                match kind {
+                    $(Kind::$kind(settings) => Self::$kind { settings, flag: Flag { unfenced } },)*
+                    Kind::Unfenced(inner) => Self::new(*inner.0, true),
+                }
+            }
+        }
+
+        impl From<Kind> for Serialized {
+            fn from(kind: Kind) -> Self {
+                Self::new(kind, false)
+            }
+        }
+
+        impl From<Serialized> for Kind {
+            fn from(serialized: Serialized) -> Self {
+                match serialized {
+                    $(Serialized::$kind { settings, flag } => Self::$kind(settings).unfenced_if(flag.unfenced),)*
+                }
+            }
         }
 
         /// Every kind there is.
@@ -54,23 +89,24 @@ macro_rules! kinds {
         impl Kind {
             /// Its word and keys.
             pub fn schema(&self) -> &'static Schema {
-                match self { $(Self::$kind(_) => &$module::SCHEMA,)* }
+                match self { $(Self::$kind(_) => &$module::SCHEMA,)* Self::Unfenced(inner) => inner.0.schema() }
             }
 
             /// Its settings, for whoever asks what they mean.
             pub fn spec(&self) -> &dyn Spec {
-                match self { $(Self::$kind(settings) => settings,)* }
+                match self { $(Self::$kind(settings) => settings,)* Self::Unfenced(settings) => settings }
             }
 
             /// The same, to be changed.
             fn spec_mut(&mut self) -> &mut dyn Spec {
-                match self { $(Self::$kind(settings) => settings,)* }
+                match self { $(Self::$kind(settings) => settings,)* Self::Unfenced(settings) => settings }
             }
 
             /// Reads the settings of a kind from a table; none when something was reported.
             pub fn read(schema: &Schema, keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Self> {
+                let unfenced = schema.has_processes && keys.truth(UNFENCED.key, false, report);
                 $(if schema.word == $module::SCHEMA.word {
-                    return $module::read(keys, report).map(Self::$kind);
+                    return $module::read(keys, report).map(|settings| Self::$kind(settings).unfenced_if(unfenced));
                 })*
                 None
             }

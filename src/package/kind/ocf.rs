@@ -12,7 +12,8 @@ use toml::Value;
 use toml::de::DeValue;
 
 use self::not_here::{ALLOWED_IF_UNFENCED, NOT_HERE};
-use super::verbs::{RESTART_WINDOW, RESTARTS, UNFENCED, Verb, Verbs, read_restarts, restart_values, unfenced_value};
+use super::unfenced::UNFENCED;
+use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
 use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec};
 use crate::package::file::keys::kind_of;
 use crate::package::file::{Diagnostics, Keys};
@@ -66,9 +67,6 @@ pub struct OcfResource {
     pub restarts: u32,
     /// The sliding window in which restarts are counted.
     pub restart_window: Millis,
-    /// The operator accepts that the service can outlive the lease.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unfenced: bool,
 }
 
 impl OcfResource {
@@ -90,7 +88,6 @@ impl Spec for OcfResource {
             values.push(("parameters", table.into()));
         }
         values.extend(restart_values(self.restarts, self.restart_window));
-        values.extend(unfenced_value(self.unfenced));
         values
     }
 
@@ -103,7 +100,7 @@ impl Spec for OcfResource {
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
-        if self.unfenced { Guarantee::Nothing } else { Guarantee::Kernel }
+        Guarantee::Kernel
     }
 
     fn passed_on(&self) -> Vec<&str> {
@@ -191,14 +188,13 @@ impl Verbs for OcfResource {
 
 /// Reads an ocf resource; none when something was reported.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<OcfResource> {
-    let unfenced = keys.truth(UNFENCED.key, false, report);
-    let agent = agent(keys, unfenced, report);
+    let agent = agent(keys, report);
     let parameters = parameters(keys, report);
     let (restarts, restart_window) = read_restarts(keys, report);
-    Some(OcfResource { agent: agent?, parameters, restarts, restart_window, unfenced })
+    Some(OcfResource { agent: agent?, parameters, restarts, restart_window })
 }
 
-fn agent(keys: &Keys<'_>, unfenced: bool, report: &mut Diagnostics) -> Option<String> {
+fn agent(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     let given = keys.need_text("agent", AGENT, report)?;
     let text = *given.get_ref();
     // As pcs and crmsh write it: ocf:heartbeat:nginx, and ocf::heartbeat:nginx before.
@@ -212,6 +208,8 @@ fn agent(keys: &Keys<'_>, unfenced: bool, report: &mut Diagnostics) -> Option<St
     match short.split_once(':') {
         Some((provider, agent)) if is_word(provider) && is_word(agent) => {
             let name = format!("{provider}:{agent}");
+            let unfenced =
+                keys.get(UNFENCED.key).is_some_and(|value| matches!(value.get_ref(), DeValue::Boolean(true)));
             let is_accepted = unfenced && ALLOWED_IF_UNFENCED.contains(&name.as_str());
             if let Some((_, why)) = NOT_HERE.iter().find(|(refused, _)| *refused == name && !is_accepted) {
                 report.add(given.span(), format!("{} is of no use here", quoted(text)), *why);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
 
-use super::verbs::{UNFENCED, unfenced_value};
+use super::unfenced::UNFENCED;
 use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec, mask_arguments};
 use crate::package::file::keys::{kind_of, text};
 use crate::package::file::{At, Diagnostics, Keys};
@@ -68,9 +68,6 @@ pub struct ProgramResource {
     pub restarts: u32,
     /// The sliding window in which restarts are counted.
     pub restart_window: Millis,
-    /// The operator accepts that the service can outlive the lease.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unfenced: bool,
 }
 
 impl Spec for ProgramResource {
@@ -91,7 +88,6 @@ impl Spec for ProgramResource {
         values.push(("stop_signal", signal::word(self.stop_signal).into()));
         values.push(("restarts", i64::from(self.restarts).into()));
         values.push(("restart_window", self.restart_window.to_string().into()));
-        values.extend(unfenced_value(self.unfenced));
         values
     }
 
@@ -107,7 +103,7 @@ impl Spec for ProgramResource {
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
-        if self.unfenced { Guarantee::Nothing } else { Guarantee::Kernel }
+        Guarantee::Kernel
     }
 
     fn passed_on(&self) -> Vec<&str> {
@@ -145,7 +141,6 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ProgramResource
     let restarts = keys.number("restarts", RESTARTS_DEFAULT, 0..=RESTARTS_MAX, report);
     let window = RESTART_WINDOW_MIN..=RESTART_WINDOW_MAX;
     let restart_window = keys.duration("restart_window", RESTART_WINDOW_DEFAULT, window, report);
-    let unfenced = keys.truth(UNFENCED.key, false, report);
     Some(ProgramResource {
         command: command?,
         user,
@@ -154,7 +149,6 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ProgramResource
         stop_signal,
         restarts,
         restart_window,
-        unfenced,
     })
 }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use super::verbs::{RESTART_WINDOW, RESTARTS, UNFENCED, Verb, Verbs, read_restarts, restart_values, unfenced_value};
+use super::unfenced::UNFENCED;
+use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
@@ -37,16 +38,12 @@ pub struct ScriptResource {
     pub restarts: u32,
     /// The sliding window in which restarts are counted.
     pub restart_window: Millis,
-    /// The operator accepts that the service can outlive the lease.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unfenced: bool,
 }
 
 impl Spec for ScriptResource {
     fn values(&self) -> Vec<(&'static str, Value)> {
         let mut values = vec![("script", self.script.as_str().into())];
         values.extend(restart_values(self.restarts, self.restart_window));
-        values.extend(unfenced_value(self.unfenced));
         values
     }
 
@@ -59,7 +56,7 @@ impl Spec for ScriptResource {
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
-        if self.unfenced { Guarantee::Nothing } else { Guarantee::Kernel }
+        Guarantee::Kernel
     }
 }
 
@@ -118,7 +115,6 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ScriptResource>
         report.add(given.span(), what, "write the whole path, from / on");
         None
     });
-    let unfenced = keys.truth(UNFENCED.key, false, report);
     let (restarts, restart_window) = read_restarts(keys, report);
-    Some(ScriptResource { script: script?, restarts, restart_window, unfenced })
+    Some(ScriptResource { script: script?, restarts, restart_window })
 }

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use super::schema::given;
-use super::verbs::{RESTART_WINDOW, RESTARTS, UNFENCED, read_restarts, restart_values, unfenced_value};
+use super::unfenced::UNFENCED;
+use super::verbs::{RESTART_WINDOW, RESTARTS, read_restarts, restart_values};
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
@@ -36,16 +37,12 @@ pub struct SystemdResource {
     pub restarts: u32,
     /// The sliding window in which restarts are counted.
     pub restart_window: Millis,
-    /// The operator accepts that the service can outlive the lease.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unfenced: bool,
 }
 
 impl Spec for SystemdResource {
     fn values(&self) -> Vec<(&'static str, Value)> {
         let mut values = vec![("unit", self.unit.as_str().into())];
         values.extend(restart_values(self.restarts, self.restart_window));
-        values.extend(unfenced_value(self.unfenced));
         values
     }
 
@@ -62,7 +59,7 @@ impl Spec for SystemdResource {
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
-        if self.unfenced { Guarantee::Nothing } else { Guarantee::Systemd }
+        Guarantee::Systemd
     }
 }
 
@@ -76,11 +73,10 @@ const NAME_MAX_BYTES: usize = 80;
 
 /// Reads a systemd resource; none when something was reported.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<SystemdResource> {
-    let unfenced = keys.truth(UNFENCED.key, false, report);
     let (restarts, restart_window) = read_restarts(keys, report);
     let given = keys.need_text("unit", EXAMPLE, report)?;
     match unit(given.get_ref()) {
-        Ok(unit) => Some(SystemdResource { unit, restarts, restart_window, unfenced }),
+        Ok(unit) => Some(SystemdResource { unit, restarts, restart_window }),
         Err((what, remedy)) => {
             report.add(given.span(), format!("{} {what}", quoted(given.get_ref())), remedy);
             None

@@ -73,19 +73,6 @@ pub(super) const RESTART_WINDOW: Field = Field::new(
 )
 .live();
 
-/// Accepts that the lease cannot end a resource's processes.
-pub(super) const UNFENCED: Field = Field::new(
-    "unfenced",
-    "true or false",
-    "`false`",
-    "accept that the service can outlive the lease; its guarantee is `none`",
-);
-
-/// The key is omitted when false, so that earlier releases can read the file.
-pub(super) fn unfenced_value(unfenced: bool) -> Option<(&'static str, Value)> {
-    unfenced.then(|| (UNFENCED.key, true.into()))
-}
-
 pub(super) fn read_restarts(keys: &Keys<'_>, report: &mut Diagnostics) -> (u32, Millis) {
     let restarts = keys.number("restarts", RESTARTS_DEFAULT, 0..=RESTARTS_MAX, report);
     let window = RESTART_WINDOW_MIN..=RESTART_WINDOW_MAX;

@@ -55,9 +55,9 @@ fn program() -> impl Strategy<Value = Kind> {
     let variable = "[a-zA-Z_][a-zA-Z0-9_]{0,20}".prop_filter("kept", |v| !v.starts_with(program::OWN_PREFIX));
     let environment = prop::collection::btree_map(variable, text(), 0..4);
     let signal = (1..=64).prop_filter_map("ends a program", by_number);
-    let parts = (command, user, directory, environment, signal, restarts());
-    parts.prop_map(|((path, mut rest), user, working_directory, environment, stop_signal, limits)| {
-        let (restarts, restart_window, unfenced) = limits;
+    let window = millis(program::RESTART_WINDOW_MIN, program::RESTART_WINDOW_MAX);
+    let parts = (command, user, directory, environment, signal, 0..=program::RESTARTS_MAX, window);
+    parts.prop_map(|((path, mut rest), user, working_directory, environment, stop_signal, restarts, restart_window)| {
         rest.insert(0, format!("/{path}x"));
         let command = rest;
         let (user, environment): (_, BTreeMap<String, String>) = (user, environment);
@@ -69,7 +69,6 @@ fn program() -> impl Strategy<Value = Kind> {
             stop_signal,
             restarts,
             restart_window,
-            unfenced,
         })
     })
 }
@@ -90,31 +89,27 @@ fn filesystem() -> impl Strategy<Value = Kind> {
     )
 }
 
-fn restarts() -> impl Strategy<Value = (u32, Millis, bool)> {
-    (0..=program::RESTARTS_MAX, millis(program::RESTART_WINDOW_MIN, program::RESTART_WINDOW_MAX), any::<bool>())
+fn restarts() -> impl Strategy<Value = (u32, Millis)> {
+    (0..=program::RESTARTS_MAX, millis(program::RESTART_WINDOW_MIN, program::RESTART_WINDOW_MAX))
 }
 
 fn script() -> impl Strategy<Value = Kind> {
-    ("(/[a-z0-9.]{1,10}){1,3}", restarts()).prop_map(|(script, (restarts, restart_window, unfenced))| {
-        Kind::Script(ScriptResource { script, restarts, restart_window, unfenced })
+    ("(/[a-z0-9.]{1,10}){1,3}", restarts()).prop_map(|(script, (restarts, restart_window))| {
+        Kind::Script(ScriptResource { script, restarts, restart_window })
     })
 }
 
 fn ocf() -> impl Strategy<Value = Kind> {
     let parameters = prop::collection::btree_map("[a-zA-Z][a-zA-Z0-9_]{0,15}", "[^\0]{0,20}", 0..4);
-    ("heartbeat:[a-z]{1,7}0", parameters, restarts()).prop_map(
-        |(agent, parameters, (restarts, restart_window, unfenced))| {
-            Kind::Ocf(OcfResource { agent, parameters, restarts, restart_window, unfenced })
-        },
-    )
+    ("heartbeat:[a-z]{1,7}0", parameters, restarts()).prop_map(|(agent, parameters, (restarts, restart_window))| {
+        Kind::Ocf(OcfResource { agent, parameters, restarts, restart_window })
+    })
 }
 
 fn systemd() -> impl Strategy<Value = Kind> {
-    ("[a-z][a-z0-9:_.-]{0,15}(@[a-z0-9-]{1,10})?0", restarts()).prop_map(
-        |(name, (restarts, restart_window, unfenced))| {
-            Kind::Systemd(SystemdResource { unit: format!("{name}.service"), restarts, restart_window, unfenced })
-        },
-    )
+    ("[a-z][a-z0-9:_.-]{0,15}(@[a-z0-9-]{1,10})?0", restarts()).prop_map(|(name, (restarts, restart_window))| {
+        Kind::Systemd(SystemdResource { unit: format!("{name}.service"), restarts, restart_window })
+    })
 }
 
 fn volume_group() -> impl Strategy<Value = Kind> {
@@ -141,6 +136,7 @@ fn a_check() -> impl Strategy<Value = Option<Check>> {
 fn a_resource() -> impl Strategy<Value = Resource> {
     let timeout = || millis(resource::TIMEOUT_MIN, resource::TIMEOUT_MAX);
     let kind = prop_oneof![ip(), program(), script(), ocf(), systemd(), lun(), volume_group(), filesystem()];
+    let kind = (kind, any::<bool>()).prop_map(|(kind, unfenced)| kind.unfenced_if(unfenced));
     let drawn = (name(), any::<bool>(), timeout(), timeout(), a_check(), kind);
     drawn.prop_map(|(name, everywhere, start_timeout, stop_timeout, check, kind)| {
         let on = if everywhere && kind.schema().has_processes { On::EveryNode } else { On::Owner };
@@ -163,6 +159,7 @@ fn package() -> impl Strategy<Value = Package> {
             Kind::Ip(ip) => addresses.insert(ip.address),
             Kind::Program(_) | Kind::Script(_) | Kind::Ocf(_) => true,
             Kind::Systemd(service) => paths.insert(service.unit.clone()),
+            Kind::Unfenced(_) => r.kind.hold().unit().is_none_or(|unit| paths.insert(unit.to_owned())),
             Kind::VolumeGroup(group) => paths.insert(group.group.clone()),
             Kind::Lun(lun) => paths.insert(lun.device.clone()),
             Kind::Filesystem(fs) => paths.insert(fs.device.clone()) && paths.insert(fs.mount.clone()),

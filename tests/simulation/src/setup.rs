@@ -160,7 +160,6 @@ fn package(world: &World, number: usize, members: usize) -> Package {
         stop_signal: 15,
         restarts: 3,
         restart_window: Millis::from_secs(60),
-        unfenced: false,
     };
     let mut resources = vec![resource("ip", Kind::Ip(ip)), resource("program", Kind::Program(program.clone()))];
     // The second one has a service beside it on every node, and the third one's program is asked how it is.

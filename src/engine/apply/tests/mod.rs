@@ -1,6 +1,7 @@
 //! Tests of `apply`, a file per group of commands, over one small cluster whose log they write.
 
 mod cluster;
+mod containment;
 mod everywhere;
 mod fence;
 mod keys;
@@ -83,7 +84,6 @@ pub(super) fn package(name: &str, address: &str, nodes: &[usize]) -> Package {
         stop_signal: 15,
         restarts: 1,
         restart_window: Millis(1000),
-        unfenced: false,
     };
     let ip = IpResource { address: address.parse().unwrap(), prefix: 24, device: "eth0".into() };
     Package {

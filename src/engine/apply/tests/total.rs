@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::standalone::gone_standalone;
 use super::*;
+use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
 use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome};
 use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::kv::{self, Change, Compare, Condition, Guard, Key, RequestId, Test, Txn};
@@ -213,6 +214,12 @@ fn owners() -> impl Strategy<Value = Command> {
         }),
         (package_name(), number(), number(), outcome).prop_map(|(package, token, session, outcome)| {
             Command::Release { package, token: Token(token), session: SessionId(session), outcome, steps: Vec::new() }
+        }),
+        (package_name(), number(), prop::option::of(".{0,600}")).prop_map(|(package, node, message)| {
+            let resource = ResourceName::new("program").unwrap();
+            let hazard = message.map(|message| Hazard { class: HazardClass::Uncontained, resource, message });
+            let report = ContainmentReport { hazards: hazard.into_iter().collect(), fingerprints: BTreeSet::new() };
+            Command::ReportContainment { package, node: NodeId(node), report }
         }),
         (package_name(), number(), ".{0,600}").prop_map(|(package, token, note)| {
             let name = ResourceName::new("ip").unwrap();
