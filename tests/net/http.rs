@@ -60,8 +60,9 @@ async fn answered(endpoint: &Endpoint) -> Vec<u8> {
 async fn a_socket_whose_name_is_taken_away_is_there_again_and_connections_go_on() {
     let local = local(router());
     let Endpoint::Unix(path) = &local.endpoint else { panic!("it is a Unix socket") };
-    answered(&local.endpoint).await;
     let mut old = tokio::net::UnixStream::connect(path).await.unwrap();
+    // Connections are accepted in order, so this answer shows that the first one has left the backlog.
+    answered(&local.endpoint).await;
     std::fs::remove_dir_all(path.parent().unwrap()).unwrap();
     answered(&local.endpoint).await;
     old.write_all(b"GET /who HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
