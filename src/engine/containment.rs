@@ -30,7 +30,7 @@ pub struct Containment {
 pub struct ContainmentReport {
     /// Problems found.
     pub hazards: BTreeSet<Hazard>,
-    /// Checksums of the command lines that scripts started on this node. Standbys search their own processes for them.
+    /// Checksums of the command lines that scripts and units started on this node. Standbys search their own processes for them.
     pub fingerprints: BTreeSet<(ResourceName, u32)>,
 }
 

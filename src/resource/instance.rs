@@ -72,7 +72,7 @@ pub struct Observation {
     pub processes: BTreeSet<String>,
     /// The network filesystems on which it has files open for writing.
     pub network_mounts: BTreeSet<String>,
-    /// Checksums of the command lines of the daemons that a script started.
+    /// Checksums of the command lines of the daemons that a script or unit started.
     pub fingerprints: BTreeSet<u32>,
 }
 

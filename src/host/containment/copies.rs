@@ -34,13 +34,14 @@ pub(super) async fn in_systemd(
     Ok(messages.into_iter().map(|message| hazard(listed, class, message)).collect())
 }
 
-/// Searches a standby for processes that resemble those of a program or script.
+/// Searches a standby for processes that resemble those of the resource.
 pub(super) fn in_table(table: &Table, instances: &Instances, listed: &Listed) -> Option<(PackageName, Hazard)> {
     let hold = listed.resource.kind.hold();
     let defined = if let Hold::Program(program) = hold { fingerprint(&program.command) } else { None };
     let similar = listed.fingerprints.iter().copied().chain(defined).flat_map(|command| table.running(command));
-    // A process with package variables belongs to the resource that they name.
+    // A process with package variables belongs to the resource that they name. Any script may sleep.
     let similar = similar.copied().filter(|pid| procfs::package_variables(*pid).is_empty());
+    let similar = similar.filter(|pid| table.stat(*pid).is_some_and(|stat| stat.name != "sleep"));
     let found = table.marked(&listed.package, &listed.node, &listed.resource).into_iter().chain(similar);
     let (_, pid) = found.filter_map(|pid| Some((table.stat(pid)?.started_us, pid))).min()?;
     // In this order, a process of an instance that has just stopped is not reported.

@@ -49,8 +49,9 @@ impl Members {
             let name = &table.stat(*pid)?.name;
             Launch::parse(Launch::programs().find(|program| program == name)?, &procfs::arguments(*pid))
         };
-        let is_script = matches!(instance.resource.kind.hold(), Hold::Verbs(_));
-        let daemons = table.roots(&self.contained).filter(|_| is_script && self.is_up);
+        // The command line of a program is in its definition.
+        let is_program = matches!(instance.resource.kind.hold(), Hold::Program(_));
+        let daemons = table.roots(&self.contained).filter(|_| !is_program && self.is_up);
         Observation {
             is_leash_open: self.is_leash_open,
             has_processes: self.is_up.then_some(!self.contained.is_empty()),
