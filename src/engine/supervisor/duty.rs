@@ -157,6 +157,10 @@ pub fn reason_to_leave(state: &State, node: NodeId, entry: &PackageEntry) -> Opt
     }
     let name = &state.nodes.get(&node)?.name;
     let stops = entry.owner.as_ref().and_then(|owner| state.ending.get(&owner.session)).is_some_and(|end| end.stops);
+    // Maintenance forbids a move, and the shutdown waits until the package has stopped.
+    if stops && is_worked_on(state, entry) {
+        return Some(format!("{name} is shutting down during maintenance"));
+    }
     if stops && place(state, entry, &Barred::default()).candidates.is_empty() {
         return Some(format!("{name} is about to end, and nobody else can take it"));
     }
