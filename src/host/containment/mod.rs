@@ -6,8 +6,9 @@
 //! - `table`: a snapshot of the host's processes. `members`: those of one instance, inside and outside its lease.
 //! - `clients`: catches short-lived commands such as `systemctl start`. `writes`: open files on network filesystems.
 //! - `copies`: services that run without their package. `records`: instances saved for the next agent.
-//! - `preflight`: escapes that are visible before the first start.
+//! - `preflight`: escapes that are visible before the first start. `at_jobs`: cleanup of queued jobs.
 
+mod at_jobs;
 mod clients;
 mod copies;
 mod members;
@@ -155,6 +156,13 @@ impl Inspector for HostInspector {
     fn stop_escaped(&self, instance: Instance) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(async move {
             let within = instance.resource.stop_timeout.duration();
+            let used_at = instance.evidence.launches.iter().any(|launch| launch.client() == Some("at"));
+            if used_at && instance.is_on_probation(self.now_us()) {
+                let instance = instance.clone();
+                blocking::run("at jobs", move || at_jobs::cancel(&instance))
+                    .await
+                    .map_err(|error| error.to_string())?;
+            }
             let units = instance.evidence.units.iter().map(String::as_str);
             for unit in instance.resource.kind.hold().unit().into_iter().chain(units) {
                 tracing::info!(package = %instance.place.package, "stopping {unit}, which the lease does not end");
