@@ -21,10 +21,11 @@ const SOON: Duration = Duration::from_millis(300);
 const SETTLING: Duration = Duration::from_secs(2);
 /// Interval while a start is recent or suspect, a copy blocks starts, or a report is undelivered.
 const RETRY: Duration = Duration::from_secs(1);
-/// The regular interval grows with the number of processes, which keeps the CPU usage constant.
+/// The regular interval grows with the number of processes and resources, which keeps the CPU usage constant.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 const INTERVAL_PER_PROCESS: Duration = Duration::from_millis(20);
+const INTERVAL_PER_RESOURCE: Duration = Duration::from_millis(200);
 
 /// When to inspect next.
 #[derive(Default)]
@@ -99,7 +100,9 @@ impl<P: Platform> EventLoop<P> {
                 return self.inspections.by(now + INTERVAL_MIN);
             }
         };
-        self.inspections.by(now + (INTERVAL_PER_PROCESS * inspection.process_count).clamp(INTERVAL_MIN, INTERVAL_MAX));
+        let resources = u32::try_from(inspection.observations.len()).unwrap_or(u32::MAX);
+        let interval = INTERVAL_PER_PROCESS * inspection.process_count + INTERVAL_PER_RESOURCE * resources;
+        self.inspections.by(now + interval.clamp(INTERVAL_MIN, INTERVAL_MAX));
         let mut reports: BTreeMap<PackageName, ContainmentReport> = BTreeMap::new();
         for (package, hazard) in inspection.hazards {
             reports.entry(package).or_default().hazards.insert(hazard);

@@ -2,7 +2,6 @@
 //! them are up, which of them were restarted, and what the nodes' processes cost.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io::{Error, Read, Result, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
@@ -184,11 +183,8 @@ impl<'l> Crowd<'l> {
     }
 }
 
-/// What the scheduler has counted for all threads of a process, to the nanosecond.
+/// The CPU time of a process, including its threads that have exited.
 fn run_time(pid: i32) -> Duration {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let of = |path: std::path::PathBuf| {
-        fs::read_to_string(path.join("schedstat")).ok()?.split(' ').next()?.parse::<u64>().ok()
-    };
-    Duration::from_nanos(threads.filter_map(|thread| of(thread.path())).sum())
+    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid));
+    clock.and_then(nix::time::ClockId::now).map(Duration::from).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use super::platform::HostPlatform;
 use crate::agent::Agent;
 use crate::api::door::Door;
-use crate::engine::{LogIndex, Profile, State};
+use crate::engine::{Profile, State};
 use crate::raft::store::disk::RealDisk;
 use crate::raft::store::identity::write_file;
 
@@ -20,8 +20,6 @@ pub(super) const FILE: &str = "profile";
 const TURN: Duration = Duration::from_secs(3);
 /// How many more turns are waited for members that are not there: then one of them is lost, and not beginning again.
 const TURNS_MORE: u32 = 20;
-/// How often a profile that has changed without an entry here would be noticed.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
 
 /// What the intervals follow from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +66,8 @@ impl Timing {
 /// Waits until the cluster asks for other timing than that, and it is this node's turn to begin again.
 pub(super) async fn changed(agent: &Agent<HostPlatform>, present: Timing) -> Timing {
     let other = || agent.read(Timing::of).filter(|now| *now != present);
-    let mut applied = LogIndex(0);
+    // Waiting on Raft's metrics would wake the agent's main task at every tick, a hundred times a second.
+    let mut changes = agent.consensus.changes();
     loop {
         if let Some(now) = other() {
             // Whoever leads is the last: an election by mixed timing is spared.
@@ -86,7 +85,9 @@ pub(super) async fn changed(agent: &Agent<HostPlatform>, present: Timing) -> Tim
                 return now;
             }
         }
-        applied = agent.applied_after(applied, LOOK_EVERY).await;
+        if changes.next().await.is_none() {
+            return std::future::pending().await;
+        }
     }
 }
 
