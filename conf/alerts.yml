@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. They expect every agent to be scraped by a job named pkgctl (docs/monitoring.md).
+# Alert rules for Prometheus. They expect every agent to be scraped by a job named pkgctl (docs/guides/monitoring.md).
 # What is the cluster's every node says, so that rules about it hold if any node that hears a leader says so. One Prometheus may
 # have several clusters.
 groups:

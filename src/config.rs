@@ -26,7 +26,7 @@ pub const WITNESS_FILE: &str = "witness";
 const AGENT_GRACE: RangeInclusive<Millis> = Millis::from_secs(5)..=Millis::from_secs(300);
 /// Entries of the log between two snapshots, when the file names nothing.
 pub const SNAPSHOT_PERIOD_DEFAULT: u32 = 4000;
-/// What may be set: less would make snapshots all the time, of more the log's size makes less (docs/storage.md).
+/// What may be set: less would make snapshots all the time, of more the log's size makes less (docs/internals/storage.md).
 pub const SNAPSHOT_PERIOD: RangeInclusive<u32> = 100..=1_000_000;
 /// How long a watchdog bears a keeper that stands still, when the file names nothing and the profile asks for no more.
 pub const WATCHDOG_TIMEOUT_DEFAULT: Millis = Millis::from_secs(10);

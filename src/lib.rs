@@ -20,7 +20,7 @@
 //! - [`agent`] is one node at work.
 //! - [`service`] is the agent as a process; [`cli`] is words for people.
 //!
-//! ARCHITECTURE.md is the map; docs/leases.md is the argument for the safety claim.
+//! ARCHITECTURE.md is the map; docs/internals/leases.md is the argument for the safety claim.
 
 pub mod agent;
 pub mod api;

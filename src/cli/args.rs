@@ -360,7 +360,7 @@ Examples:
   pkgctl cluster leave --discard           they are of no use
   pkgctl cluster leave --discard --yes-i-know prod
 
-The node's store is kept. It joins a cluster as a new node (docs/standalone.md).
+The node's store is kept. It joins a cluster as a new node (docs/guides/standalone.md).
 In a cluster with a majority: `pkgctl cluster remove NODE`, on any member.";
 
 /// `pkgctl cluster leave`.
@@ -454,7 +454,7 @@ Examples:
   pkgctl fence on n1        switch it on again
 
 Only packages with a resource of guarantee `none` wait for fencing; how is in
-docs/fencing.md.";
+docs/guides/fencing.md.";
 
 /// `pkgctl fence …`.
 #[derive(Debug, Subcommand)]
@@ -572,7 +572,7 @@ Examples:
   pkgctl raft force-standalone    this node of a minority is to go on alone
   pkgctl raft whole               the cluster it was a part of is gone for good
 
-What going on alone gives up is printed first, and is in docs/standalone.md.";
+What going on alone gives up is printed first, and is in docs/guides/standalone.md.";
 
 /// `pkgctl raft …`.
 #[derive(Debug, Subcommand)]
@@ -678,7 +678,7 @@ pub struct Serve {
     /// Where the other nodes reach it, tcp and udp
     #[arg(long, value_name = "HOST[:PORT]")]
     pub raft_addr: Option<String>,
-    /// Where plain HTTP is served, for keys (docs/kv.md) [default: nowhere]
+    /// Where plain HTTP is served, for keys (docs/guides/kv.md) [default: nowhere]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_addr: Option<String>,
     /// Join by this token, or the cluster of this member, named by its cluster port or its plain HTTP; several are tried in turn

@@ -198,7 +198,7 @@ fn follows(standalone: Option<&Standalone>) -> String {
 
 /// What comes first where a word about the old cluster meets no majority.
 const ALONE_FIRST: &str = "where the majority is lost for good, or for too long, `pkgctl raft force-standalone` on a node that is \
-                           left comes first: it makes the cluster that takes this word (docs/standalone.md)";
+                           left comes first: it makes the cluster that takes this word (docs/guides/standalone.md)";
 
 /// That nobody took a word about the old cluster; with what comes first, where no leader is why.
 pub fn not_taken(failed: Failed) -> Failed {

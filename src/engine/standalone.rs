@@ -1,5 +1,5 @@
 //! A node of a minority goes on alone: what its state becomes, and what nobody may do before everybody else is known to
-//! be off (leases.md rules 18 and 19, docs/standalone.md). Pure.
+//! be off (leases.md rules 18 and 19, docs/guides/standalone.md). Pure.
 //!
 //! The old cluster may go on elsewhere, with packages moved to anybody and with members that this node never heard of. So
 //! nothing is granted here before an operator or a fence agent has said of every former member that it is off, and an

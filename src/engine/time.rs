@@ -1,6 +1,6 @@
 //! Readings of one node's clocks, a type per meaning, so that they cannot be mixed or compared across meanings.
 //!
-//! Rule 2 of docs/leases.md: who holds a lease counts elapsed time with the faster of two kernel clocks, who waits for
+//! Rule 2 of docs/internals/leases.md: who holds a lease counts elapsed time with the faster of two kernel clocks, who waits for
 //! one to end counts with the slower. `host::clock` makes the readings; everything else receives them.
 
 use std::ops::{Add, Sub};

@@ -43,7 +43,7 @@ pub fn all_but_the_slowest(mut times: Vec<Duration>) -> Duration {
     times.get(last).copied().unwrap_or_default()
 }
 
-/// How long an owner's machine may stand still before the kernel shuts its addresses (docs/leases.md, profiles).
+/// How long an owner's machine may stand still before the kernel shuts its addresses (docs/internals/leases.md, profiles).
 fn bears(profile: Profile) -> Millis {
     Millis(profile.ttl().0 * 2 / 5)
 }

@@ -1,4 +1,4 @@
-//! The log of a node that goes on alone (docs/standalone.md): all of it as one state, and the store of the cluster of
+//! The log of a node that goes on alone (docs/guides/standalone.md): all of it as one state, and the store of the cluster of
 //! one that begins with what became of that state.
 
 use std::io;

@@ -12,7 +12,7 @@ use pkgctl::raft::watched::CHANGES_MAX_BYTES;
 use super::bench::{Bench, PATIENCE};
 use super::kv::{PLAIN, Said, ask, connect, get, plain, put, three, until_line};
 
-/// docs/kv.md.
+/// docs/guides/kv.md.
 const WATCHES_MAX: usize = 128;
 const VALUE_MAX_BYTES: usize = 128 << 10;
 

@@ -1,6 +1,6 @@
-//! The tables of docs/raft-stores.md as lines to be typed.
+//! The tables of docs/guides/raft-stores.md as lines to be typed.
 
-const PAGE: &str = include_str!("../../docs/raft-stores.md");
+const PAGE: &str = include_str!("../../docs/guides/raft-stores.md");
 
 /// A line of a table.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub fn rows(heading: &str) -> Vec<Row> {
 
 fn row(line: &str) -> Row {
     let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-    let [_, on, typed, answers, _] = cells[..] else { panic!("docs/raft-stores.md: {} cells in {line}", cells.len()) };
+    let [_, on, typed, answers, _] = cells[..] else { panic!("docs/guides/raft-stores.md: {} cells in {line}", cells.len()) };
     let quoted: Vec<&str> = answers.split('`').skip(1).step_by(2).collect();
     let line = typed.trim_matches('`').to_owned();
     let stays = on.ends_with('&') || on == "answer";
@@ -47,7 +47,7 @@ fn row(line: &str) -> Row {
         (false, [code]) => (code.parse().expect("an exit code"), String::new()),
         (false, [code, words]) => (code.parse().expect("an exit code"), (*words).to_owned()),
         (false, []) if on == "-" => (0, String::new()),
-        _ => panic!("docs/raft-stores.md: '{answers}' is not what a line answers"),
+        _ => panic!("docs/guides/raft-stores.md: '{answers}' is not what a line answers"),
     };
     let typed = match on {
         "-" => Typed::Nothing,
@@ -57,6 +57,6 @@ fn row(line: &str) -> Row {
             None => Typed::Once { on: on.to_owned() },
         },
     };
-    assert_eq!(typed == Typed::Nothing, line.is_empty(), "docs/raft-stores.md: {on} types '{line}'");
+    assert_eq!(typed == Typed::Nothing, line.is_empty(), "docs/guides/raft-stores.md: {on} types '{line}'");
     Row { line, typed, code, words }
 }

@@ -1,5 +1,5 @@
 //! Seeded simulation of the lease line: with all rules in force every seed keeps I1, I2, I4 and I6; with one rule of
-//! docs/leases.md dropped, a seed fails.
+//! docs/internals/leases.md dropped, a seed fails.
 //!
 //! A failing seed prints the command that replays it with every event. `PKGCTL_SIM_SEEDS=1000` runs that many seeds of
 //! each plot.

@@ -11,8 +11,8 @@ use pkgctl::package::kind::{KINDS, program};
 use pkgctl::package::parse::{self, resource};
 use pkgctl::package::{Millis, Package, wishes};
 
-const DEPENDENCIES: &str = include_str!("../../docs/dependencies.md");
-const PACKAGE_FILE: &str = include_str!("../../docs/package-file.md");
+const DEPENDENCIES: &str = include_str!("../../docs/internals/dependencies.md");
+const PACKAGE_FILE: &str = include_str!("../../docs/reference/package-file.md");
 const CARGO: &str = include_str!("../../Cargo.toml");
 
 /// The cells of every row of every table, headings left out.
@@ -28,7 +28,7 @@ fn rows(text: &str) -> Vec<Vec<String>> {
 /// A key's row in the reference of the package file.
 fn row_of(key: &str, nth: usize) -> Vec<String> {
     let mut found = rows(PACKAGE_FILE).into_iter().filter(|row| row[0] == format!("`{key}`"));
-    found.nth(nth).unwrap_or_else(|| panic!("docs/package-file.md has no row for '{key}'"))
+    found.nth(nth).unwrap_or_else(|| panic!("docs/reference/package-file.md has no row for '{key}'"))
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn every_dependency_has_one_line_with_its_reason_and_what_was_rejected() {
     let used: Vec<&String> = used.collect();
     let rows = rows(DEPENDENCIES);
     let told: Vec<&String> = rows.iter().map(|row| &row[0]).collect();
-    assert_eq!(told, used, "docs/dependencies.md and Cargo.toml differ, or differ in their order");
+    assert_eq!(told, used, "docs/internals/dependencies.md and Cargo.toml differ, or differ in their order");
     for row in &rows {
         assert!(row.len() == 3 && row.iter().all(|cell| !cell.is_empty()), "{row:?} is not crate, reason, rejected");
     }
@@ -65,7 +65,7 @@ fn each_table_is_of_the_code() {
         let table = format!("| key | type | default | meaning |\n|---|---|---|---|\n{}", rows.collect::<String>());
         let chapter = PACKAGE_FILE.split_once(&heading).and_then(|(_, rest)| rest.split("\n## ").next());
         let is_told = chapter.is_some_and(|chapter| chapter.contains(&table));
-        assert!(is_told, "docs/package-file.md has no chapter with the code's fields, which is{heading}\n{table}");
+        assert!(is_told, "docs/reference/package-file.md has no chapter with the code's fields, which is{heading}\n{table}");
     }
 }
 
@@ -74,14 +74,14 @@ fn every_wish_has_its_row() {
     let rows =
         wishes::FIELDS.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
     let rows: String = rows.collect();
-    assert!(PACKAGE_FILE.contains(&rows), "docs/package-file.md differs from the wishes, which are\n{rows}");
+    assert!(PACKAGE_FILE.contains(&rows), "docs/reference/package-file.md differs from the wishes, which are\n{rows}");
 }
 
 #[test]
 fn every_kind_has_its_row_with_its_timeouts() {
     let rows = KINDS.iter().map(|kind| format!("| `{}` | {} | `\"{}\"` |\n", kind.word, kind.about, kind.timeout));
     let table = format!("| kind | what it is | timeouts |\n|---|---|---|\n{}", rows.collect::<String>());
-    assert!(PACKAGE_FILE.contains(&table), "docs/package-file.md differs from the kinds, which are\n{table}");
+    assert!(PACKAGE_FILE.contains(&table), "docs/reference/package-file.md differs from the kinds, which are\n{table}");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn the_defaults_are_the_ones_told() {
     assert_eq!(row_of("stop_signal", 0)[2], format!("`\"{signal}\"`"));
 }
 
-/// What is typed in the four documents that docs/raft-stores.md maps, line by line.
+/// What is typed in the four documents that docs/guides/raft-stores.md maps, line by line.
 const SEED_LINES: &[&str] = &[
     "java -jar jsimpledb-cli.jar",
     "raft-status",
@@ -147,16 +147,16 @@ const SEED_LINES: &[&str] = &[
 #[test]
 fn every_line_of_the_peers_has_its_row() {
     let told: Vec<String> =
-        rows(include_str!("../../docs/raft-stores.md")).into_iter().map(|row| row[0].clone()).collect();
+        rows(include_str!("../../docs/guides/raft-stores.md")).into_iter().map(|row| row[0].clone()).collect();
     for line in SEED_LINES {
         let there = told.iter().any(|cell| cell.trim_start_matches('`').starts_with(line));
-        assert!(there, "docs/raft-stores.md has no row for: {line}");
+        assert!(there, "docs/guides/raft-stores.md has no row for: {line}");
     }
 }
 
-/// What docs/ocf-agents.md says of each agent, by `PROVIDER:TYPE`: a word, and the remark.
+/// What docs/reference/ocf-agents.md says of each agent, by `PROVIDER:TYPE`: a word, and the remark.
 fn agents() -> BTreeMap<String, (String, String)> {
-    let text = include_str!("../../docs/ocf-agents.md");
+    let text = include_str!("../../docs/reference/ocf-agents.md");
     let chapters = text.split("\n## `").skip(1).filter_map(|chapter| chapter.split_once(":…`"));
     let plain = |cell: &str| cell.replace('`', "");
     let told = chapters.flat_map(|(provider, chapter)| {
@@ -172,7 +172,7 @@ fn agents_are_refused_as_their_table_says() {
     let told = agents.iter().filter(|(_, (here, _))| here == "refused").map(|(name, (_, why))| (name.as_str(), why));
     let told: BTreeMap<&str, String> = told.map(|(name, why)| (name, why.clone())).collect();
     let refused: BTreeMap<&str, String> = NOT_HERE.iter().map(|(name, why)| (*name, why.replace('`', ""))).collect();
-    assert_eq!(told, refused, "docs/ocf-agents.md differs from src/package/kind/ocf/not_here.rs");
+    assert_eq!(told, refused, "docs/reference/ocf-agents.md differs from src/package/kind/ocf/not_here.rs");
     for (name, _) in agents.iter().filter(|(_, (here, _))| here == "tested") {
         let lab = include_str!("../cluster/agents.rs");
         assert!(lab.contains(&format!("\"{name}\"")), "no test runs {name}");
@@ -187,7 +187,7 @@ fn every_agent_that_is_installed_here_has_its_row() {
         let Ok(installed) = fs::read_dir(format!("/usr/lib/ocf/resource.d/{provider}")) else { continue };
         let names = installed.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         for name in names.filter(|name| !name.starts_with('.') && !name.ends_with(".sh")) {
-            assert!(agents.contains_key(&format!("{provider}:{name}")), "docs/ocf-agents.md has no {provider}:{name}");
+            assert!(agents.contains_key(&format!("{provider}:{name}")), "docs/reference/ocf-agents.md has no {provider}:{name}");
         }
     }
 }
@@ -195,7 +195,7 @@ fn every_agent_that_is_installed_here_has_its_row() {
 #[test]
 fn the_first_example_is_a_good_package_file_of_ten_lines() {
     let example = PACKAGE_FILE.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    let package: Package = parse::parse("docs/package-file.md", example).unwrap_or_else(|p| panic!("{p}"));
+    let package: Package = parse::parse("docs/reference/package-file.md", example).unwrap_or_else(|p| panic!("{p}"));
     assert_eq!(package.resources.len(), 2);
     assert!(example.lines().filter(|line| !line.is_empty()).count() <= 10);
 }
@@ -253,9 +253,9 @@ fn every_link_leads_somewhere_and_the_readme_to_every_page() {
 #[test]
 fn every_setting_of_the_agent_has_its_row_and_stands_in_the_file_that_is_installed() {
     let known: BTreeSet<String> = config::KEYS.iter().map(|key| (*key).to_owned()).collect();
-    let rows = rows(include_str!("../../docs/configuration.md")).into_iter().filter(|row| row.len() == 3);
+    let rows = rows(include_str!("../../docs/reference/configuration.md")).into_iter().filter(|row| row.len() == 3);
     let told: BTreeSet<String> = rows.map(|row| row[0].trim_matches('`').to_owned()).collect();
-    assert!(known.is_subset(&told), "docs/configuration.md lacks {:?}", known.difference(&told));
+    assert!(known.is_subset(&told), "docs/reference/configuration.md lacks {:?}", known.difference(&told));
     let lines = include_str!("../../conf/agent.toml").lines().map(|line| line.trim_start_matches("#= "));
     let shown = lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(" = "));
     assert_eq!(shown.map(|(key, _)| key.to_owned()).collect::<BTreeSet<_>>(), known, "conf/agent.toml");
@@ -263,18 +263,18 @@ fn every_setting_of_the_agent_has_its_row_and_stands_in_the_file_that_is_install
 
 #[test]
 fn exit_codes_and_states_are_those_of_the_program() {
-    let page = include_str!("../../docs/commands.md");
+    let page = include_str!("../../docs/reference/commands.md");
     let codes = include_str!("../../src/cli/exit.rs").lines().filter_map(|line| line.strip_prefix("//! |"));
     let codes: String = codes.map(|row| format!("|{row}\n")).collect();
     assert!(
         codes.lines().count() > 10 && page.contains(&codes),
-        "docs/commands.md differs from src/cli/exit.rs:\n{codes}"
+        "docs/reference/commands.md differs from src/cli/exit.rs:\n{codes}"
     );
     let states = include_str!("../../src/engine/view.rs").lines().filter(|line| line.trim().starts_with("StateWord::"));
     let words = states.filter_map(|line| line.split_once("=> \"")?.1.split_once('"').map(|(word, _)| word));
     let words: Vec<&str> = words.collect();
     assert!(words.len() > 5, "{words:?}");
     for word in words {
-        assert!(page.contains(&format!("\n| {word} | ")), "docs/commands.md has no state '{word}'");
+        assert!(page.contains(&format!("\n| {word} | ")), "docs/reference/commands.md has no state '{word}'");
     }
 }

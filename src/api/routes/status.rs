@@ -288,7 +288,7 @@ fn standalone_warning(state: &ClusterState) -> Option<String> {
             format!(
                 "this cluster went on alone from cluster {from} (force-standalone by {by}): no two nodes act for one package \
                  only as long as those of the old one ({}) stay off or have left it. Once it cannot come back: `pkgctl \
-                 raft whole` (docs/standalone.md)",
+                 raft whole` (docs/guides/standalone.md)",
                 formers.join(", ")
             )
         }

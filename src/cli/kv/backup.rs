@@ -1,4 +1,4 @@
-//! The format of `pkgctl kv save`: a line of JSON for the head, one for each key, one for the end (docs/kv.md).
+//! The format of `pkgctl kv save`: a line of JSON for the head, one for each key, one for the end (docs/guides/kv.md).
 //!
 //! The end names the number of keys and the SHA-256 of every line before it, so that a file that was cut, or that
 //! somebody edited by hand, is noticed before anything is changed.

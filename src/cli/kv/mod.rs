@@ -1,4 +1,4 @@
-//! `pkgctl kv`: the key/value tree (docs/kv.md).
+//! `pkgctl kv`: the key/value tree (docs/guides/kv.md).
 //!
 //! - `verbs`: the words and their options.
 //! - `read`: get, list. `write`: set, unset, if, txn.

@@ -27,7 +27,7 @@ Examples:
   pkgctl kv load backup.kv --check       what it would change
 
 Exit codes beside the general ones: 10 no such key, 11 set already,
-12 the condition does not hold. docs/kv.md says what is promised.";
+12 the condition does not hold. docs/guides/kv.md says what is promised.";
 
 /// `pkgctl kv …`.
 #[derive(Debug, Subcommand)]

@@ -101,7 +101,7 @@ pub async fn change_if(client: &Client, out: &Out, verb: &If) -> Result<(), Fail
 /// `pkgctl kv txn [-f FILE]`.
 pub async fn txn(client: &Client, out: &Out, verb: &TxnFile) -> Result<(), Failed> {
     let text = input(verb.file.as_deref(), TXN_LIMIT)?;
-    let bad = |why: String| Failed::usage(format!("the transaction is not usable: {why}; docs/kv.md shows one"));
+    let bad = |why: String| Failed::usage(format!("the transaction is not usable: {why}; docs/guides/kv.md shows one"));
     let given: KvTxn = serde_json::from_slice(&text).map_err(|e| bad(e.to_string()))?;
     check_size(&given.clone().read().map_err(bad)?).map_err(bad)?;
     let done = carry_out(client, given).await?;

@@ -1,4 +1,4 @@
-//! The key of the datagrams' MAC: wanted anew, added, used, and left alone (docs/security.md).
+//! The key of the datagrams' MAC: wanted anew, added, used, and left alone (docs/reference/security.md).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The invariants of docs/guarantees.md as functions, apart from the code that keeps them: one file each.
+//! The invariants of docs/reference/guarantees.md as functions, apart from the code that keeps them: one file each.
 //!
 //! They read and judge, and repair nothing. Tests and simulations call them after every step.
 //!

@@ -1,6 +1,6 @@
-//! Majority-held leases: the rules of docs/leases.md as three small machines, pure.
+//! Majority-held leases: the rules of docs/internals/leases.md as three small machines, pure.
 //!
-//! The keeper, the simulator and the model run this code. Rule numbers in comments are those of docs/leases.md.
+//! The keeper, the simulator and the model run this code. Rule numbers in comments are those of docs/internals/leases.md.
 //!
 //! - `message`: what keepers say to each other.
 //! - `knowledge`: the prefix of the log that a keeper knows (rule 7).

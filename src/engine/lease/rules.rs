@@ -1,4 +1,4 @@
-//! Which rules of docs/leases.md are in force: all of them. Tests drop one at a time to show that it is needed.
+//! Which rules of docs/internals/leases.md are in force: all of them. Tests drop one at a time to show that it is needed.
 //!
 //! Nothing outside tests may name [`Rules::without`]; `tests/lease_model/seeded.rs` reads the sources and holds that.
 

@@ -1,4 +1,4 @@
-//! The key of the datagrams' MAC is replaced step by step, each once the one before is known (docs/security.md).
+//! The key of the datagrams' MAC is replaced step by step, each once the one before is known (docs/reference/security.md).
 
 use super::{ChangeStep, Decision, Plan, Step, Waits};
 use crate::engine::keys::KeyStep;

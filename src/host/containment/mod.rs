@@ -1,4 +1,4 @@
-//! Verifies on this host that the lease would end every process of a resource. See docs/containment.md.
+//! Verifies on this host that the lease would end every process of a resource. See docs/reference/containment.md.
 //!
 //! A process or unit is attributed to a resource only by evidence of its origin, never because it started at the same
 //! time: a false attribution fails a takeover and stops an unrelated service.

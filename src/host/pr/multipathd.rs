@@ -1,6 +1,6 @@
 //! Telling multipathd under which key a LUN is registered, so that it registers a path that comes back before it uses it.
 //!
-//! It goes by such a key only where multipath.conf has `reservation_key file` (docs/multipath.md).
+//! It goes by such a key only where multipath.conf has `reservation_key file` (docs/guides/multipath.md).
 
 use std::fs;
 use std::io::Read as _;

@@ -49,7 +49,7 @@ async fn bound(address: SocketAddr) -> TcpListener {
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
-                tracing::info!("plain HTTP on {address}: keys for whoever reaches it (docs/security.md)");
+                tracing::info!("plain HTTP on {address}: keys for whoever reaches it (docs/reference/security.md)");
                 return listener;
             }
             Err(e) => {

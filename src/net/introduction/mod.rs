@@ -1,4 +1,4 @@
-//! How two nodes that share a secret, and know nothing else of each other, come to one cluster (docs/security.md).
+//! How two nodes that share a secret, and know nothing else of each other, come to one cluster (docs/reference/security.md).
 //!
 //! A node that knows a member's address asks it for a join token; or, from a member's machine, a node that is in no cluster
 //! is invited and sent one. With the token it joins as every node does (`net::join`). Over TLS whose certificate nobody

@@ -1,4 +1,4 @@
-//! A kind's word and its keys, as docs/package-file.md tells them.
+//! A kind's word and its keys, as docs/reference/package-file.md tells them.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! A package file becomes a [`Package`], or every problem of the file at once. docs/package-file.md is its reference.
+//! A package file becomes a [`Package`], or every problem of the file at once. docs/reference/package-file.md is its reference.
 //!
 //! - `resource`: one `[[resource]]`; what is its kind's own is read in `package::kind`.
 //! - `advised`: times that resources advise themselves.

@@ -1,4 +1,4 @@
-//! The durable store of one node: Raft's log, vote and marks, and its snapshots. docs/storage.md is the operator's side.
+//! The durable store of one node: Raft's log, vote and marks, and its snapshots. docs/internals/storage.md is the operator's side.
 //!
 //! - [`Table`]: what differs between key-value engines: an ordered table with atomic, durable batches. `sled` and `redb`
 //!   implement it; [`Chosen`] is the one line that chooses.

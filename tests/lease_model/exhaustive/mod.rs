@@ -1,7 +1,7 @@
-//! The rules of docs/leases.md, checked exhaustively: with all of them no two hosts ever act, without any one they do.
+//! The rules of docs/internals/leases.md, checked exhaustively: with all of them no two hosts ever act, without any one they do.
 //!
 //! Here within bounds that take seconds. `cargo test --release --test lease_model -- --ignored --nocapture` goes
-//! further. docs/leases.md says how the model and the shipped machines correspond.
+//! further. docs/internals/leases.md says how the model and the shipped machines correspond.
 
 mod lockstep;
 mod model;

@@ -9,7 +9,7 @@ use pkgctl::engine::lease::{Rule, Rules};
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plant {
-    /// A rule of docs/leases.md is dropped everywhere.
+    /// A rule of docs/internals/leases.md is dropped everywhere.
     Rule(Rule),
     /// The disk says that it has synced, and has not.
     LostFsync,

@@ -28,7 +28,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Which {
     }
 }
 
-/// How much a read must show (docs/kv.md).
+/// How much a read must show (docs/guides/kv.md).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum ReadConsistency {

@@ -1,4 +1,4 @@
-//! The key/value tree (docs/kv.md): `/v1/kv…`, and changes as they come: `/v1/watch…`.
+//! The key/value tree (docs/guides/kv.md): `/v1/kv…`, and changes as they come: `/v1/watch…`.
 //!
 //! - `ask`: what a request says: which keys, at which level, under which conditions.
 //! - `raft_stores`: the same under the routes of raftdb and raftd.

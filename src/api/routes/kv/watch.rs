@@ -1,4 +1,4 @@
-//! Changes as they come, as server-sent events (docs/kv.md).
+//! Changes as they come, as server-sent events (docs/guides/kv.md).
 
 use std::convert::Infallible;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Agents that are refused, each with the reason and what to use instead. docs/ocf-agents.md has all that there are.
+//! Agents that are refused, each with the reason and what to use instead. docs/reference/ocf-agents.md has all that there are.
 //!
 //! What an agent starts ends with its leash. What it has the kernel or another daemon do would outlast the lease, and there is
 //! no Pacemaker here that promotes one of several nodes or reads its attributes.

@@ -1,4 +1,4 @@
-//! The simulation bites: bugs that are planted are found within so many seeds. docs/testing.md lists what each of them
+//! The simulation bites: bugs that are planted are found within so many seeds. docs/internals/testing.md lists what each of them
 //! takes with nothing else said; here those that need a plot have theirs played in every seed.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
 //! Arranged faults, which chance would bring about too seldom: several events, each in its moment, that only one rule of
-//! docs/leases.md stands against. A seed draws one plot or none, and it is played before each of its storms.
+//! docs/internals/leases.md stands against. A seed draws one plot or none, and it is played before each of its storms.
 //!
 //! - [`cast`]: who plays what. [`drift`], [`dance`], [`stale`], [`shrink`], [`replay`], [`released`], [`rekeyed`]: the plots.
 

@@ -1,5 +1,5 @@
 //! The key of the datagrams is replaced while the owner's keeper, and in larger clusters a voter's, hears nothing of its
-//! agent, and leadership moves midway. Nobody may seal with what these cannot open, so nothing is disturbed (docs/security.md).
+//! agent, and leadership moves midway. Nobody may seal with what these cannot open, so nothing is disturbed (docs/reference/security.md).
 
 use std::sync::Arc;
 
