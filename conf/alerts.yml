@@ -1,6 +1,6 @@
 # Alert rules for Prometheus. They expect every agent to be scraped by a job named pkgctl (docs/guides/monitoring.md).
-# What is the cluster's every node says, so that rules about it hold if any node that hears a leader says so. One Prometheus may
-# have several clusters.
+# Every node exports the cluster-wide metrics. A rule on those fires if any node in contact with a leader reports the condition.
+# One Prometheus server can monitor several clusters.
 groups:
   - name: pkgctl
     rules:
@@ -9,31 +9,31 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          action: "`systemctl status pkgctl-agent` on it. What runs there goes on while its keeper lives"
+          summary: "The agent on {{ $labels.instance }} is not responding"
+          action: "Run `systemctl status pkgctl-agent` on the node. Without an agent, its packages are killed once `agent_grace` (default 15 s) and the lease have expired, so they may already have failed over"
 
       - alert: PkgctlNoMajority
         expr: max by (cluster) (pkgctl_leader_heard) == 0 or absent(pkgctl_leader_heard)
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "No node hears a leader: nothing can be changed, and without a majority of keepers nothing runs"
-          action: "`pkgctl status` on any node names the voters that are missed"
+          summary: "No node can reach a leader: no changes are possible, and packages stop if the keepers also lose quorum"
+          action: "Run `pkgctl status` on any node to see which voters are down"
 
       - alert: PkgctlPackageNotServed
         expr: max by (cluster, package) (pkgctl_package_missed and on (instance) pkgctl_leader_heard == 1) == 1
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "Clients get no answer from {{ $labels.package }}"
-          action: "`pkgctl status {{ $labels.package }}` says why"
+          summary: "Package {{ $labels.package }} is unavailable"
+          action: "Run `pkgctl status {{ $labels.package }}` to see the cause"
 
       - alert: PkgctlPackageFlapping
         expr: max by (cluster, package) (changes(pkgctl_package_token[15m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.package }} was given to a node {{ $value }} times within 15 minutes"
-          action: "`pkgctl history {{ $labels.package }}` says why each time"
+          summary: "{{ $labels.package }} was assigned to a node {{ $value }} times within 15 minutes"
+          action: "Run `pkgctl history {{ $labels.package }}` to see the cause of each change"
 
       - alert: PkgctlSurvivesNoFailure
         expr: min by (cluster) (pkgctl_survives_nodes and on (instance) pkgctl_leader_heard == 1) == 0
@@ -41,38 +41,38 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The loss of one more voter would stop the cluster and its packages"
-          action: "Bring the missing voters back, or replace them: `pkgctl status` names them"
+          action: "Restore or replace the voters that `pkgctl status` lists as down"
 
       - alert: PkgctlNodeDown
         expr: min by (cluster, node) (pkgctl_node_up{role!="witness"} and on (instance) pkgctl_leader_heard == 1) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} is down: its packages run elsewhere, and it can take none"
-          action: "Bring it back, or take it out: `pkgctl cluster remove {{ $labels.node }}`"
+          summary: "{{ $labels.node }} is down and cannot run packages; its packages fail over to their standbys"
+          action: "Restore the node, or remove it with `pkgctl cluster remove {{ $labels.node }}`"
 
       - alert: PkgctlWitnessGone
         expr: min by (cluster, node) (pkgctl_node_up{role="witness"} and on (instance) pkgctl_leader_heard == 1) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }}, which only votes, is down: the loss of another node may stop everything"
-          action: "Bring it back, or make another one: `pkgctl cluster token`"
+          summary: "Witness {{ $labels.node }} is down: another node failure may stop the cluster"
+          action: "Restore the witness, or add a new one with a join token from `pkgctl cluster token`"
 
       - alert: PkgctlLeaseNearlyLost
         expr: increase(pkgctl_lease_renewals_late_total[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} nearly lost its lease, and with it all its packages"
-          action: "See its CPU and network at that time; a profile with a longer lease bears more"
+          summary: "{{ $labels.instance }} nearly lost its lease, which would have stopped all its packages"
+          action: "Check the node's CPU load and network at that time. A profile with a longer lease tolerates longer delays"
 
       - alert: PkgctlDiskSlow
         expr: histogram_quantile(0.99, rate(pkgctl_store_sync_seconds_bucket[5m])) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to keep a write"
-          action: "Give /var/lib/pkgctl a disk that is not shared with what is busy"
+          summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync a write"
+          action: "Move /var/lib/pkgctl to a disk that is not shared with I/O-heavy workloads"
 
       - alert: PkgctlClockSkew
         expr: abs(pkgctl_clock_skew_ratio) > 0.01
@@ -80,12 +80,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clocks of {{ $labels.instance }} differ in rate by {{ $value | humanizePercentage }}"
-          action: "`chronyc tracking` shows what sets them. Leases there may end early"
+          action: "Check time synchronization with `chronyc tracking`. The node's leases may expire early"
 
       - alert: PkgctlNeedsALook
         expr: max by (cluster) (pkgctl_warnings and on (instance) pkgctl_leader_heard == 1) > 0
         for: 30m
         labels: {severity: info}
         annotations:
-          summary: "`pkgctl status` has warned for half an hour"
-          action: "Each warning says what to do"
+          summary: "`pkgctl status` has reported warnings for 30 minutes"
+          action: "Run `pkgctl status` and follow the advice in each warning"

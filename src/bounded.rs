@@ -1,8 +1,8 @@
-//! The one way in which files and standard input that an operator names are read: up to a limit, and not a byte further.
+//! Size-limited reading of user-supplied files and standard input.
 //!
-//! Who names `/dev/zero` by mistake shall not cost this machine its memory, and a node its lease with it.
+//! The limit keeps a mistake such as passing `/dev/zero` from exhausting memory and costing the node its lease.
 //!
-//! - [`encoding`]: what is text is read as it was written, whatever it was saved as since.
+//! - [`encoding`]: detects and decodes text encodings.
 
 pub mod encoding;
 
@@ -26,7 +26,7 @@ pub struct Limit {
 
 /// Something is larger than it may be.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} {}; at most {} ({}) are taken", limit.of, has(*limit, *size), limit.bytes, in_units(limit.bytes))]
+#[error("{} {}; the maximum is {} ({})", limit.of, has(*limit, *size), limit.bytes, in_units(limit.bytes))]
 pub struct TooLarge {
     /// What it may be.
     pub limit: Limit,
@@ -172,7 +172,7 @@ mod tests {
     fn what_never_ends_is_read_to_one_byte_beyond_the_limit() {
         let mut endless = Endless(0);
         let said = read(&mut endless, LIMIT).unwrap_err().to_string();
-        assert_eq!(said, "the value has more than 131072 bytes; at most 131072 (128 KiB) are taken");
+        assert_eq!(said, "the value has more than 131072 bytes; the maximum is 131072 (128 KiB)");
         assert_eq!(endless.0, LIMIT.bytes + 1);
         let said = read_file(Path::new("/dev/zero"), LIMIT).unwrap_err().to_string();
         assert!(said.contains("more than 131072"), "{said}");
@@ -184,7 +184,7 @@ mod tests {
         file.as_file().set_len(LIMIT.bytes as u64 + 1).unwrap();
         let error = read_file(file.path(), LIMIT).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::FileTooLarge);
-        assert_eq!(error.to_string(), "the value has 131073 bytes; at most 131072 (128 KiB) are taken");
+        assert_eq!(error.to_string(), "the value has 131073 bytes; the maximum is 131072 (128 KiB)");
         file.as_file().set_len(LIMIT.bytes as u64).unwrap();
         assert_eq!(read_file(file.path(), LIMIT).unwrap().len(), LIMIT.bytes);
     }
@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(read_text(file.path(), few).unwrap(), "0123456789");
         std::fs::write(file.path(), wide("0123456789a")).unwrap();
         let said = read_text(file.path(), few).unwrap_err();
-        assert_eq!(said.to_string(), "the file has 11 bytes; at most 10 (10 bytes) are taken");
+        assert_eq!(said.to_string(), "the file has 11 bytes; the maximum is 10 (10 bytes)");
         assert_eq!(read_text(Path::new("/dev/zero"), few).unwrap_err().kind(), ErrorKind::FileTooLarge);
     }
 

@@ -1,4 +1,4 @@
-//! The agent's configuration and the places of its files: every problem of a bad file at once.
+//! Parses the agent's configuration, reporting all errors together, and defines the locations of its files.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -199,8 +199,8 @@ fn links(keys: &Keys<'_>, listen: Option<SocketAddr>, report: &mut Diagnostics) 
     for one in &given {
         let Some(link) = socket(one, "links", LINKS, report) else { continue };
         if Some(link) == listen || links.contains(&link) {
-            let remedy = "name this node's address on another network, or take it out: one network counts once";
-            report.add(one.span(), format!("{link} is an address of this node already"), remedy);
+            let remedy = "use this node's address on a different network, or remove the duplicate";
+            report.add(one.span(), format!("{link} is already listed for this node"), remedy);
         }
         links.push(link);
     }
@@ -214,7 +214,7 @@ fn http_listen(keys: &Keys<'_>, listen: Option<SocketAddr>, report: &mut Diagnos
     let local =
         || text.strip_prefix(':').unwrap_or(text).parse::<u16>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let Ok(address) = text.parse::<SocketAddr>().or_else(|_| local()) else {
-        let remedy = format!("write {HTTP_LISTEN}, or a port alone for this machine only");
+        let remedy = format!("write {HTTP_LISTEN}, or just a port to listen on localhost");
         report.add(given.span(), "'http_listen' must be an address with a port", remedy);
         return None;
     };
@@ -222,7 +222,7 @@ fn http_listen(keys: &Keys<'_>, listen: Option<SocketAddr>, report: &mut Diagnos
         listen.port() == address.port() && (listen.ip() == address.ip() || address.ip().is_unspecified())
     });
     if address.port() == 0 || address.ip().is_multicast() || taken {
-        let what = if taken { "is where 'listen' is already" } else { "is no address that a client can reach" };
+        let what = if taken { "is already used by 'listen'" } else { "is not an address that a client can reach" };
         report.add(given.span(), format!("{address} {what}"), format!("write {HTTP_LISTEN}"));
         return None;
     }
@@ -238,7 +238,7 @@ fn socket(given: &At<&str>, key: &str, example: &str, report: &mut Diagnostics) 
         return None;
     };
     if address.ip().is_unspecified() || address.ip().is_multicast() || address.port() == 0 {
-        let what = format!("{address} is no address that another node can reach");
+        let what = format!("{address} is not an address that another node can reach");
         report.add(given.span(), what, format!("write this node's own address on that network: {example}"));
         return None;
     }
@@ -401,9 +401,9 @@ mod tests {
         for (text, words) in [
             ("http_listen = \"localhost:80\"", "must be an address with a port"),
             ("http_listen = \"10.0.0.1\"", "must be an address with a port"),
-            ("http_listen = \":0\"", "no address that a client can reach"),
-            ("http_listen = 8091", "must be text"),
-            ("listen = \"10.0.0.1\"\nhttp_listen = \"0.0.0.0:7420\"", "where 'listen' is already"),
+            ("http_listen = \":0\"", "not an address that a client can reach"),
+            ("http_listen = 8091", "must be a string"),
+            ("listen = \"10.0.0.1\"\nhttp_listen = \"0.0.0.0:7420\"", "already used by 'listen'"),
         ] {
             let problems = of(text).unwrap_err();
             assert!(problems.count() == 1 && problems.to_string().contains(words), "{text}: {problems}");
@@ -420,13 +420,13 @@ mod tests {
     #[test]
     fn values_of_the_wrong_type_or_none_are_told() {
         for (text, words) in [
-            ("listen = 7420", "must be text, not an integer"),
+            ("listen = 7420", "must be a string, not an integer"),
             ("listen = \"host:7420\"", "must be an address with a port"),
-            ("listen = \"10.0.0.1:0\"", "no address that another node can reach"),
-            ("links = \"10.1.0.1\"", "must be a list of texts"),
+            ("listen = \"10.0.0.1:0\"", "not an address that another node can reach"),
+            ("links = \"10.1.0.1\"", "must be a list of strings"),
             ("agent_grace = 15", "write agent_grace = \"15s\""),
             ("watchdog_timeout = \"10s\"", "is set without 'watchdog'"),
-            ("watchdog = true", "must be text, not true or false"),
+            ("watchdog = true", "must be a string, not a boolean"),
             ("log = \"loud\"", "write one of error, warn, info, debug or trace"),
             ("nmae = \"n1\"", "did you mean 'name'?"),
             ("listen: 10.0.0.1", "write listen = \"10.0.0.1\""),

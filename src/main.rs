@@ -21,7 +21,7 @@ const ROLES: &[(&str, Role)] = &[
     ("storage", keeper::storage::role::run),
     ("keeper", keeper::daemon::command::main),
     ("manual", cli::manual::run),
-    ("lab-bed", |words| lab::bed_main(&texts(words))),
+    ("lab-bed", |words| lab::testbed_main(&texts(words))),
     ("lab-init", |words| lab::init_main(&texts(words))),
     ("lab-enter", |words| lab::enter_main(&texts(words))),
     ("lab-line", |words| lab::line_main(&texts(words))),

@@ -14,7 +14,7 @@ use pkgctl::engine::{
     ClusterId, Command, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis,
 };
 use pkgctl::lab::Moment;
-use pkgctl::package::{NodeName, Package, PackageName, Preference, Wishes};
+use pkgctl::package::{Constraints, NodeName, Package, PackageName, Preference};
 
 const BOUND: Duration = Duration::from_millis(20);
 const ROUNDS: usize = 15;
@@ -114,14 +114,14 @@ fn package(at: usize, nodes: usize) -> PackageEntry {
     let first = if at % 10 == 2 { at - 1 } else { at };
     let nodes: Vec<NodeName> = (0..LISTED).map(|next| name((first * 7 + next * 11) % nodes)).collect();
     let near = |kind: usize| if at % 10 == kind { vec![called(at - 1)] } else { Vec::new() };
-    let wishes = Wishes {
+    let wishes = Constraints {
         placement: [Preference::Listed, Preference::Fewest, Preference::Free][at % 3],
         priority: i32::try_from(at % 5).expect("it is small"),
         needs: [("memory".to_owned(), 4)].into(),
         after: near(1),
         with: near(2),
         apart_from: near(4),
-        ..Wishes::default()
+        ..Constraints::default()
     };
     PackageEntry {
         eligibility: nodes.iter().map(|node| (node.clone(), Eligibility::Eligible)).collect(),

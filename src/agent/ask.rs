@@ -91,3 +91,7 @@ pub enum AgentResponse {
         why: String,
     },
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{AgentRequest as Question, AgentResponse as Answer};

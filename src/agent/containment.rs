@@ -10,7 +10,7 @@ use super::spawn;
 use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
 use crate::engine::state::PackageEntry;
 use crate::engine::{Command, Level, LogIndex, NodeId, State, VoterTime};
-use crate::keeper::protocol::RunningKind;
+use crate::keeper_protocol::RunningKind;
 use crate::package::PackageName;
 use crate::resource::inspector::{Inspection, Listed};
 use crate::resource::instance::{Instance, service_unit};
@@ -175,7 +175,7 @@ impl<P: Platform> EventLoop<P> {
 
     fn clean_up(&mut self, package: PackageName) {
         let key = format!("cleanup {package}");
-        if !self.flights.take_off(&key, self.platform.now()) {
+        if !self.in_flight.begin(&key, self.platform.now()) {
             return;
         }
         let (hands, back) = (self.hands.clone(), self.to_self.clone());
@@ -183,7 +183,7 @@ impl<P: Platform> EventLoop<P> {
             if let Err(trouble) = hands.finish_ended(&package).await {
                 tracing::warn!(%package, "a service is still running after the end of its lease, retrying: {trouble}");
             }
-            let _ = back.send(AgentEvent::Landed { key, well: true }).await;
+            let _ = back.send(AgentEvent::Finished { key, well: true }).await;
         });
     }
 

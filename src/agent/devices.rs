@@ -27,7 +27,7 @@ pub(super) async fn wait_for<P: Platform>(
     if !hands.platform.may_still_come(device) {
         return Ok(());
     }
-    say(format!("waiting for {device}, which is not there yet")).await;
+    say(format!("waiting for {device} to appear")).await;
     let looks = resource.start_timeout.duration().as_millis() * 9 / 10 / LOOK_EVERY.as_millis();
     for _ in 0..looks {
         P::Rt::sleep(LOOK_EVERY).await;
@@ -36,8 +36,8 @@ pub(super) async fn wait_for<P: Platform>(
         }
     }
     Err(Trouble::Failed(format!(
-        "{device} has not come within {}. See that the LUN is mapped to this node (lsblk), and how the services are that bring \
-         it (iscsid, multipathd)",
+        "{device} did not appear within {}. Check that the LUN is mapped to this node (lsblk) and that the storage \
+         services are running (iscsid, multipathd)",
         resource.start_timeout
     )))
 }

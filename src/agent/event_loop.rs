@@ -10,8 +10,8 @@ use openraft::AsyncRuntime;
 
 use super::containment::Schedule;
 use super::fencing::Fencer;
-use super::flights::Flights;
 use super::handovers::Handovers;
+use super::in_flight::InFlight;
 use super::isolation::{Apart, Isolation};
 use super::leading::Leading;
 use super::ops::Hands;
@@ -31,8 +31,8 @@ use crate::engine::level::ProgramVersion;
 use crate::engine::planner::Note;
 use crate::engine::supervisor::{Finding, Settled};
 use crate::engine::{Command, LogIndex, NodeId, Nonce, Reply, SessionId, Token, VoterTime};
-use crate::keeper::link::KeeperEvent;
-use crate::keeper::protocol::{Configuration, FromKeeper, LeaseView, ToKeeper, UPGRADES, Welcome};
+use crate::keeper_protocol::link::KeeperEvent;
+use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView, ToKeeper, UPGRADES, Welcome};
 use crate::package::{On, PackageName, ResourceName};
 use crate::raft::{Committed, Consensus, ProposeError, RaftStatus, Role};
 use crate::resource::inspector::Inspection;
@@ -104,8 +104,8 @@ pub(super) enum AgentEvent {
     /// A report of a package has been delivered or given up.
     Reported(Part),
     /// A proposal or step of the leader has ended.
-    Landed {
-        /// Its key among the flights.
+    Finished {
+        /// Its key among the in_flight.
         key: String,
         /// Whether it should be held back for a moment before it is tried again.
         well: bool,
@@ -181,7 +181,7 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) notes: Vec<Note>,
     /// What a change of the cluster waits for, as the planner said last.
     pub(super) stalled_change: StalledChange,
-    pub(super) flights: Flights,
+    pub(super) in_flight: InFlight,
     pub(super) fencer: Fencer<P>,
     /// Nodes that this agent is fencing as leader.
     pub(super) fencing: BTreeSet<NodeId>,
@@ -249,7 +249,7 @@ impl<P: Platform> EventLoop<P> {
             tenures: Tenures::default(),
             notes: Vec::new(),
             stalled_change: StalledChange::default(),
-            flights: Flights::default(),
+            in_flight: InFlight::default(),
             fencer,
             fencing: BTreeSet::new(),
             leaving: false,
@@ -285,7 +285,7 @@ impl<P: Platform> EventLoop<P> {
     fn wait(&self) -> Duration {
         let now = self.platform.now();
         let wakes =
-            self.runners.values().filter_map(Runner::wake).chain(self.flights.wake(now)).chain(self.starts.wake());
+            self.runners.values().filter_map(Runner::wake).chain(self.in_flight.wake(now)).chain(self.starts.wake());
         let links = self.leading.as_ref().and_then(|leading| leading.links.wake()).filter(|at| *at > now);
         let wakes = wakes.chain(self.tenures.wake(now)).chain(links).chain(self.inspections.wake());
         let next = wakes.map(|at| at.since(now)).min().unwrap_or(BEAT);
@@ -316,11 +316,11 @@ impl<P: Platform> EventLoop<P> {
                 self.is_unheard = false;
                 self.reported(&part);
             }
-            AgentEvent::Landed { key, well } => {
+            AgentEvent::Finished { key, well } => {
                 if key == units::KEY && !well {
                     (self.units, self.units_of) = (None, None);
                 }
-                self.flights.landed(&key, well, self.platform.now());
+                self.in_flight.finish(&key, well, self.platform.now());
             }
             AgentEvent::Reached { host, keepers, asked } => self.reached(host, keepers, asked),
             AgentEvent::Sets(sets) => self.sets_known(&sets),
@@ -386,12 +386,12 @@ impl<P: Platform> EventLoop<P> {
         if self.isolation.look(is_heard, is_sought, is_cut_off, now) {
             let why = match is_cut_off {
                 true => {
-                    "the others have a leader, and the network of `listen` is cut here: only `links` reach them. They take over \
-                     what ran here"
+                    "this node's `listen` network is down and it reaches the other nodes only over `links`. They \
+                     have a leader and will take over its packages"
                 }
                 false => {
-                    "the others have a leader, which this node reaches by udp alone: nobody could learn what fails here. See \
-                     whether a firewall drops its tcp port, or the network packets of full size"
+                    "this node reaches the leader only over UDP, so it cannot report failures. Check whether a \
+                     firewall is blocking the TCP port or the network is dropping full-size packets (MTU)"
                 }
             };
             self.tell_keeper(ToKeeper::Retire { why: why.to_owned() });
@@ -588,7 +588,7 @@ impl<P: Platform> EventLoop<P> {
 
     /// Puts a command into the log as a flight of its own; one flight per key at a time.
     pub(super) fn propose(&mut self, key: String, command: Command) {
-        if !self.flights.take_off(&key, self.platform.now()) {
+        if !self.in_flight.begin(&key, self.platform.now()) {
             return;
         }
         let entry = self.entry(command);
@@ -597,7 +597,7 @@ impl<P: Platform> EventLoop<P> {
             let result = consensus.submit(entry, PROPOSAL_WITHIN).await;
             let well = landed_well(&key, &result);
             let _ = back.send(AgentEvent::Log { answers: result.is_ok() }).await;
-            let _ = back.send(AgentEvent::Landed { key, well }).await;
+            let _ = back.send(AgentEvent::Finished { key, well }).await;
         });
     }
 
@@ -630,11 +630,11 @@ fn caught_up(status: &RaftStatus) -> bool {
 fn landed_well(key: &str, result: &Result<Committed, ProposeError>) -> bool {
     match result {
         Ok(committed) => {
-            tracing::debug!(key, ?committed, "landed");
+            tracing::debug!(key, ?committed, "proposal committed");
             !matches!(committed.reply, Reply::Rejected(_))
         }
         Err(error) => {
-            tracing::debug!(key, %error, "did not land");
+            tracing::debug!(key, %error, "proposal failed");
             false
         }
     }

@@ -68,14 +68,6 @@ fn local(report: Report, since: WallMillis) -> LocalReport {
     LocalReport { condition, since, resources: report.resources, note: report.note }
 }
 
-impl LocalReport {
-    /// What goes wrong while something is taken down is no reason for it: that was said before.
-    fn keeping_the_cause(self, before: Option<&Self>) -> Self {
-        let cause = before.filter(|before| before.condition == LocalHealth::Ill && self.condition == LocalHealth::Ill);
-        Self { note: cause.map_or(self.note, |before| before.note.clone()), ..self }
-    }
-}
-
 /// What is here, with its newest word, if there is one.
 type Here<'a> = BTreeMap<&'a PackageName, Option<&'a LocalReport>>;
 

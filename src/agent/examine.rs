@@ -29,7 +29,7 @@ impl<P: Platform> Agent<P> {
                 Some((id, state.session_of(id).is_some()))
             });
             let said = match member {
-                None => Err("it is no member of this cluster".to_owned()),
+                None => Err("the node is not a member of this cluster".to_owned()),
                 Some((id, is_up)) => self.have_examined(id, is_up, &package).await,
             };
             let (unasked, said) = match said {
@@ -93,12 +93,14 @@ impl<P: Platform> Agent<P> {
         }
         // Nobody waits for one that is known to be gone.
         if !is_up {
-            return Err("it is down".to_owned());
+            return Err("the node is down".to_owned());
         }
         match self.fencer.ask(node, &AgentRequest::Examine(Box::new(package.clone())), ANSWER_WITHIN).await? {
             AgentResponse::Examined(said) => Ok(said),
             // It could not read the question.
-            AgentResponse::No { .. } => Err("its pkgctl is older and cannot be asked".to_owned()),
+            AgentResponse::No { .. } => {
+                Err("the node runs an older pkgctl that does not support this check".to_owned())
+            }
             AgentResponse::Reached(_)
             | AgentResponse::Waits(_)
             | AgentResponse::Raft(_)
@@ -119,7 +121,7 @@ fn taken(state: &State, package: &Package) -> Vec<Finding> {
             resource: resource.clone(),
             key: "address".to_owned(),
             what: format!("{address} is the address of node {} itself", node.name),
-            remedy: "write one that no machine has".to_owned(),
+            remedy: "use an address that is not assigned to any machine".to_owned(),
             wrong: true,
             prevents_start: true,
         })
@@ -129,5 +131,5 @@ fn taken(state: &State, package: &Package) -> Vec<Finding> {
 }
 
 fn other() -> String {
-    "it answered another question".to_owned()
+    "unexpected response from the node".to_owned()
 }

@@ -62,7 +62,7 @@ impl<P: Platform> EventLoop<P> {
         why: &str,
     ) {
         let key = format!("fence {node}");
-        if self.fencing.contains(&node) || !self.flights.take_off(&key, self.platform.now()) {
+        if self.fencing.contains(&node) || !self.in_flight.begin(&key, self.platform.now()) {
             return;
         }
         tracing::warn!(why, "fencing node {node}");
@@ -74,11 +74,11 @@ impl<P: Platform> EventLoop<P> {
         spawn::<P>(async move {
             if let Some(begun) = fencer.begun(begin).await {
                 let outcome = fencer.attempt(node, action, begun, executors).await;
-                tracing::warn!(?outcome, "fencing node {node} has ended");
+                tracing::warn!(?outcome, "attempt to fence node {node} finished");
                 fencer.say(Command::EndFence { node, begun, outcome }, &by).await;
             }
             let _ = back.send(AgentEvent::FenceEnded(node)).await;
-            let _ = back.send(AgentEvent::Landed { key, well: false }).await;
+            let _ = back.send(AgentEvent::Finished { key, well: false }).await;
         });
     }
 }
@@ -90,7 +90,7 @@ impl<P: Platform> Fencer<P> {
         match committed.reply {
             Reply::Done => Some(committed.index),
             other => {
-                tracing::info!(?other, "no attempt to fence has begun");
+                tracing::info!(?other, "fencing attempt was not started");
                 None
             }
         }
@@ -108,7 +108,7 @@ impl<P: Platform> Fencer<P> {
             let name = self.name(executor);
             match self.end_from(executor, node, action, begun).await {
                 Tried::Fenced => return FenceOutcome::Fenced { action, by: executor },
-                Tried::Absent => failures.push(format!("{name} has not got the agent")),
+                Tried::Absent => failures.push(format!("the fence agent is not installed on {name}")),
                 Tried::Failed(why) => {
                     failures.push(format!("{name}: {why}"));
                     break;
@@ -123,13 +123,13 @@ impl<P: Platform> Fencer<P> {
             self.end_here(node, action, begun).await
         } else {
             let Some((_, device)) = self.device(node) else {
-                return Tried::Failed("it has no fence device".to_owned());
+                return Tried::Failed("the node has no fence device".to_owned());
             };
             let within = device.delay.duration() + device.timeout.duration() * 2 + ANSWER_MARGIN + BEGUN_WITHIN;
             match self.ask(executor, &AgentRequest::EndNode { node, action, begun }, within).await {
                 Ok(AgentResponse::Fence(said)) => said,
                 Ok(AgentResponse::No { why }) | Err(why) => FenceSaid::Failed { why },
-                Ok(_) => FenceSaid::Failed { why: "it answered another question".to_owned() },
+                Ok(_) => FenceSaid::Failed { why: "unexpected response from the node".to_owned() },
             }
         };
         match answer {
@@ -148,17 +148,19 @@ impl<P: Platform> Fencer<P> {
             return FenceSaid::Failed { why: "a node never fences itself".to_owned() };
         }
         if self.consensus.applied(begun, BEGUN_WITHIN).await.is_err() {
-            return FenceSaid::Failed { why: format!("entry {begun}, which begins the attempt, has not arrived here") };
+            return FenceSaid::Failed {
+                why: format!("this node has not received the fencing request yet (log entry {begun})"),
+            };
         }
         let Some((name, device)) = self.device(node) else {
-            return FenceSaid::Failed { why: "it has no fence device".to_owned() };
+            return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
         };
         if device.delay > Millis(0) {
             P::Rt::sleep(device.delay.duration()).await;
         }
         let current = |s: &crate::engine::State| s.fencing.get(&node).is_some_and(|f| f.under_way && f.begun == begun);
         if !self.consensus.read(current) {
-            return FenceSaid::Failed { why: "the attempt is over: nobody waits for it any more".to_owned() };
+            return FenceSaid::Failed { why: "the fencing attempt is no longer active".to_owned() };
         }
         let ended = self.run(&device, &name, action.word(), device.timeout).await;
         match (action, &ended) {
@@ -168,7 +170,9 @@ impl<P: Platform> Fencer<P> {
                 let said = self.run(&device, &name, FenceVerb::Status.word(), device.timeout).await;
                 match said.expect(FenceVerb::Status.word(), CODE_OFF) {
                     Ok(()) => ended,
-                    Err(why) => FenceSaid::Failed { why: format!("it was switched off, but then {why}") },
+                    Err(why) => {
+                        FenceSaid::Failed { why: format!("the power-off succeeded but could not be verified: {why}") }
+                    }
                 }
             }
         }
@@ -183,7 +187,7 @@ impl<P: Platform> Fencer<P> {
             }
             FenceAsk::Run { node, verb } => {
                 let Some((name, device)) = self.device(node) else {
-                    return FenceSaid::Failed { why: "it has no fence device".to_owned() };
+                    return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
                 };
                 let within = match verb {
                     FenceVerb::On => device.timeout.min(ON_MAX),
@@ -207,7 +211,7 @@ impl<P: Platform> Fencer<P> {
         match self.ask(member, &AgentRequest::Fence(ask), within).await {
             Ok(AgentResponse::Fence(said)) => said,
             Ok(AgentResponse::No { why }) | Err(why) => FenceSaid::Failed { why },
-            Ok(_) => FenceSaid::Failed { why: "it answered another question".to_owned() },
+            Ok(_) => FenceSaid::Failed { why: "unexpected response from the node".to_owned() },
         }
     }
 
@@ -228,10 +232,10 @@ impl<P: Platform> Fencer<P> {
         within: Duration,
     ) -> Result<AgentResponse, String> {
         let address = self.consensus.read(|s| s.nodes.get(&member).map(|n| n.address));
-        let address = address.ok_or_else(|| "it is no member".to_owned())?;
+        let address = address.ok_or_else(|| "the node is not a cluster member".to_owned())?;
         let bytes = self.peers.call(member, address, PeerCall::Ask, codec::encode(question), within).await;
         let bytes = bytes.map_err(|why| why.to_string())?;
-        codec::decode(&bytes).map_err(|_| "its version of pkgctl cannot be asked that".to_owned())
+        codec::decode(&bytes).map_err(|_| "the node's version of pkgctl does not support this request".to_owned())
     }
 
     async fn say(&self, command: Command, by: &str) {
@@ -239,7 +243,7 @@ impl<P: Platform> Fencer<P> {
             let entry = Entry { wall: self.platform.wall(), by: by.to_owned(), command: command.clone() };
             match self.consensus.submit(entry, PROPOSAL_WITHIN).await {
                 Ok(_) => return,
-                Err(why) => tracing::warn!("how a fencing ended is not in the log yet: {why}"),
+                Err(why) => tracing::warn!("cannot commit the fencing result yet: {why}"),
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::engine::{NodeId, State};
-use crate::keeper::protocol::{Configuration, LeaseView};
+use crate::keeper_protocol::{Configuration, LeaseView};
 
 /// What the keeper is to know; nothing without a cluster. `lease` is what this keeper said last.
 pub(super) fn configuration(state: &State, me: NodeId, lease: &LeaseView) -> Option<Configuration> {

@@ -8,7 +8,7 @@ use openraft::async_runtime::Instant;
 use super::Agent;
 use super::ask::{AgentRequest, AgentResponse};
 use super::platform::Platform;
-use crate::api::door::DoorError;
+use crate::api::backend::BackendError;
 use crate::engine::{NodeId, codec};
 use crate::raft::peers::{PeerCall, PeerError, Peers};
 use crate::raft::{MembersError, RaftStatus};
@@ -36,7 +36,7 @@ impl<P: Platform> Agent<P> {
     }
 
     /// Has the leader hand over, whoever it is.
-    pub(super) async fn have_handed_over(&self, to: Option<NodeId>) -> Result<(), DoorError> {
+    pub(super) async fn have_handed_over(&self, to: Option<NodeId>) -> Result<(), BackendError> {
         let answer = if self.consensus.status().is_leader() {
             self.hand_over(to).await
         } else {
@@ -44,7 +44,7 @@ impl<P: Platform> Agent<P> {
         };
         match answer {
             AgentResponse::HandedOver => Ok(()),
-            AgentResponse::No { why } => Err(DoorError::Refused(why)),
+            AgentResponse::No { why } => Err(BackendError::Refused(why)),
             AgentResponse::Reached(_)
             | AgentResponse::Waits(_)
             | AgentResponse::Raft(_)
@@ -53,13 +53,13 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Examined(_)
             | AgentResponse::Log(_)
             | AgentResponse::Measured(_) => {
-                Err(DoorError::Unknown("the leader answered another question; `pkgctl raft status`".to_owned()))
+                Err(BackendError::Unknown("unexpected response from the leader; check `pkgctl raft status`".to_owned()))
             }
         }
     }
 
     /// Has this node lead, if it can: a leader that answers hands over, and without one it stands for election.
-    pub(super) async fn stand_for_election(&self) -> Result<(), DoorError> {
+    pub(super) async fn stand_for_election(&self) -> Result<(), BackendError> {
         let status = self.consensus.status();
         if status.is_leader() {
             return Ok(());
@@ -67,7 +67,7 @@ impl<P: Platform> Agent<P> {
         if status.leader.is_some() {
             match self.have_handed_over(Some(self.me)).await {
                 // One that does not answer is no leader to ask.
-                Err(DoorError::Unavailable(_) | DoorError::Unknown(_)) => {}
+                Err(BackendError::Unavailable(_) | BackendError::Unknown(_)) => {}
                 done => return done,
             }
         }
@@ -79,9 +79,9 @@ impl<P: Platform> Agent<P> {
             }
             P::Rt::sleep(LOOK_EVERY).await;
         }
-        Err(DoorError::Refused(format!(
-            "this node stood for election and did not win within {ELECTED_WITHIN:?}: a majority hears a leader, or cannot be \
-             reached; `pkgctl raft status` shows which"
+        Err(BackendError::Refused(format!(
+            "this node did not win the election within {ELECTED_WITHIN:?}: a majority of voters either follows \
+             another leader or is unreachable; check `pkgctl raft status`"
         )))
     }
 
@@ -101,21 +101,24 @@ impl<P: Platform> Agent<P> {
         &self,
         question: &AgentRequest,
         within: Duration,
-    ) -> Result<AgentResponse, DoorError> {
+    ) -> Result<AgentResponse, BackendError> {
         let Some((leader, address)) = self.consensus.status().leader else {
-            return Err(DoorError::Unavailable(
-                "no leader is known here; nothing was changed. `pkgctl raft status` shows who is missing".to_owned(),
+            return Err(BackendError::Unavailable(
+                "no leader is known to this node; nothing was changed. Run `pkgctl raft status` to see which nodes \
+                 are unreachable"
+                    .to_owned(),
             ));
         };
         let asked = self.peers.call(leader, address, PeerCall::Ask, codec::encode(question), within).await;
         let said = asked.map_err(|error| match error {
-            PeerError::Unreachable { .. } => DoorError::Unavailable(format!("{error}; nothing was changed")),
-            PeerError::Timeout { .. } | PeerError::Broken { .. } => DoorError::Unknown(error.to_string()),
+            PeerError::Unreachable { .. } => BackendError::Unavailable(format!("{error}; nothing was changed")),
+            PeerError::Timeout { .. } | PeerError::Broken { .. } => BackendError::Unknown(error.to_string()),
         })?;
-        codec::decode(&said).map_err(|error| DoorError::Unknown(format!("the leader's answer: {error}")))
+        codec::decode(&said)
+            .map_err(|error| BackendError::Unknown(format!("cannot decode the leader's response: {error}")))
     }
 }
 
-fn refused(error: MembersError) -> DoorError {
-    DoorError::Refused(error.to_string())
+fn refused(error: MembersError) -> BackendError {
+    BackendError::Refused(error.to_string())
 }

@@ -19,7 +19,7 @@ use crate::engine::lease::{Collector, Reach, Retirement, majority};
 use crate::engine::level::ProgramVersion;
 use crate::engine::planner::{self, Agreement, Observations, Step};
 use crate::engine::{Command, Incarnation, NodeId, SessionId, SetId, State, VoterTime};
-use crate::keeper::protocol::{Op, OperationOutcome, ToKeeper};
+use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper};
 use crate::package::Millis;
 use crate::raft::peers::{PeerCall, Peers};
 use crate::raft::{PROMOTE_LAG, RaftStatus, Role};
@@ -123,7 +123,7 @@ impl<P: Platform> EventLoop<P> {
         let plan = self.consensus.read(|state| planner::plan(state, &seen));
         self.notes = plan.notes;
         if let Some(why) = self.stalled_change.take(plan.waits, now) {
-            tracing::warn!("a change of the cluster waits: {why}");
+            tracing::warn!("a cluster change is pending: {why}");
         }
         // Words about one set are no words about the next, which others may have died before.
         if !plan.decisions.iter().any(|decision| is_about_next_set(&decision.step))
@@ -160,10 +160,10 @@ impl<P: Platform> EventLoop<P> {
             let names =
                 self.consensus.read(|s| nodes.iter().map(|node| s.name_of(*node).to_string()).collect::<Vec<_>>());
             let remedy = match nodes.iter().all(|node| apart.contains(node)) {
-                true => "over `links` alone, and will give up what runs there: the network of `listen` is cut",
+                true => "only over `links` and will release all packages: the `listen` network is down",
                 false => {
-                    "by udp alone, and will give up what runs there: see whether a firewall drops tcp, or the network packets \
-                     of full size"
+                    "only over UDP and will release all packages: check whether a firewall is blocking TCP or the \
+                     network is dropping full-size packets (MTU)"
                 }
             };
             tracing::warn!("{} can be reached {remedy}", names.join(", "));
@@ -184,10 +184,10 @@ impl<P: Platform> EventLoop<P> {
     fn hand_over_if_deaf(&mut self, status: &RaftStatus, now: VoterTime) {
         let deaf = now.since(self.keeper_heard) > KEEPER_SILENCE_MAX && status.voters.len() > 1;
         if deaf {
-            self.hand_over("this node's keeper is not heard", now);
+            self.hand_over("this node's keeper is unresponsive", now);
         } else if self.is_cut_off(status, now) && self.deaf_at.is_none_or(|at| now.since(at) >= DEAF_AGAIN) {
             self.deaf_at = Some(now);
-            self.hand_over("this node's keeper reaches no majority of voters, though their agents answer", now);
+            self.hand_over("this node's keeper cannot reach a majority of voters, although their agents respond", now);
         }
     }
 
@@ -210,14 +210,14 @@ impl<P: Platform> EventLoop<P> {
 
     fn hand_over(&mut self, why: &str, now: VoterTime) {
         let key = "hand leadership over";
-        if !self.flights.take_off(key, now) {
+        if !self.in_flight.begin(key, now) {
             return;
         }
-        tracing::warn!("{why}: leadership is handed over");
+        tracing::warn!("{why}: transferring leadership");
         let (consensus, back) = (self.consensus.clone(), self.to_self.clone());
         spawn::<P>(async move {
             let well = consensus.step_down().await.is_ok();
-            let _ = back.send(AgentEvent::Landed { key: key.to_owned(), well }).await;
+            let _ = back.send(AgentEvent::Finished { key: key.to_owned(), well }).await;
         });
     }
 
@@ -243,7 +243,7 @@ impl<P: Platform> EventLoop<P> {
         let wall = self.platform.wall();
         let silent = self.silent.keys().copied().collect();
         let me = self.me;
-        let at_it = self.flights.is_under_way(RAFT_CHANGE);
+        let at_it = self.in_flight.is_under_way(RAFT_CHANGE);
         let Some(leading) = self.leading.as_mut() else { return Observations::default() };
         leading.reach.forget_old(now);
         let last = status.last_log.unwrap_or_default().0;
@@ -312,7 +312,7 @@ impl<P: Platform> EventLoop<P> {
     }
 
     fn change_raft(&mut self, what: String, why: &str, change: RaftChange) {
-        if !self.flights.take_off(RAFT_CHANGE, self.platform.now()) {
+        if !self.in_flight.begin(RAFT_CHANGE, self.platform.now()) {
             return;
         }
         tracing::info!(why, "{what}");
@@ -325,9 +325,9 @@ impl<P: Platform> EventLoop<P> {
                 RaftChange::Finish => consensus.finish_change().await,
             };
             if let Err(error) = &result {
-                tracing::warn!(what, %error, "membership change did not complete; it is tried again");
+                tracing::warn!(what, %error, "membership change did not complete; retrying");
             }
-            let _ = back.send(AgentEvent::Landed { key: RAFT_CHANGE.to_owned(), well: result.is_ok() }).await;
+            let _ = back.send(AgentEvent::Finished { key: RAFT_CHANGE.to_owned(), well: result.is_ok() }).await;
         });
     }
 
@@ -337,7 +337,7 @@ impl<P: Platform> EventLoop<P> {
         }
         for host in hosts {
             let key = format!("ask {host} whom it reaches");
-            if self.flights.take_off(&key, self.platform.now()) {
+            if self.in_flight.begin(&key, self.platform.now()) {
                 self.ask_one(key, host, members.clone());
             }
         }
@@ -366,7 +366,7 @@ impl<P: Platform> EventLoop<P> {
                 let _ = back.send(AgentEvent::Reached { host, keepers, asked }).await;
             }
             // Held back for a moment even when it went well: the answer, not haste, decides what is asked next.
-            let _ = back.send(AgentEvent::Landed { key, well: false }).await;
+            let _ = back.send(AgentEvent::Finished { key, well: false }).await;
         });
     }
 
@@ -376,7 +376,7 @@ impl<P: Platform> EventLoop<P> {
             leading.retirement = Some(Retirement::new(old, newer).under(self.rules));
         }
         let key = format!("confirm {newer}");
-        if !self.flights.take_off(&key, now) {
+        if !self.in_flight.begin(&key, now) {
             return;
         }
         let (hands, back) = (self.hands.clone(), self.to_self.clone());
@@ -385,7 +385,7 @@ impl<P: Platform> EventLoop<P> {
             if let OperationOutcome::Sets(sets) = hands.carry_out(asked).await {
                 let _ = back.send(AgentEvent::Sets(sets)).await;
             }
-            let _ = back.send(AgentEvent::Landed { key, well: false }).await;
+            let _ = back.send(AgentEvent::Finished { key, well: false }).await;
         });
     }
 }
@@ -431,7 +431,7 @@ async fn ask_other<P: Platform>(
             None
         }
         AgentResponse::No { why } => {
-            tracing::debug!(%host, why, "did not say whom it reaches");
+            tracing::debug!(%host, why, "node did not report which peers it can reach");
             None
         }
     }

@@ -147,7 +147,7 @@ impl<P: Platform> Hands<P> {
             let instance = if instance.is_verified() { instance } else { reinspect(inspector, instance).await.0 };
             if instance.outlives_leash() {
                 let (name, why) = (&instance.resource.name, instance.escape().unwrap_or("it is unfenced".to_owned()));
-                self.platform.log_line(package, &format!("{name}: stopping the service after its leash ended; {why}"));
+                self.platform.log_line(package, &format!("{name}: stopping the service after its leash exited; {why}"));
                 let forced = self.clean_up(inspector, instance.clone(), true).await?;
                 forced.inspect(|forced| self.platform.log_line(package, &format!("{name}: {forced}")));
             }

@@ -1,35 +1,35 @@
-//! One node at work: the loop that ties consensus, keeper, planner and supervisors together.
+//! The node agent: an event loop that connects Raft, the keeper, the planner and the package supervisors.
 //!
-//! - [`platform`]: what an agent needs of the world around it.
-//! - `event_loop`: the one loop; `self_report`, `runner`, `leading` are its parts for the keeper, for packages, and for the leader.
-//! - `parts`: what has a supervisor here, and its duty; `everywhere`: how what runs on every node is here.
-//! - `isolation`: who takes no part in consensus although its keeper is heard.
-//! - `handovers`: what other nodes give up in good order.
-//! - `keeper_configuration`: what the keeper is told of the cluster.
-//! - `flights`: what is under way, one at a time per key; `ops`: operations of the keeper and their answers.
-//! - `leadership`: stepping down and standing for election, as an operator asks. `stalled_change`: what a change of the cluster waits for.
-//! - `programs`: which pkgctl each member runs. `tenures`: which sessions can start anything. `links`: whether words about
-//!   interfaces have settled.
-//! - `check`: asking a resource how it is.
+//! - [`platform`]: the agent's interface to the operating system.
+//! - `event_loop`: the main loop. `self_report` reports the keeper's state, `runner` drives supervisors, and `leading` does the
+//!   leader's work.
+//! - `parts`: which supervisors this node needs and their desired state. `everywhere`: status of resources that run on every node.
+//! - `isolation`: detects nodes that are cut off from Raft while their keeper is still reachable.
+//! - `handovers`: tracks packages that other nodes release gracefully.
+//! - `keeper_configuration`: the cluster configuration sent to the keeper. `ops`: keeper requests and their responses.
+//! - `in_flight`: limits operations in progress to one per key.
+//! - `leadership`: step-downs and elections requested by an operator. `stalled_change`: why a cluster change is pending.
+//! - `programs`: each member's pkgctl version. `tenures`: which nodes are ready to start packages. `links`: debounces network
+//!   interface status.
+//! - `check`: health checks. `examine`: checks a package's prerequisites on its nodes. `tuning`: latency measurements.
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
-//! - `examine`: asking the nodes of a package whether it could run there.
-//! - `devices`: waiting for those that come late at boot. `units`: services of systemd, bound to their leases beforehand.
-//! - `fencing`: fence agents, run here or on other members.
-//! - [`ask`]: questions between agents; `view`: what the loop publishes; `door`: how routes reach all of it.
+//! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
+//! - `fencing`: runs fence agents on this node or on other members.
+//! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
 
 pub mod ask;
 pub mod platform;
 
+mod backend;
 mod check;
 mod containment;
 mod devices;
-mod door;
 mod event_loop;
 mod everywhere;
 mod examine;
 mod fencing;
-mod flights;
 mod handovers;
+mod in_flight;
 mod isolation;
 mod keeper_configuration;
 mod leadership;
@@ -63,8 +63,8 @@ use crate::api::routes::read_log;
 use crate::engine::lease::Rules;
 use crate::engine::level::ProgramVersion;
 use crate::engine::{NodeId, WallMillis, codec};
-use crate::keeper::link::KeeperLink;
-use crate::keeper::protocol::{Op, OperationOutcome, ToKeeper};
+use crate::keeper_protocol::link::KeeperLink;
+use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper};
 use crate::package::NodeName;
 use crate::raft::{Consensus, Failure};
 
@@ -216,8 +216,8 @@ impl<P: Platform> Agent<P> {
         let program = self.programs.too_old(node, level)?;
         let name = self.consensus.read(|state| state.name_of(node));
         Some(format!(
-            "{name} runs pkgctl {}, which cannot read what this cluster writes: install {} or later on it and restart its \
-             agent",
+            "{name} runs pkgctl {}, which is too old for this cluster's data format: install {} or later on it and \
+             restart its agent",
             program.version,
             level.release()
         ))
@@ -247,7 +247,7 @@ impl<P: Platform> Agent<P> {
             OperationOutcome::Ok
             | OperationOutcome::Started { .. }
             | OperationOutcome::Ran { .. }
-            | OperationOutcome::Sets(_) => AgentResponse::No { why: "the keeper answered another question".to_owned() },
+            | OperationOutcome::Sets(_) => AgentResponse::No { why: "unexpected response from the keeper".to_owned() },
         }
     }
 }

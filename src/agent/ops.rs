@@ -8,7 +8,7 @@ use futures::channel::oneshot;
 use super::platform::Platform;
 use crate::engine::VoterTime;
 use crate::engine::output::quoted;
-use crate::keeper::protocol::{Op, OperationOutcome, ToKeeper, killed_resource};
+use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper, killed_resource};
 use crate::package::{IpResource, Millis, PackageName, Question};
 use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Trouble};
 
@@ -40,7 +40,7 @@ impl Ops {
             w.answers.insert(w.last_id, answer);
             w.last_id
         });
-        let lost = || OperationOutcome::Refused { why: "the link to the keeper broke".to_owned() };
+        let lost = || OperationOutcome::Refused { why: "the connection to the keeper was lost".to_owned() };
         if to.send(ToKeeper::Do { id, op }).await.is_err() {
             self.with(|w| w.answers.remove(&id));
             return lost();
@@ -87,7 +87,7 @@ impl<P: Platform> Hands<P> {
             OperationOutcome::Failed { why } => Err(Trouble::Failed(why)),
             OperationOutcome::Refused { why } => Err(Trouble::Refused(why)),
             OperationOutcome::Reached(_) | OperationOutcome::Sets(_) | OperationOutcome::Ran { .. } => {
-                Err(Trouble::Failed("the keeper answered another question".into()))
+                Err(Trouble::Failed("unexpected response from the keeper".into()))
             }
         }
     }
@@ -130,7 +130,7 @@ impl<P: Platform> Host for Hands<P> {
         if let Some(inspector) = self.platform.inspector() {
             inspector.instances().update(&place, |instance| instance.leash = pid);
         }
-        pid.ok_or_else(|| Trouble::Failed("the keeper named no process".to_owned()))
+        pid.ok_or_else(|| Trouble::Failed("the keeper did not return a process ID".to_owned()))
     }
 
     async fn program_down(&self, place: Place, signal: i32, grace: Millis) -> Result<(), Trouble> {
@@ -159,7 +159,7 @@ impl<P: Platform> Host for Hands<P> {
             OperationOutcome::Ok
             | OperationOutcome::Started { .. }
             | OperationOutcome::Reached(_)
-            | OperationOutcome::Sets(_) => Err(Trouble::Failed("the keeper answered another question".into())),
+            | OperationOutcome::Sets(_) => Err(Trouble::Failed("unexpected response from the keeper".into())),
         }
     }
 

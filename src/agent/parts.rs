@@ -99,11 +99,11 @@ impl<P: Platform> EventLoop<P> {
     }
 
     fn why_it_ends(&self, package: &PackageName, on: On, token: Token) -> Option<&'static str> {
-        let is_to_end = self.leaving.then_some("this node's keeper is to end");
+        let is_to_end = self.leaving.then_some("this node's keeper is shutting down");
         match on {
             On::Owner => is_to_end.or_else(|| {
                 let released = self.keeper.as_ref()?.released.get(package)?;
-                (token <= *released).then_some("its release had begun")
+                (token <= *released).then_some("the node had already begun to release the package")
             }),
             // Clients of what has an owner rely on the rest, until that is gone.
             On::EveryNode => is_to_end.filter(|_| !self.runners.keys().any(|part| part.on == On::Owner)),
@@ -157,10 +157,10 @@ impl<P: Platform> EventLoop<P> {
     /// Its package was deleted or has another definition, and no agent was there to take it down.
     fn end_unknown(&self, place: Place) {
         let hands = self.hands.clone();
-        tracing::info!(package = %place.package, resource = %place.resource, "it is not wanted any more and is stopped");
+        tracing::info!(package = %place.package, resource = %place.resource, "stopping a resource that is no longer configured");
         spawn::<P>(async move {
             if let Err(trouble) = hands.program_down(place.clone(), SIGTERM, LEFT_GRACE).await {
-                tracing::warn!(package = %place.package, resource = %place.resource, "it was not stopped: {trouble}");
+                tracing::warn!(package = %place.package, resource = %place.resource, "cannot stop the resource: {trouble}");
             }
         });
     }

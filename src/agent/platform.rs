@@ -104,7 +104,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         _leash: impl Future<Output = Result<(), Trouble>> + Send,
         _within: Duration,
     ) -> impl Future<Output = Result<String, Trouble>> + Send {
-        async { Err(Trouble::Failed("there is no systemd here".to_owned())) }
+        async { Err(Trouble::Failed("systemd is not available on this node".to_owned())) }
     }
 
     /// Has it stop one.

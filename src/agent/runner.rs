@@ -16,7 +16,7 @@ use crate::engine::supervisor::{
     Action, Course, Duty, Ended, Finding, Grounds, Input, Report, Settled, Supervisor, Turn,
 };
 use crate::engine::{SessionId, Token, VoterTime};
-use crate::keeper::protocol::{Exit, RUNS_COMMANDS, RunningKind, ToKeeper};
+use crate::keeper_protocol::{Exit, RUNS_COMMANDS, RunningKind, ToKeeper};
 use crate::package::kind::Hold;
 use crate::package::{Millis, On, ResourceName};
 use crate::raft::ProposeError;
@@ -165,7 +165,7 @@ impl<P: Platform> EventLoop<P> {
         self.say_conditions();
         if self.leaving && !self.left && self.runners.is_empty() {
             self.left = true;
-            self.tell_keeper(ToKeeper::Retire { why: "everything here is stopped and released".to_owned() });
+            self.tell_keeper(ToKeeper::Retire { why: "all packages on this node are stopped and released".to_owned() });
         }
     }
 
@@ -275,7 +275,8 @@ impl<P: Platform> EventLoop<P> {
         };
         is_newer.then(|| {
             format!(
-                "this node's keeper is still of pkgctl {}, which cannot run it: move packages away and restart the keeper",
+                "this node's keeper is still version {}, which does not support this resource: move packages off the \
+                 node and restart the keeper",
                 keeper.program
             )
         })
@@ -295,7 +296,7 @@ impl<P: Platform> EventLoop<P> {
     /// What a check that failed has seen is in the package's log, whatever its supervisor makes of it.
     pub(super) fn checked(&mut self, part: &Part, resource: ResourceName, token: Token, finding: Finding) {
         if let Finding::Ill { why } | Finding::Gone { why } = &finding {
-            self.note_once(part, &format!("{resource}: a check has failed: {why}"));
+            self.note_once(part, &format!("{resource}: health check failed: {why}"));
         }
         self.tell(part, Input::Checked { resource, token, finding });
     }
@@ -384,7 +385,7 @@ impl<P: Platform> EventLoop<P> {
     }
 
     pub(super) fn lapsed(&mut self, place: &Place, why: &str) {
-        let line = format!("{} ended: {why}", place.resource);
+        let line = format!("{} went down: {why}", place.resource);
         tracing::warn!(package = %place.package, "{line}");
         self.platform.log_line(&place.package, &line);
         let (resource, token, why) = (place.resource.clone(), place.token, why.to_owned());
@@ -431,7 +432,7 @@ impl<P: Platform> EventLoop<P> {
                 Some((_, None)) => {}
                 Some((place, Some(exit))) => self.exited(&place, exit, false),
                 None => {
-                    let why = "it ended while the keeper could not be heard".to_owned();
+                    let why = "the resource stopped while the keeper was unreachable".to_owned();
                     self.tell(&part, Input::Lapsed { resource, token, why });
                 }
             }

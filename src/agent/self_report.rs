@@ -8,14 +8,14 @@ use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::keys::KeyStep;
 use crate::engine::state::{PackageEntry, Watchdog};
 use crate::engine::{Command, Level, NodeId, Nonce, SessionId, State};
-use crate::keeper::protocol::LeaseView;
+use crate::keeper_protocol::LeaseView;
 
 /// How this node is, in one line for the service manager; no lease when there is no keeper.
 pub(super) fn sentence(state: &State, me: NodeId, leader: Option<NodeId>, lease: Option<&LeaseView>) -> String {
     let leader = match leader {
-        Some(id) if id == me => "leads".to_owned(),
-        Some(id) => format!("follows {}", state.name_of(id)),
-        None => "knows no leader".to_owned(),
+        Some(id) if id == me => "leader".to_owned(),
+        Some(id) => format!("follower of {}", state.name_of(id)),
+        None => "no leader".to_owned(),
     };
     let lease = match lease {
         None => "keeper not connected",

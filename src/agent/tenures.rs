@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::engine::state::State;
 use crate::engine::{NodeId, SessionId, VoterTime};
-use crate::keeper::protocol::LeaseView;
+use crate::keeper_protocol::LeaseView;
 
 /// Longer than a quarter of its ttl: by then its silence has been told, if it is silent, on a busy machine too.
 const TOLD_WITHIN: Duration = Duration::from_millis(250);

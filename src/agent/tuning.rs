@@ -42,7 +42,7 @@ impl<P: Platform> Agent<P> {
         match self.fencer.ask(node, &AgentRequest::Measure { over }, over.duration() + LATE).await? {
             AgentResponse::Measured(measured) => Ok(measured),
             AgentResponse::No { why } => Err(why),
-            _ => Err("it answered another question".to_owned()),
+            _ => Err("unexpected response from the node".to_owned()),
         }
     }
 

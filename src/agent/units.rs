@@ -36,7 +36,7 @@ impl<P: Platform> EventLoop<P> {
             self.units_of = Some(applied);
             return;
         }
-        if !self.flights.take_off(KEY, now) {
+        if !self.in_flight.begin(KEY, now) {
             return;
         }
         self.units_due = (!wanted.is_empty()).then(|| now + LOOK_EVERY);
@@ -50,12 +50,12 @@ impl<P: Platform> EventLoop<P> {
                     false
                 }
                 Err(why) => {
-                    tracing::warn!("services of systemd are not bound to their packages yet: {why}");
+                    tracing::warn!("cannot bind systemd services to their packages yet: {why}");
                     P::Rt::sleep(AGAIN_AFTER_FAILURE).await;
                     false
                 }
             };
-            let _ = back.send(AgentEvent::Landed { key: KEY.to_owned(), well }).await;
+            let _ = back.send(AgentEvent::Finished { key: KEY.to_owned(), well }).await;
         });
     }
 }

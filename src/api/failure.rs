@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 
-use super::door::DoorError;
+use super::backend::BackendError;
 use super::types::Failure;
 use super::types::kv::KvFound;
 use crate::engine::Rejected;
@@ -51,15 +51,15 @@ impl IntoResponse for ApiError {
     }
 }
 
-impl From<DoorError> for ApiError {
-    fn from(error: DoorError) -> Self {
+impl From<BackendError> for ApiError {
+    fn from(error: BackendError) -> Self {
         let text = error.to_string();
         match error {
-            DoorError::Unavailable(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text),
-            DoorError::TooLarge(_) => Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text),
-            DoorError::Unknown(_) => Self::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", text),
-            DoorError::Refused(_) => Self::new(StatusCode::CONFLICT, "rejected", text),
-            DoorError::Fatal(_) => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "fatal", text),
+            BackendError::Unavailable(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text),
+            BackendError::TooLarge(_) => Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text),
+            BackendError::Unknown(_) => Self::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", text),
+            BackendError::Refused(_) => Self::new(StatusCode::CONFLICT, "rejected", text),
+            BackendError::Fatal(_) => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "fatal", text),
         }
     }
 }
@@ -110,3 +110,7 @@ impl From<Rejected> for ApiError {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use ApiError as Refusal;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::placement::Barred;
 use crate::engine::{NodeId, SessionId};
-use crate::keeper::protocol::LeaseView;
+use crate::keeper_protocol::LeaseView;
 
 /// This node, as it sees itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

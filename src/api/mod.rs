@@ -1,12 +1,17 @@
-//! The one door for every change: routes, types and the client.
+//! The agent's HTTP API and the web UI. The clients are in `cli` and `net`.
 //!
-//! - [`door`]: what routes may ask of the agent behind them.
-//! - [`local`]: what a node shows of itself beside the replicated state.
-//! - [`routes`], [`types`], [`failure`]: the HTTP side of it.
+//! - [`backend`]: the interface through which routes call the agent.
+//! - [`local`]: node status that is not part of the replicated state.
+//! - [`figures`]: measurements exported as metrics.
+//! - [`routes`], [`types`], [`failure`]: handlers, request and response bodies, and errors.
 
-pub mod door;
+pub mod backend;
 pub mod failure;
 pub mod figures;
 pub mod local;
 pub mod routes;
 pub mod types;
+
+#[doc(hidden)]
+#[deprecated]
+pub use backend as door;

@@ -1,4 +1,4 @@
-//! What travels through the door, as JSON. Names are stable; fields are only added.
+//! What travels through the backend, as JSON. Names are stable; fields are only added.
 
 pub mod kv;
 pub mod overview;

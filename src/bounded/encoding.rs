@@ -83,12 +83,13 @@ pub fn not_utf8(bytes: &[u8], first: usize) -> io::Error {
     let column = before.rsplit(['\n', '\r']).next().map_or(0, |start| start.chars().count()) + 1;
     let byte = bytes.get(good).copied().unwrap_or_default();
     let perhaps = match char::from(byte) {
-        letter if letter.is_alphabetic() => format!(" ('{letter}' in Western Europe's)"),
+        letter if letter.is_alphabetic() => format!(" ('{letter}' in Windows-1252)"),
         _ => String::new(),
     };
     let said = format!(
-        "line {line}, character {column}: byte {byte:02X} is no UTF-8. The file was saved in an older code page{perhaps}, or \
-         is no text: save it as UTF-8, or convert it, for example with iconv -f WINDOWS-1252 -t UTF-8"
+        "line {line}, character {column}: byte {byte:02X} is not valid UTF-8. The file uses a legacy \
+         encoding{perhaps} or is not text: save it as UTF-8, or convert it, for example with iconv -f WINDOWS-1252 \
+         -t UTF-8"
     );
     io::Error::new(ErrorKind::InvalidData, said)
 }
@@ -165,7 +166,7 @@ impl<R: BufRead> Decoded<R> {
 }
 
 fn cut() -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, "it is UTF-16 or UTF-32, and cut or altered: save it again, as UTF-8")
+    io::Error::new(ErrorKind::InvalidData, "the file is truncated or corrupt UTF-16 or UTF-32: save it again as UTF-8")
 }
 
 impl<R: BufRead> Read for Decoded<R> {
@@ -241,7 +242,7 @@ mod tests {
     #[test]
     fn a_legacy_code_page_is_told_with_its_line_and_the_way_out() {
         let said = text(b"# one\r\n# two\r\ndescription = \"Gr\xfc\xdfe\"\r\n".to_vec()).unwrap_err().to_string();
-        assert!(said.starts_with("line 3, character 18: byte FC is no UTF-8"), "{said}");
+        assert!(said.starts_with("line 3, character 18: byte FC is not valid UTF-8"), "{said}");
         assert!(said.contains("'ü'") && said.contains("iconv"), "{said}");
     }
 
@@ -249,7 +250,10 @@ mod tests {
     fn what_was_cut_in_a_character_is_no_text() {
         let whole = utf16("\u{feff}a😀", u16::to_le_bytes);
         for length in [whole.len() - 1, whole.len() - 2] {
-            assert!(text(whole[..length].to_vec()).unwrap_err().to_string().contains("cut or altered"), "{length}");
+            assert!(
+                text(whole[..length].to_vec()).unwrap_err().to_string().contains("truncated or corrupt"),
+                "{length}"
+            );
         }
     }
 }

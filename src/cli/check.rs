@@ -1,11 +1,12 @@
 //! `pkgctl check P`: whether every node of its list has what the package needs. `init` asks the same before it stores anything.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::Parser;
 use tokio::time::timeout;
 
-use super::args;
 use super::client::Client;
 use super::exit::Failed;
 use super::init::{Loaded, load};
@@ -14,14 +15,26 @@ use crate::api::types::{CheckRequest, Examined, PackageDetail};
 use crate::package::parse::{located, parse_sound_part, take_advice};
 use crate::package::{Advice, Finding, NodeName, Package, PackageName, Problems, to_toml};
 
+/// `pkgctl check`.
+#[derive(Debug, Parser)]
+pub struct CheckArgs {
+    /// The package
+    pub package: PackageName,
+    /// Check this file instead of the stored definition
+    #[arg(short, long)]
+    pub file: Option<PathBuf>,
+}
+
 /// Asks about a file, about the stored definition, or, where none is stored, about the file that `init` would store.
-pub async fn check(client: &Client, out: &Out, verb: &args::CheckArgs) -> Result<(), Failed> {
+pub async fn check(client: &Client, out: &Out, verb: &CheckArgs) -> Result<(), Failed> {
     let name = &verb.package;
     let loaded = match &verb.file {
         Some(file) => load(client, name, Some(file)).await?,
         None => match stored(client, name).await? {
             Some(stored) => stored,
-            None => load(client, name, None).await.map_err(|failed| failed.and("no such package is stored either"))?,
+            None => load(client, name, None)
+                .await
+                .map_err(|failed| failed.and("the cluster has no stored package of that name either"))?,
         },
     };
     let nodes = ask(client, name, loaded.is_new.then_some(&loaded.definition)).await?;
@@ -32,9 +45,11 @@ pub async fn check(client: &Client, out: &Out, verb: &args::CheckArgs) -> Result
     }
     for node in &nodes {
         match (&node.unasked, defects(node).count()) {
-            (Some(why), _) => out.say(&format!("{}: not asked: {why}", node.node)),
-            (None, 0) => out.say(&format!("{}: has what '{name}' needs", node.node)),
-            (None, found) => out.say(&format!("{}: lacks {found} of what '{name}' needs, see above", node.node)),
+            (Some(why), _) => out.say(&format!("{}: not checked: {why}", node.node)),
+            (None, 0) => out.say(&format!("{}: meets the requirements of '{name}'", node.node)),
+            (None, found) => {
+                out.say(&format!("{}: fails {found} of the requirements of '{name}', see above", node.node))
+            }
         }
     }
     let lacking = nodes.iter().filter(|node| defects(node).next().is_some()).count();
@@ -45,10 +60,10 @@ pub async fn check(client: &Client, out: &Out, verb: &args::CheckArgs) -> Result
             out.value(&nodes);
             return Ok(());
         }
-        (0, _) => Failed::waiting(format!("{unasked} of {all} nodes could not be asked; nothing was changed")),
-        (_, _) => {
-            Failed::outcome(format!("'{name}' cannot run on {lacking} of {all} nodes as they are; nothing was changed"))
-        }
+        (0, _) => Failed::waiting(format!("cannot check {unasked} of {all} nodes; nothing was changed")),
+        (_, _) => Failed::outcome(format!(
+            "package '{name}' cannot currently run on {lacking} of {all} nodes; nothing was changed"
+        )),
     };
     Err(failed.with_found(&nodes))
 }
@@ -120,7 +135,7 @@ pub async fn ask_nodes(client: &Client, out: &Out, shown: &str, text: &str, defi
     let Ok(nodes) = ask(client, &definition.name, Some(definition)).await else { return CheckOutcome::default() };
     let advice: Vec<Advice> = nodes.iter().flat_map(|node| node.advice.clone()).collect();
     for taken in take_advice(text, definition, &advice) {
-        out.progress(&format!("as it advises itself, {taken}"));
+        out.progress(&format!("using the resource's recommended timeout: {taken}"));
     }
     judge(out, &definition.name, (shown, text), nodes)
 }
@@ -130,7 +145,7 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
     for node in nodes.iter().filter(|node| !node.stranger) {
         if let Some(why) = &node.unasked {
             let node = &node.node;
-            out.progress(&format!("what {node} lacks is not known: {why}. `pkgctl check {name}` asks again"));
+            out.progress(&format!("cannot check {node}: {why}; retry with `pkgctl check {name}`"));
         }
     }
     let told = told(shown, text, &nodes);
@@ -145,7 +160,8 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
     let strangers = if nodes.iter().any(|node| node.stranger) { refused() } else { None };
     if strangers.is_none() {
         out.progress(&format!(
-            "{problems}\nIt cannot run there before that is mended; `pkgctl check {name} -f {shown}` asks again"
+            "{problems}\nThe package cannot run on those nodes until this is fixed; recheck with `pkgctl check \
+             {name} -f {shown}`"
         ));
     }
     CheckOutcome { lacking, refused: None, strangers }
@@ -166,7 +182,9 @@ pub async fn with_those_of_nodes(
         Ok(Ok(nodes)) => told(shown, text, &nodes).problems.unwrap_or(problems).to_string(),
         Ok(Err(_unasked)) => problems.to_string(),
         Err(_elapsed) => {
-            format!("{problems}; what its nodes lack is not known, they have not answered in {SLIPS_WAIT:?}")
+            format!(
+                "{problems}; the package's nodes were not checked because they did not respond within {SLIPS_WAIT:?}"
+            )
         }
     }
 }

@@ -67,8 +67,8 @@ impl Client {
             return Ok(());
         }
         Err(Failed::usage(format!(
-            "`pkgctl {verb}` is about one node, and client.toml names a cluster: run it on that node, or name the node \
-             with --endpoint; nothing was sent"
+            "`pkgctl {verb}` applies to one node, but client.toml specifies a cluster; run it on that node, or \
+             select the node with --endpoint; nothing was sent"
         )))
     }
 
@@ -77,7 +77,7 @@ impl Client {
         if self.is_on_this_node() {
             return Ok(());
         }
-        Err(Failed::usage(format!("`pkgctl {verb}` is for root on the node itself: run it there; nothing was sent")))
+        Err(Failed::usage(format!("`pkgctl {verb}` must be run as root on the node itself; nothing was sent")))
     }
 
     /// Whether this machine's agent is the one asked, and no other.
@@ -165,7 +165,7 @@ impl Client {
         match timeout(PATIENCE, &mut asking).await {
             Ok(answer) => answer,
             Err(_elapsed) => {
-                self.out.progress("(the agent has not answered yet)");
+                self.out.progress("(waiting for the agent to respond)");
                 asking.await
             }
         }
@@ -296,14 +296,14 @@ fn elsewhere(status: u16, repeats: bool) -> bool {
 fn look(places: &Places, is_set_up: bool) -> String {
     if places.root() == Path::new("/") {
         let remedy = if is_set_up {
-            "`systemctl status pkgctl-agent` shows the agent"
+            "Check the agent with `systemctl status pkgctl-agent`"
         } else {
-            "`pkgctl setup`, as root, makes this machine a node"
+            "Run `pkgctl setup` as root to set up this machine as a node"
         };
         return remedy.to_owned();
     }
     let root = places.root().display();
-    format!("`pkgctl --root {root} node start` starts that directory's node, or says that it runs")
+    format!("Run `pkgctl --root {root} node start` to start the node if it is not running")
 }
 
 /// What a request has met so far.
@@ -331,8 +331,8 @@ impl Tried {
     fn outlasted(self) -> Failed {
         let why = self.refusal.as_ref().map_or_else(|| self.why(), |answer| refused(answer).message);
         Failed::waiting(format!(
-            "it was taken, and nobody has said for {OUTLAST_WITHIN:?} what came of it ({why}); it goes on without this \
-             command: `pkgctl status` shows how"
+            "the request was accepted, but no agent has reported its progress for {OUTLAST_WITHIN:?} ({why}); the \
+             operation continues in the background, see `pkgctl status`"
         ))
     }
 
@@ -371,7 +371,7 @@ async fn endpoints(way: &Way, within: Duration) -> Result<Vec<Endpoint>, HttpErr
         Way::Socket(path) => return Ok(vec![Endpoint::Unix(path.clone())]),
         Way::Member { at, credentials } => (at, credentials),
     };
-    let bad = |why: String| HttpError::Unreachable { why: format!("cannot find the address of {at}: {why}") };
+    let bad = |why: String| HttpError::Unreachable { why: format!("cannot resolve {at}: {why}") };
     let found = timeout(within, tokio::net::lookup_host(at)).await;
     let found = found.map_err(|_| bad(format!("no answer within {within:?}")))?.map_err(|e| bad(e.to_string()))?;
     let expect = Expect::Member(credentials.bearer().cluster);
@@ -383,7 +383,11 @@ pub fn value<T: DeserializeOwned>(answer: HttpResponse) -> Result<T, Failed> {
     if answer.status != 200 {
         return Err(refused(&answer));
     }
-    let bad = |e| Failed::outcome(format!("the agent's answer cannot be read ({e}); is it another version of pkgctl?"));
+    let bad = |e| {
+        Failed::outcome(format!(
+            "cannot parse the agent's response: {e}; check that the agent runs the same version of pkgctl"
+        ))
+    };
     serde_json::from_slice(&answer.body).map_err(bad)
 }
 
@@ -518,7 +522,7 @@ mod tests {
         let missed = vec!["nobody listens".to_owned()];
         let failed = Tried { missed, ..Tried::default() }.outlasted();
         assert_eq!(failed.number(), 5);
-        assert!(failed.message.contains("it was taken") && failed.message.contains("nobody listens"), "{failed:?}");
+        assert!(failed.message.contains("was accepted") && failed.message.contains("nobody listens"), "{failed:?}");
     }
 
     #[tokio::test]

@@ -3,15 +3,16 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use clap::{Parser, Subcommand};
 use tokio::time::timeout;
 
-use super::args;
 use super::client::Client;
 use super::exit::Failed;
-use super::introduction;
-use super::leave;
+use super::introduction::{self, ClusterSecret};
+use super::leave::{self, ClusterLeave};
 use super::operators;
 use super::print::{Out, when};
+use super::profile::ProfileArg;
 use super::status::{outside, warnings};
 use crate::api::types::{
     Changed, ClusterStatus, DatagramKeys, InitRequest, IssuedToken, JoinRequest, Joined, NodeStatus, Progress,
@@ -21,7 +22,7 @@ use crate::engine::standalone::{Confirmation, Former, Standalone};
 use crate::engine::state::Watchdog;
 use crate::engine::{NodeId, Reply};
 use crate::net::token::TOKEN_PREFIX;
-use crate::package::{NodeName, pasted};
+use crate::package::{ClusterName, NodeName, pasted};
 
 /// How long a join may take until the node votes, and a removal until it is forgotten.
 const CHANGE_WITHIN: Duration = Duration::from_secs(60);
@@ -32,39 +33,114 @@ const SILENT_WITHIN: Duration = Duration::from_secs(4);
 /// How long one question for changes may wait.
 const STEP_MS: u64 = 500;
 
+/// `pkgctl cluster …`.
+#[derive(Debug, Subcommand)]
+pub enum ClusterArgs {
+    /// Create a cluster with this node as its only member
+    Init(ClusterInit),
+    /// Join a cluster with a join token, or with a member's address and the shared secret
+    Join(ClusterJoin),
+    /// Create a join token, valid for one node and one hour
+    Token,
+    /// Create the shared secret that lets nodes join without a token, or show its fingerprint
+    Secret(ClusterSecret),
+    /// Permanently remove a node, online or not, after moving its packages; it can rejoin as a new node
+    Remove(ClusterRemove),
+    /// Remove this node from a cluster that has lost quorum or has no other member
+    #[command(after_help = leave::EXAMPLES)]
+    Leave(ClusterLeave),
+    /// Issue a client certificate, so that an operator can use pkgctl from outside the cluster
+    Client(operators::ClusterClient),
+    /// Change an operator's role
+    Role(operators::ClusterRole),
+    /// List the operators who have client certificates
+    Clients,
+    /// Permanently revoke an operator's certificates
+    Revoke(operators::ClusterRevoke),
+    /// Rotate the key that authenticates heartbeat datagrams, without interrupting service
+    RotateKey,
+    /// Show the cluster and its members
+    Status,
+}
+
+/// `pkgctl cluster remove`.
+#[derive(Debug, Parser)]
+pub struct ClusterRemove {
+    /// The node
+    pub node: NodeName,
+    /// Do not wait for the removal to finish
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Cancel a removal that is in progress
+    #[arg(long, conflicts_with = "no_wait")]
+    pub undo: bool,
+}
+
+/// `pkgctl cluster init`.
+#[derive(Debug, Parser)]
+pub struct ClusterInit {
+    /// The cluster's display name
+    #[arg(long, default_value_t)]
+    pub name: ClusterName,
+    /// The timing profile, which sets the lease duration
+    #[arg(long, value_enum, default_value_t = ProfileArg::Default)]
+    pub profile: ProfileArg,
+    /// Do not issue a join token; nodes join with the shared secret
+    #[arg(long, hide = true)]
+    pub no_token: bool,
+}
+
+/// `pkgctl cluster join`.
+#[derive(Debug, Parser)]
+pub struct ClusterJoin {
+    /// A join token from `pkgctl cluster token`; or, if this node has the shared secret, a member's address (its
+    /// cluster port or its plain HTTP port)
+    #[arg(value_name = "TOKEN|HOST[:PORT]")]
+    pub token: String,
+    /// The rest of a token that a terminal has wrapped
+    #[arg(hide = true)]
+    pub rest: Vec<String>,
+    /// Join as a witness, which votes but runs no packages; a small or remote machine is sufficient
+    #[arg(long)]
+    pub witness: bool,
+    /// Do not wait for this node to become a voter
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
 /// Dispatches.
-pub async fn cluster(client: &Client, out: &Out, verb: &args::ClusterArgs) -> Result<(), Failed> {
+pub async fn cluster(client: &Client, out: &Out, verb: &ClusterArgs) -> Result<(), Failed> {
     match verb {
-        args::ClusterArgs::Init(init) => found(client, out, init).await,
-        args::ClusterArgs::Join(join) => enter(client, out, join).await,
-        args::ClusterArgs::Token => token(client, out).await,
-        args::ClusterArgs::Secret(secret) => introduction::secret(client, out, secret),
-        args::ClusterArgs::Remove(remove) => give_up(client, out, remove).await,
-        args::ClusterArgs::Leave(leave) => leave::leave(client, out, leave).await,
-        args::ClusterArgs::Client(client_of) => operators::issue(client, out, client_of).await,
-        args::ClusterArgs::Role(client_of) => operators::permit(client, out, client_of).await,
-        args::ClusterArgs::Clients => operators::list(client, out).await,
-        args::ClusterArgs::Revoke(revoke) => operators::revoke(client, out, revoke).await,
-        args::ClusterArgs::RotateKey => rotate_key(client, out).await,
-        args::ClusterArgs::Status => members(client, out).await,
+        ClusterArgs::Init(init) => found(client, out, init).await,
+        ClusterArgs::Join(join) => enter(client, out, join).await,
+        ClusterArgs::Token => token(client, out).await,
+        ClusterArgs::Secret(secret) => introduction::secret(client, out, secret),
+        ClusterArgs::Remove(remove) => give_up(client, out, remove).await,
+        ClusterArgs::Leave(leave) => leave::leave(client, out, leave).await,
+        ClusterArgs::Client(client_of) => operators::issue(client, out, client_of).await,
+        ClusterArgs::Role(client_of) => operators::permit(client, out, client_of).await,
+        ClusterArgs::Clients => operators::list(client, out).await,
+        ClusterArgs::Revoke(revoke) => operators::revoke(client, out, revoke).await,
+        ClusterArgs::RotateKey => rotate_key(client, out).await,
+        ClusterArgs::Status => members(client, out).await,
     }
 }
 
 /// Makes a cluster of this node alone.
-pub(super) async fn found(client: &Client, out: &Out, verb: &args::ClusterInit) -> Result<(), Failed> {
+pub(super) async fn found(client: &Client, out: &Out, verb: &ClusterInit) -> Result<(), Failed> {
     client.named_one("cluster init")?;
     let request = InitRequest { name: verb.name.clone(), profile: verb.profile.into() };
     let joined: Joined = client.call("POST", "/v1/cluster/init", &request).await?;
-    out.progress(&format!("cluster {} ({}) made; this node is its only voter so far", verb.name, joined.cluster));
+    out.progress(&format!("cluster {} ({}) created; this node is its only voter so far", verb.name, joined.cluster));
     wait_for_vote_of(client, out, None).await?;
-    out.say("the cluster is up; it survives no failure until two more nodes have joined");
+    out.say("the cluster is up; it cannot tolerate a node failure until two more nodes have joined");
     if verb.no_token {
         out.value(&serde_json::json!({"cluster": joined.cluster, "node": joined.node}));
         return Ok(());
     }
     let issued: IssuedToken = client.call("POST", "/v1/cluster/token", &serde_json::json!({})).await?;
     out.say(&format!(
-        "on the next node, within {} minutes:\n  pkgctl cluster join {}",
+        "run this on the next node within {} minutes:\n  pkgctl cluster join {}",
         issued.valid_s / 60,
         issued.token
     ));
@@ -72,11 +148,13 @@ pub(super) async fn found(client: &Client, out: &Out, verb: &args::ClusterInit) 
     Ok(())
 }
 
-async fn enter(client: &Client, out: &Out, verb: &args::ClusterJoin) -> Result<(), Failed> {
+async fn enter(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<(), Failed> {
     client.named_one("cluster join")?;
     let is_wrapped = verb.token.trim().starts_with(TOKEN_PREFIX);
     if !is_wrapped && let Some(word) = verb.rest.first() {
-        return Err(Failed::usage(format!("'{word}' is one word too many: type the token alone. Nothing was changed")));
+        return Err(Failed::usage(format!(
+            "unexpected argument '{word}'; specify only the join token; nothing was changed"
+        )));
     }
     let whole = verb.rest.iter().fold(verb.token.clone(), |whole, rest| whole + rest);
     let token = match pasted::word(&whole).as_str() {
@@ -90,7 +168,7 @@ async fn enter(client: &Client, out: &Out, verb: &args::ClusterJoin) -> Result<(
     };
     let request = JoinRequest { token, witness: verb.witness };
     let joined: Joined = client.call("POST", "/v1/cluster/join", &request).await?;
-    out.progress(&format!("taken in as node {} of cluster {}", joined.node, joined.cluster));
+    out.progress(&format!("admitted as node {} of cluster {}", joined.node, joined.cluster));
     if !verb.no_wait {
         wait_for_vote_of(client, out, None).await?;
     }
@@ -102,26 +180,29 @@ async fn enter(client: &Client, out: &Out, verb: &args::ClusterJoin) -> Result<(
 
 /// For a word that may have been meant as one.
 fn no_token() -> String {
-    format!("a join token begins with {TOKEN_PREFIX}: `pkgctl cluster token` on a member prints one")
+    format!("a join token begins with {TOKEN_PREFIX}; run `pkgctl cluster token` on a member to create one")
 }
 
 async fn token(client: &Client, out: &Out) -> Result<(), Failed> {
     let issued: IssuedToken = client.call("POST", "/v1/cluster/token", &serde_json::json!({})).await?;
     out.say(&issued.token);
-    out.progress(&format!("good for one node and {} minutes: pkgctl cluster join TOKEN", issued.valid_s / 60));
+    out.progress(&format!(
+        "valid for one node and {} minutes; on the new node, run: pkgctl cluster join TOKEN",
+        issued.valid_s / 60
+    ));
     out.value(&issued);
     Ok(())
 }
 
 async fn rotate_key(client: &Client, out: &Out) -> Result<(), Failed> {
     let changed: Changed = client.call("POST", "/v1/cluster/rotate-key", &serde_json::json!({})).await?;
-    out.say("the key of the datagrams is being replaced; `pkgctl cluster status` shows the key and what is waited for");
+    out.say("rotating the datagram key; `pkgctl cluster status` shows the progress");
     out.value(&changed);
     Ok(())
 }
 
 /// Gives a node up.
-pub(super) async fn give_up(client: &Client, out: &Out, verb: &args::ClusterRemove) -> Result<(), Failed> {
+pub(super) async fn give_up(client: &Client, out: &Out, verb: &ClusterRemove) -> Result<(), Failed> {
     if verb.undo {
         return keep(client, out, &verb.node).await;
     }
@@ -143,7 +224,7 @@ pub(super) async fn give_up(client: &Client, out: &Out, verb: &args::ClusterRemo
         outcome => outcome?,
     };
     if verb.no_wait {
-        out.say(&format!("{name} is being removed; `pkgctl cluster status` shows how far it is"));
+        out.say(&format!("{name} is being removed; `pkgctl cluster status` shows the progress"));
         say_who_knows_the_secret(client, out, name, is_witness.get());
         out.value(&changed);
         return Ok(());
@@ -153,13 +234,13 @@ pub(super) async fn give_up(client: &Client, out: &Out, verb: &args::ClusterRemo
         Ok(removed) => removed?,
         Err(_) => {
             return Err(Failed::waiting(format!(
-                "{name} is still being removed ({}) after {CHANGE_WITHIN:?}; it goes on without this command: \
-                 `pkgctl cluster status` shows how, `pkgctl cluster remove {name} --undo` has it stay",
+                "{name} is still being removed ({}) after {CHANGE_WITHIN:?}; the operation continues in the \
+                 background, see `pkgctl cluster status`; to cancel it, run `pkgctl cluster remove {name} --undo`",
                 shown.take()
             )));
         }
     }
-    out.say(&format!("{name} is removed; `pkgctl cluster join` brings that machine back as a new node"));
+    out.say(&format!("{name} is removed; it can rejoin as a new node with `pkgctl cluster join`"));
     say_who_knows_the_secret(client, out, name, is_witness.get());
     out.value(&changed);
     Ok(())
@@ -178,13 +259,13 @@ fn say_who_knows_the_secret(client: &Client, out: &Out, name: &NodeName, is_witn
 /// This may be said on the very machine that is to be shut out: a new secret is never made there.
 fn who_knows_the_secret(name: &NodeName, is_certain: bool) -> String {
     let has = if is_certain {
-        format!("{name} still has the secret that the nodes share")
+        format!("{name} still has the shared secret")
     } else {
-        format!("if {name} was given the secret that nodes may share, it still has it")
+        format!("if {name} was given the shared secret, it still has it")
     };
     format!(
-        "{has}, and whoever has it can become a member: on a node that stays, `pkgctl cluster secret --renew` makes another \
-         one; copy that node's file to every other node that stays, and never to {name}"
+        "{has}, and anyone with the secret can join the cluster; on a remaining node, run `pkgctl cluster secret \
+         --renew`, then copy the new secret file to the other remaining nodes, never to {name}"
     )
 }
 
@@ -195,7 +276,7 @@ async fn keep(client: &Client, out: &Out, name: &NodeName) -> Result<(), Failed>
     out.say(&if changed.reply == Reply::Already {
         format!("{name} was not being removed; nothing was changed")
     } else {
-        format!("{name} stays; `pkgctl cluster status` shows its vote and its session")
+        format!("the removal of {name} is cancelled; `pkgctl cluster status` shows its state")
     });
     out.value(&changed);
     Ok(())
@@ -236,7 +317,7 @@ fn node_named<'a>(status: Option<&'a Status>, name: &NodeName) -> Option<&'a Nod
 /// A node that has just fallen silent has its session until that lapses.
 fn lapsing(status: Option<&Status>, name: &NodeName) -> Look {
     let silent = node_named(status, name).is_some_and(|n| n.silent);
-    (silent.then(|| format!("waiting until the lease of {name} has run out")), !silent)
+    (silent.then(|| format!("waiting for the lease of {name} to expire")), !silent)
 }
 
 /// Whether a member that seemed to be up falls silent within a moment.
@@ -258,10 +339,10 @@ fn removing(status: Option<&Status>, name: &NodeName) -> Look {
     let Some(node) = node_named(Some(status), name).filter(|n| n.leaving) else { return (None, true) };
     let owns: Vec<&str> = node.owns.iter().map(String::as_str).collect();
     let step = match (&owns[..], node.lease_voter, node.voter) {
-        ([_, ..], _, _) => &format!("what it owns moves away: {}", owns.join(", ")),
-        ([], true, _) => "the lease set without it is being prepared",
-        ([], false, true) => "the lease set with it is being retired",
-        ([], false, false) => "it has no vote any more",
+        ([_, ..], _, _) => &format!("moving its packages: {}", owns.join(", ")),
+        ([], true, _) => "preparing the lease quorum without the node",
+        ([], false, true) => "retiring the previous lease quorum",
+        ([], false, false) => "the node is no longer a voter",
     };
     (Some(format!("{step}{}", waits(status))), false)
 }
@@ -278,7 +359,7 @@ pub(super) async fn wait_for_vote_of(client: &Client, out: &Out, node: Option<No
     match timeout(CHANGE_WITHIN, watch(client, out, &shown, |status| joining(status, node))).await {
         Ok(voted) => voted,
         Err(_) => Err(Failed::waiting(format!(
-            "{} is {} after {CHANGE_WITHIN:?}; it goes on without this command: `pkgctl cluster status` shows how",
+            "{} is {} after {CHANGE_WITHIN:?}; the operation continues in the background, see `pkgctl cluster status`",
             node.map_or_else(|| "this node".to_owned(), |id| format!("node {id}")),
             shown.take()
         ))),
@@ -315,16 +396,16 @@ const VOTES: &str = "a voter with a lease";
 fn step_of(status: &Status, node: NodeId) -> String {
     let Some(cluster) = &status.cluster else {
         let outside = status.local.node == NodeId::default();
-        return if outside { "in no cluster yet" } else { "waiting for the log" }.to_owned();
+        return if outside { "not in a cluster yet" } else { "waiting for the log" }.to_owned();
     };
     let changing = cluster.lease_sets_changing;
     let me = cluster.nodes.iter().find(|n| n.id == node);
     match me {
         None => "waiting for the log".to_owned(),
         Some(me) if !me.voter => "a learner: its log is catching up".to_owned(),
-        Some(me) if !me.lease_voter => "a voter: its lease set is being prepared".to_owned(),
-        Some(_) if changing => "in the new lease set: waiting until the one before it is retired".to_owned(),
-        Some(me) if me.session.is_none() => "a voter: its session is being registered".to_owned(),
+        Some(me) if !me.lease_voter => "a voter: joining the lease quorum".to_owned(),
+        Some(_) if changing => "a voter: waiting for the previous lease quorum to be retired".to_owned(),
+        Some(me) if me.session.is_none() => "a voter: registering its lease".to_owned(),
         Some(_) => VOTES.to_owned(),
     }
 }
@@ -346,7 +427,7 @@ async fn members(client: &Client, out: &Out) -> Result<(), Failed> {
         out.say(&format!("{} has {} (`pkgctl node set`)", node.name, has.join(", ")));
     });
     if let Some(standalone) = &cluster.standalone {
-        out.say(&format!("\nwhat is known of the nodes of cluster {}, which this one went on from:", standalone.from));
+        out.say(&format!("\nnodes of the old cluster {}, from before force-standalone:", standalone.from));
         out.table(&["NODE", "ID", "ADDRESS", "OFF", "SINCE"], &formers(standalone));
     }
     Ok(())
@@ -372,7 +453,7 @@ fn rotation(keys: &DatagramKeys) -> Option<String> {
     let accepted: Vec<String> = keys.accepted.iter().map(u32::to_string).collect();
     let replaced = keys.wanted || accepted.len() > 1;
     replaced.then(|| {
-        format!("the key of the datagrams is being replaced: {used} is used, {} accepted", accepted.join(" and "))
+        format!("datagram key rotation is in progress: sending with {used}, accepting {}", accepted.join(" and "))
     })
 }
 
@@ -387,7 +468,7 @@ fn rows(cluster: &ClusterStatus) -> Vec<Vec<String>> {
             (false, false) => "learner",
         };
         let session = match (n.session, n.silent) {
-            (Some(id), true) => format!("{id} (silent)"),
+            (Some(id), true) => format!("{id} (unresponsive)"),
             (Some(id), false) => id.to_string(),
             (None, _) => "down".to_owned(),
         };
@@ -396,7 +477,7 @@ fn rows(cluster: &ClusterStatus) -> Vec<Vec<String>> {
             None => "-".to_owned(),
             Some(Watchdog::Armed { timeout }) => timeout.to_string(),
             Some(Watchdog::Unusable { .. }) => "not in use".to_owned(),
-            Some(Watchdog::Starved { .. }) => "resets it".to_owned(),
+            Some(Watchdog::Starved { .. }) => "resetting".to_owned(),
         };
         let (name, id, address) = (n.name.to_string(), n.id.to_string(), n.address.to_string());
         vec![name, id, address, role.to_owned(), session, watchdog, owns.join(" ")]
@@ -413,9 +494,9 @@ mod tests {
         let name = NodeName::new("n1").unwrap();
         for is_certain in [true, false] {
             let said = who_knows_the_secret(&name, is_certain);
-            assert!(said.contains("on a node that stays, `pkgctl cluster secret --renew`"), "{said}");
+            assert!(said.contains("on a remaining node, run `pkgctl cluster secret --renew`"), "{said}");
             assert!(said.contains("never to n1") && !said.contains("/etc"), "{said}");
-            assert_eq!(said.contains("if n1 was given the secret"), !is_certain);
+            assert_eq!(said.contains("if n1 was given the shared secret"), !is_certain);
         }
     }
 }

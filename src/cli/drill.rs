@@ -10,8 +10,8 @@ use futures::FutureExt;
 use futures::future::select_all;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::args::Typed;
 use super::client::Client;
+use super::confirm::Typed;
 use super::exit::Failed;
 use super::print::{Out, when};
 use super::prober::Prober;
@@ -25,18 +25,18 @@ use crate::package::{Millis, NodeName, PackageName, Question};
 /// `pkgctl drill`.
 #[derive(Debug, Parser)]
 pub struct DrillArgs {
-    /// The package; its clients have no answer for a moment, twice
+    /// The package to move and move back; each move briefly interrupts its service
     pub package: PackageName,
-    /// The node to rehearse with [default: the next one that can take it]
+    /// The target node [default: the next eligible node]
     #[arg(long, value_name = "NODE")]
     pub to: Option<NodeName>,
-    /// The longest outage that is good
+    /// The maximum acceptable downtime
     #[arg(long, value_name = "TIME", default_value = "2s")]
     pub target: Millis,
-    /// What clients connect to, asked every 10 ms from here [default: what the package's checks ask]
+    /// Probe this service address every 10 ms from this machine [default: the address in the package's health checks]
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub probe: Option<SocketAddr>,
-    /// Write the report into this file too; it must not exist
+    /// Also write the report to this file, which must not exist
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
     let home = detail.view.owner.clone().filter(|_| detail.view.state == StateWord::Running);
     let home = home.ok_or_else(|| {
         Failed::rejected(format!(
-            "package '{name}' is {}; only one that runs can rehearse. Nothing was changed",
+            "cannot run a drill: package '{name}' is {}, and must be running; nothing was changed",
             detail.view.headline()
         ))
     })?;
@@ -62,21 +62,23 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
     for one in &forecast.packages {
         let to = one.to.as_ref().map_or("nowhere", NodeName::as_str);
         out.say(&format!(
-            "{} goes from {home} to {to}, and back; its clients have no answer for a moment each time",
+            "{} will move from {home} to {to} and back; each move briefly interrupts its service",
             one.package
         ));
     }
-    standalone::typed(out, &verb.typed, "package", name.as_str(), "To rehearse that now")?;
+    standalone::typed(out, &verb.typed, "package", name.as_str(), "To start the drill")?;
     let Asker { who, now, .. } = client.get("/v1/whoami").await?;
     let prober = match verb.probe.or_else(|| asked_by_checks(&detail)) {
         None => None,
         Some(address) => Prober::begin(address).await.map(|prober| (address, prober)),
     };
     if let (Some(address), None) = (verb.probe, &prober) {
-        return Err(Failed::rejected(format!("nothing answers at {address} from here. Nothing was changed")));
+        return Err(Failed::rejected(format!(
+            "cannot reach the probe address {address} from this machine; nothing was changed"
+        )));
     }
     let mut report = verb.report.as_deref().map(ReportFile::create).transpose()?;
-    let title = format!("Rehearsal of package '{name}', by {who}");
+    let title = format!("Switchover drill of package '{name}', run by {who}");
     let there = match there_and_back(client, out, name, verb.to.clone(), &home).await {
         Ok(there) => there,
         Err(failed) => {
@@ -96,8 +98,8 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
     let own = own.filter(|away| away.len() > 1).and_then(|away| away.into_iter().max());
     let longest = seen.or(own).ok_or_else(|| {
         Failed::outcome(format!(
-            "package '{name}' went there and back, but nothing measured it: name --probe ADDRESS:PORT, and see \
-             `pkgctl history {name}`"
+            "package '{name}' moved and moved back, but its downtime was not measured; specify --probe ADDRESS:PORT, \
+             and see `pkgctl history {name}`"
         ))
     })?;
     let good = longest <= verb.target;
@@ -113,7 +115,7 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
         out.value(&found);
         Ok(())
     } else {
-        let text = format!("the longest outage was {longest}, and {} is the target", verb.target);
+        let text = format!("the longest outage was {longest}, which exceeds the target of {}", verb.target);
         Err(Failed::outcome(text).with_found(&found))
     }
 }
@@ -126,8 +128,11 @@ async fn there_and_back(
     to: Option<NodeName>,
     home: &NodeName,
 ) -> Result<Moving, Failed> {
-    let by_hand = format!("`pkgctl status {name}` says where it runs, `pkgctl move {name} --to {home}` brings it home");
-    let unheard = |e: std::io::Error| Failed::usage(format!("cannot listen for signals: {e}. Nothing was changed"));
+    let by_hand = format!(
+        "`pkgctl status {name}` shows where the package runs, and `pkgctl move {name} --to {home}` moves it back"
+    );
+    let unheard =
+        |e: std::io::Error| Failed::usage(format!("cannot install signal handlers: {e}; nothing was changed"));
     let mut signals = Vec::new();
     for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
         signals.push(signal(kind).map_err(unheard)?);
@@ -146,10 +151,10 @@ async fn there_and_back(
             _ = told => {}
         }
         if is_told {
-            return Err(Failed::waiting(format!("given up: {by_hand}")));
+            return Err(Failed::waiting(format!("drill aborted: {by_hand}")));
         }
         is_told = true;
-        out.progress("(it goes home first; once more to give up)");
+        out.progress("(moving the package back first; interrupt again to abort)");
     }
 }
 
@@ -162,14 +167,14 @@ struct ReportFile<'a> {
 impl<'a> ReportFile<'a> {
     fn create(path: &'a Path) -> Result<Self, Failed> {
         let file = new_file::create(path, new_file::PRIVATE).map_err(|e| {
-            Failed::usage(format!("the report cannot be written to {}: {e}. Nothing was changed", path.display()))
+            Failed::usage(format!("cannot write the report to {}: {e}; nothing was changed", path.display()))
         })?;
         Ok(Self { path, file })
     }
 
     fn write(&mut self, text: &str) -> Result<(), Failed> {
         let written = writeln!(self.file, "{text}").and_then(|()| self.file.sync_all());
-        written.map_err(|e| Failed::outcome(format!("the report was not written to {}: {e}", self.path.display())))
+        written.map_err(|e| Failed::outcome(format!("cannot write the report to {}: {e}", self.path.display())))
     }
 }
 
@@ -178,7 +183,7 @@ fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: 
     for one in moves {
         let (from, to) =
             (one.from.as_ref().map_or("-", NodeName::as_str), one.to.as_ref().map_or("-", NodeName::as_str));
-        lines.push(format!("  {}  {from} to {to}: away for {}", when(Some(one.since)), one.away.unwrap_or_default()));
+        lines.push(format!("  {}  {from} to {to}: down for {}", when(Some(one.since)), one.away.unwrap_or_default()));
         for phase in &one.phases {
             let of = phase.resource.as_ref().map(|resource| format!("{resource} ")).unwrap_or_default();
             lines.push(format!("    {of}{}: {} after {}", phase.what.word(), phase.took, phase.began));
@@ -186,10 +191,12 @@ fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: 
     }
     lines.push(match probe {
         Some(address) => format!(
-            "  asked from here every 10 ms, {address} did not answer for {longest} at most; that counts, not the times above, which \
-             begin with the first stop and end with the last check"
+            "  {address}, probed from this machine every 10 ms, was down for at most {longest}; the result uses this \
+             value, not the times above, which run from the first stop to the last health check"
         ),
-        None => "  measured by the cluster's own clocks: name --probe ADDRESS:PORT to measure from here".to_owned(),
+        None => {
+            "  measured by the cluster's own clocks; use --probe ADDRESS:PORT to measure from this machine".to_owned()
+        }
     });
     let verdict = if longest <= target { "within" } else { "NOT within" };
     lines.push(format!("  longest outage {longest}: {verdict} the target of {target}"));

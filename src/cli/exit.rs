@@ -2,17 +2,17 @@
 //!
 //! | code | meaning |
 //! |---|---|
-//! | 0 | done |
-//! | 1 | it was tried and did not come to the outcome asked for |
-//! | 2 | the command line or a file is not usable; nothing was changed |
-//! | 3 | no agent, or no leader, could be reached; nothing was changed |
-//! | 4 | the cluster refused it; nothing was changed |
-//! | 5 | it is still under way after the time to wait |
-//! | 6 | it may or may not have been done: the answer was lost |
-//! | 7 | something is to be done by hand first, and is printed; nothing was changed |
+//! | 0 | success |
+//! | 1 | the operation failed or had a different outcome than requested |
+//! | 2 | invalid command line or file; nothing was changed |
+//! | 3 | no agent or no leader is reachable; nothing was changed |
+//! | 4 | the cluster refused the request; nothing was changed |
+//! | 5 | the wait timed out; the operation is still in progress |
+//! | 6 | the outcome is unknown because the response was lost |
+//! | 7 | the printed manual step is required first; nothing was changed |
 //! | 10 | `kv`: no such key; nothing was changed |
-//! | 11 | `kv set --new`: the key has a value; nothing was changed |
-//! | 12 | `kv`: the condition does not hold |
+//! | 11 | `kv set --new`: the key already exists; nothing was changed |
+//! | 12 | `kv`: the condition is not met |
 
 use std::process::ExitCode;
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::{Parser, Subcommand, ValueEnum};
 use tokio::time::timeout;
 
-use super::args;
 use super::client::Client;
+use super::confirm::Typed;
 use super::exit::Failed;
 use super::print::{Out, cell};
 use super::standalone;
@@ -29,18 +30,136 @@ const STEP_MS: u64 = 1000;
 /// Permissions that a file with secrets must not have.
 const OTHERS: u32 = 0o077;
 
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  pkgctl fence set n1 --agent /usr/sbin/fence_ipmilan --option ip=10.9.0.1 \\
+      --option username=fence --option lanplus=1 --option-file /root/n1.secret
+                            n1.secret (mode 0600) has a line: password=...
+  pkgctl fence test n1      run `monitor` and `status` from every member
+  pkgctl fence list         list devices and pending operations
+  pkgctl fence off n1 --force
+                            power off n1 while it is online, to test its device
+  pkgctl fence confirm n1   confirm that n1 is off; waiting packages start
+  pkgctl fence on n1        power n1 on again
+
+Only packages with a resource whose guarantee is `none` wait for fencing. See
+docs/guides/fencing.md.";
+
+/// `pkgctl fence …`.
+#[derive(Debug, Subcommand)]
+pub enum FenceArgs {
+    /// Add or replace a node's fence device; options are validated against the fence agent's metadata
+    Set(FenceSetArgs),
+    /// List fence devices and pending fencing operations
+    List,
+    /// Show a node's fence device, with secrets masked
+    Show(FenceNode),
+    /// Delete a node's fence device
+    Delete(FenceNode),
+    /// Test a node's fence device by running `monitor` and `status` from every member
+    Test(FenceNode),
+    /// Power off a node (coordinated by the leader)
+    Off(FenceEnd),
+    /// Power-cycle a node (coordinated by the leader)
+    Reboot(FenceEnd),
+    /// Power on a node
+    On(FenceNode),
+    /// Confirm manually that a node is off, so that packages waiting for it to be fenced can start
+    Confirm(FenceConfirm),
+}
+
+/// `pkgctl fence set`.
+#[derive(Debug, Parser)]
+pub struct FenceSetArgs {
+    /// The node that the device fences
+    pub node: NodeName,
+    /// The fence agent's path, the same on every member
+    #[arg(long, value_name = "PATH")]
+    pub agent: String,
+    /// A fence agent option (repeatable). Other users can see the command line, so put passwords in --option-file
+    #[arg(long = "option", value_name = "NAME=VALUE")]
+    pub options: Vec<String>,
+    /// A file with an option per line, as NAME=VALUE; it must be readable by its owner only
+    #[arg(long, value_name = "FILE")]
+    pub option_file: Option<PathBuf>,
+    /// The fencing action
+    #[arg(long, value_enum, default_value_t = FenceActionArg::Off)]
+    pub action: FenceActionArg,
+    /// Timeout for the fence agent, 1s to 600s
+    #[arg(long, value_name = "TIME", default_value_t = crate::engine::fence::TIMEOUT_DEFAULT)]
+    pub timeout: Millis,
+    /// Delay before the fencing action
+    #[arg(long, value_name = "TIME", default_value_t = Millis(0))]
+    pub delay: Millis,
+    /// Do not validate the options against the fence agent's metadata
+    #[arg(long)]
+    pub unchecked: bool,
+}
+
+/// The values of `--action`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum FenceActionArg {
+    /// Power off, and verify with `status`
+    Off,
+    /// Power off and on again
+    Reboot,
+}
+
+impl From<FenceActionArg> for FenceAction {
+    fn from(word: FenceActionArg) -> Self {
+        match word {
+            FenceActionArg::Off => FenceAction::Off,
+            FenceActionArg::Reboot => FenceAction::Reboot,
+        }
+    }
+}
+
+/// `pkgctl fence confirm`.
+#[derive(Debug, Parser)]
+pub struct FenceConfirm {
+    /// The node
+    #[arg(required_unless_present = "unlisted")]
+    pub node: Option<NodeName>,
+    /// After `raft force-standalone`: confirm that the old cluster has no active nodes other than those listed
+    #[arg(long, conflicts_with = "node")]
+    pub unlisted: bool,
+    /// Required only after `raft force-standalone`: the name of the node or of the cluster
+    #[command(flatten)]
+    pub typed: Typed,
+}
+
+/// The arguments of a subcommand that takes only a node.
+#[derive(Debug, Parser)]
+pub struct FenceNode {
+    /// The node
+    pub node: NodeName,
+}
+
+/// `pkgctl fence off` and `reboot`.
+#[derive(Debug, Parser)]
+pub struct FenceEnd {
+    /// The node
+    pub node: NodeName,
+    /// Fence the node even if it is online; this kills everything that runs on it
+    #[arg(long)]
+    pub force: bool,
+    /// Do not wait for the outcome
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
 /// Carries a verb out.
-pub async fn fence(client: &Client, out: &Out, verb: &args::FenceArgs) -> Result<(), Failed> {
+pub async fn fence(client: &Client, out: &Out, verb: &FenceArgs) -> Result<(), Failed> {
     match verb {
-        args::FenceArgs::Set(verb) => set(client, out, verb).await,
-        args::FenceArgs::List => list(client, out).await,
-        args::FenceArgs::Show(verb) => show(client, out, &verb.node).await,
-        args::FenceArgs::Delete(verb) => delete(client, out, &verb.node).await,
-        args::FenceArgs::Test(verb) => test(client, out, &verb.node).await,
-        args::FenceArgs::Off(verb) => order(client, out, verb, FenceAction::Off).await,
-        args::FenceArgs::Reboot(verb) => order(client, out, verb, FenceAction::Reboot).await,
-        args::FenceArgs::On(verb) => on(client, out, &verb.node).await,
-        args::FenceArgs::Confirm(verb) => confirm(client, out, verb).await,
+        FenceArgs::Set(verb) => set(client, out, verb).await,
+        FenceArgs::List => list(client, out).await,
+        FenceArgs::Show(verb) => show(client, out, &verb.node).await,
+        FenceArgs::Delete(verb) => delete(client, out, &verb.node).await,
+        FenceArgs::Test(verb) => test(client, out, &verb.node).await,
+        FenceArgs::Off(verb) => order(client, out, verb, FenceAction::Off).await,
+        FenceArgs::Reboot(verb) => order(client, out, verb, FenceAction::Reboot).await,
+        FenceArgs::On(verb) => on(client, out, &verb.node).await,
+        FenceArgs::Confirm(verb) => confirm(client, out, verb).await,
     }
 }
 
@@ -53,11 +172,11 @@ fn nothing() -> serde_json::Value {
     serde_json::json!({})
 }
 
-async fn set(client: &Client, out: &Out, verb: &args::FenceSetArgs) -> Result<(), Failed> {
+async fn set(client: &Client, out: &Out, verb: &FenceSetArgs) -> Result<(), Failed> {
     let options = options(verb)?;
     let seen = verb.options.iter().filter_map(|given| given.split_once('=')).map(|(name, value)| (name.trim(), value));
     for (name, _) in seen.filter(|(name, value)| !secrets_of(name, value).is_empty()) {
-        out.warn(&format!("whoever could list processes has seen '{name}'; it belongs into --option-file"));
+        out.warn(&format!("the value of '{name}' was visible in the process list; use --option-file for secrets"));
     }
     let (agent, action) = (verb.agent.clone(), verb.action.into());
     let device = FenceDevice { agent, options, action, timeout: verb.timeout, delay: verb.delay };
@@ -65,8 +184,8 @@ async fn set(client: &Client, out: &Out, verb: &args::FenceSetArgs) -> Result<()
     let set: FenceSet = client.call("PUT", &path(&verb.node, ""), &request).await?;
     let node = &verb.node;
     match set.reply {
-        Reply::Already => out.say(&format!("{node} has this device already")),
-        _ => out.say(&format!("{node} has a fence device; `pkgctl fence test {node}` tries it")),
+        Reply::Already => out.say(&format!("{node} already has this fence device")),
+        _ => out.say(&format!("{node} has a fence device now; test it with `pkgctl fence test {node}`")),
     }
     set.missing.iter().for_each(|(member, why)| out.warn(&format!("{member} cannot run {}: {why}", verb.agent)));
     out.value(&set);
@@ -74,7 +193,7 @@ async fn set(client: &Client, out: &Out, verb: &args::FenceSetArgs) -> Result<()
 }
 
 /// The options of command line and file; every problem at once.
-fn options(verb: &args::FenceSetArgs) -> Result<BTreeMap<String, String>, Failed> {
+fn options(verb: &FenceSetArgs) -> Result<BTreeMap<String, String>, Failed> {
     let (mut options, mut problems) = (BTreeMap::new(), Vec::new());
     let mut lines: Vec<String> = verb.options.clone();
     if let Some(path) = &verb.option_file {
@@ -102,11 +221,11 @@ fn options(verb: &args::FenceSetArgs) -> Result<BTreeMap<String, String>, Failed
 
 fn read_secrets(path: &Path) -> Result<String, String> {
     let shown = path.display();
-    let mode = fs::metadata(path).map_err(|why| format!("{shown} cannot be read: {why}"))?.mode();
+    let mode = fs::metadata(path).map_err(|why| format!("cannot read {shown}: {why}"))?.mode();
     if mode & OTHERS != 0 {
-        return Err(format!("others than its owner may read or change {shown}; `chmod 600 {shown}`"));
+        return Err(format!("{shown} is accessible to users other than its owner; run `chmod 600 {shown}`"));
     }
-    bounded::read_text(path, FILE_LIMIT).map_err(|why| format!("{shown} cannot be read: {why}"))
+    bounded::read_text(path, FILE_LIMIT).map_err(|why| format!("cannot read {shown}: {why}"))
 }
 
 async fn views(client: &Client) -> Result<Vec<FenceView>, Failed> {
@@ -163,7 +282,7 @@ async fn show(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
         out.say(&format!("\n{failed}"));
     }
     let Some(device) = &view.device else {
-        out.say(&format!("\n`pkgctl fence set {node} --agent …` gives it a device"));
+        out.say(&format!("\nadd a fence device with `pkgctl fence set {node} --agent …`"));
         return Ok(());
     };
     let delay = if device.delay == Millis(0) { "no delay".to_owned() } else { format!("delay {}", device.delay) };
@@ -181,7 +300,7 @@ async fn delete(client: &Client, out: &Out, node: &NodeName) -> Result<(), Faile
     let changed: Changed = client.call("DELETE", &path(node, ""), &nothing()).await?;
     out.say(&match changed.reply {
         Reply::Already => format!("{node} had no fence device"),
-        _ => format!("{node} has no fence device any more"),
+        _ => format!("deleted the fence device of {node}"),
     });
     out.value(&changed);
     Ok(())
@@ -225,13 +344,13 @@ fn power(said: &FenceSaid) -> String {
     }
 }
 
-async fn order(client: &Client, out: &Out, verb: &args::FenceEnd, action: FenceAction) -> Result<(), Failed> {
+async fn order(client: &Client, out: &Out, verb: &FenceEnd, action: FenceAction) -> Result<(), Failed> {
     let node = &verb.node;
     let request = FenceOrder { action, force: verb.force };
     let before = view_of(client, node).await?;
     let changed: Changed = client.call("POST", &path(node, "/order"), &request).await?;
     if verb.no_wait {
-        out.say(&format!("{node} is to be fenced; `pkgctl fence show {node}` shows how far it is"));
+        out.say(&format!("fencing of {node} was requested; `pkgctl fence show {node}` shows the progress"));
         out.value(&changed);
         return Ok(());
     }
@@ -240,7 +359,8 @@ async fn order(client: &Client, out: &Out, verb: &args::FenceEnd, action: FenceA
         Ok(ended) => ended?,
         Err(_elapsed) => {
             return Err(Failed::waiting(format!(
-                "{node} is not fenced after {within:?}; it goes on without this command: `pkgctl fence show {node}`"
+                "{node} is not fenced after {within:?}; the operation continues in the background, see `pkgctl fence \
+                 show {node}`"
             )));
         }
     }
@@ -260,9 +380,9 @@ async fn ended(client: &Client, node: &NodeName, before: Option<LogIndex>) -> Re
         match view.fencing {
             Some(Fencing { ordered: Some(_), .. }) => {}
             Some(Fencing { failure: Some(why), .. }) => {
-                return Err(Failed::outcome(format!("{node} could not be fenced: {why}")));
+                return Err(Failed::outcome(format!("cannot fence {node}: {why}")));
             }
-            Some(_) | None => return Err(Failed::outcome(format!("{node} has come back; nothing was done to it"))),
+            Some(_) | None => return Err(Failed::outcome(format!("{node} is back online and was not fenced"))),
         }
         let path = format!("/v1/changes?after={seen}&within_ms={STEP_MS}");
         seen = client.get_if_any::<Progress>(&path).await?.map_or(seen, |p| p.applied.0);
@@ -271,21 +391,20 @@ async fn ended(client: &Client, node: &NodeName, before: Option<LogIndex>) -> Re
 
 async fn on(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
     let said: FenceSaid = client.call("POST", &path(node, "/on"), &nothing()).await?;
-    said.expect("on", 0)
-        .map_err(|why| Failed::outcome(format!("{node} was not switched on: {why}")).with_found(&said))?;
+    said.expect("on", 0).map_err(|why| Failed::outcome(format!("cannot power on {node}: {why}")).with_found(&said))?;
     out.value(&said);
-    out.say(&format!("{node} is switched on"));
+    out.say(&format!("{node} is powered on"));
     Ok(())
 }
 
-async fn confirm(client: &Client, out: &Out, verb: &args::FenceConfirm) -> Result<(), Failed> {
+async fn confirm(client: &Client, out: &Out, verb: &FenceConfirm) -> Result<(), Failed> {
     let node = verb.node.as_ref();
     standalone::answer_for(client, out, node, &verb.typed).await?;
     let Some(node) = node else {
         let changed = client.call("POST", "/v1/raft/unlisted-off", &nothing()).await;
         let changed: Changed = changed.map_err(standalone::not_taken)?;
         let then = standalone::what_follows(client).await;
-        out.say(&format!("confirmed that no other machine acts for the old cluster; {then}"));
+        out.say(&format!("confirmed that the old cluster has no other active nodes; {then}"));
         out.value(&changed);
         return Ok(());
     };

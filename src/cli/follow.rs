@@ -64,7 +64,8 @@ pub(super) async fn follow_events(
             let now: PackageDetail = client.get(&path).await?;
             let state = now.view.headline();
             Err(Failed::waiting(format!(
-                "package '{package}' is {state}; it goes on without this command: `pkgctl status {package}` shows how"
+                "package '{package}' is {state}; the operation continues in the background, see `pkgctl status \
+                 {package}`"
             )))
         }
     }

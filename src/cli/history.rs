@@ -21,14 +21,14 @@ const BAR_MIN: usize = 10;
 /// In its help.
 pub const EXAMPLES: &str = "\
 Examples:
-  pkgctl history                  the last week, a line for each incident
-  pkgctl history web --since 2d   only of package web
-  pkgctl history 4711             where the time of that one went";
+  pkgctl history                  list the incidents of the last week
+  pkgctl history web --since 2d   list only those of package web
+  pkgctl history 4711             show the timeline of incident 4711";
 
 /// `pkgctl history`.
 #[derive(Debug, Parser)]
 pub struct HistoryArgs {
-    /// Only this package, or the number of one incident: its phases
+    /// A package whose incidents to list, or the ID of an incident whose phases to show
     #[arg(value_name = "PACKAGE|ID", value_parser = subject)]
     pub of: Option<HistorySubject>,
     /// How far to look back
@@ -46,7 +46,7 @@ pub enum HistorySubject {
 }
 
 fn how_long(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text.trim()).map_err(|_| "write a time such as 12h or 30d".to_owned())
+    humantime::parse_duration(text.trim()).map_err(|_| "expected a duration such as 12h or 30d".to_owned())
 }
 
 fn subject(text: &str) -> Result<HistorySubject, String> {
@@ -66,7 +66,8 @@ pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(
     };
     let incidents: Vec<Incident> = client.get(&path).await?;
     if let (Some(HistorySubject::Incident(id)), true) = (&verb.of, incidents.is_empty()) {
-        let text = format!("no incident {id} is kept on this node; `pkgctl history --since 90d` lists what is");
+        let text =
+            format!("this node has no record of incident {id}; list incidents with `pkgctl history --since 90d`");
         return Err(Failed::outcome(text));
     }
     out.value(&incidents);
@@ -78,10 +79,10 @@ pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(
         _ if incidents.is_empty() => {
             let time = humantime::format_duration(Duration::from_secs(verb.since.as_secs()));
             let of = match &verb.of {
-                Some(HistorySubject::Package(package)) => format!(" to a package '{package}'"),
+                Some(HistorySubject::Package(package)) => format!(" for package '{package}'"),
                 Some(HistorySubject::Incident(_)) | None => String::new(),
             };
-            out.say(&format!("nothing has happened{of} in the last {time}, as far as this node knows"));
+            out.say(&format!("this node has recorded no incidents{of} in the last {time}"));
         }
         _ => list(out, &incidents),
     }
@@ -100,7 +101,7 @@ fn list(out: &Out, incidents: &[Incident]) {
         ]
     };
     let rows: Vec<Vec<String>> = incidents.iter().map(row).collect();
-    out.table(&["ID", "WHEN", "PACKAGE", "WHAT", "AWAY", "WHY"], &rows);
+    out.table(&["ID", "WHEN", "PACKAGE", "EVENT", "DOWNTIME", "REASON"], &rows);
 }
 
 /// `failover n1 → n2`.
@@ -139,7 +140,7 @@ fn whole(incident: &Incident, width: usize) -> Vec<String> {
     lines.push(format!("  why      {}", incident.why));
     lines.push(format!("  by       {}", incident.by));
     let away = match (incident.away, incident.kind) {
-        (Some(away), _) => format!(", away for {}", time(away)),
+        (Some(away), _) => format!(", down for {}", time(away)),
         (None, IncidentKind::Start | IncidentKind::Stop) => {
             incident.until.map(|until| format!(" after {}", since(incident, until))).unwrap_or_default()
         }
@@ -158,7 +159,7 @@ fn whole(incident: &Incident, width: usize) -> Vec<String> {
         lines.push(format!("  {bar:room$}  {text}"));
     }
     if incident.left_out > 0 {
-        lines.push(format!("  ({} more like these in between are not kept)", incident.left_out));
+        lines.push(format!("  ({} similar phases in between were not recorded)", incident.left_out));
     }
     let mut causes: Vec<&String> = incident.phases.iter().filter_map(|phase| phase.why.as_ref()).collect();
     causes.dedup();
@@ -215,6 +216,6 @@ mod tests {
             assert!(bars[0] > bars[1] && bars[1] > bars[2] && bars[2] == 1 && bars[3] == 1, "{lines:#?}");
         }
         assert_eq!(what(&incident), "failover n1 → n2");
-        assert_eq!(whole(&incident, 80)[4], "  outcome  running, away for 1500 ms");
+        assert_eq!(whole(&incident, 80)[4], "  outcome  running, down for 1500 ms");
     }
 }

@@ -10,16 +10,16 @@ use super::init::read;
 use super::new_file;
 use super::print::Out;
 use crate::bounded::Limit;
-use crate::import::{ImportOutcome, Imported, Note, Source, Wishes, import as read_all};
+use crate::import::{ImportOptions, ImportOutcome, Imported, Note, Source, import as read_all};
 use crate::package::NodeName;
 
 /// A CIB of some thousand resources has a few megabytes.
-const SOURCE_LIMIT: Limit = Limit { of: "a file of another manager", bytes: 64 << 20 };
+const SOURCE_LIMIT: Limit = Limit { of: "the file to import", bytes: 64 << 20 };
 
 /// In its help.
 pub const EXAMPLES: &str = "\
 Examples:
-  pkgctl import lb1.conf lb2.conf --nodes lb1,lb2    keepalived.conf of both machines
+  pkgctl import lb1.conf lb2.conf --nodes lb1,lb2    keepalived, a file per node
   cibadmin --query > cib.xml; pkgctl import cib.xml  Pacemaker
   cmgetconf -p pkg1 pkg1.conf; pkgctl import pkg1.conf --device eth0";
 
@@ -29,10 +29,10 @@ pub struct ImportArgs {
     /// keepalived.conf of each machine, Pacemaker's CIB as XML, or Serviceguard's package files
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// What the nodes are called here; for keepalived in the order of the files
+    /// The node names to use in pkgctl; for keepalived, in the same order as the files
     #[arg(long, value_delimiter = ',', value_name = "NODE,…")]
     pub nodes: Vec<NodeName>,
-    /// The interface of addresses for which the files name none
+    /// The network interface for addresses that do not specify one
     #[arg(long, value_name = "INTERFACE")]
     pub device: Option<String>,
     /// The directory for the package files
@@ -46,17 +46,20 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
     for path in &verb.files {
         let name = path.display().to_string();
         let text = read(path, SOURCE_LIMIT)
-            .map_err(|e| Failed::usage(format!("{name} cannot be read: {e}; nothing was written")))?;
+            .map_err(|e| Failed::usage(format!("cannot read {name}: {e}; nothing was written")))?;
         sources.push(Source { name, text });
     }
-    let wishes = Wishes { nodes: verb.nodes.clone(), device: verb.device.clone() };
+    let wishes = ImportOptions { nodes: verb.nodes.clone(), device: verb.device.clone() };
     let imported = read_all(&sources, &wishes).map_err(|error| Failed::usage(error.to_string()))?;
     let files = write(&verb.to, &imported)?;
     say_what_differs(out, &imported);
     say_what_is_next(out, &imported, &files);
     let found = serde_json::json!({ "files": files, "packages": imported.packages, "notes": imported.notes });
     if imported.packages.is_empty() {
-        return Err(Failed::outcome("nothing in there is a package here; see above".to_owned()).with_found(&found));
+        return Err(Failed::outcome(
+            "the input contains nothing that can be imported as a package; see above".to_owned(),
+        )
+        .with_found(&found));
     }
     out.value(&found);
     Ok(())
@@ -76,17 +79,17 @@ fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
     let files: Vec<(PathBuf, String, u32)> = packages.chain(fences).collect();
     if let Some((there, ..)) = files.iter().find(|(path, ..)| path.symlink_metadata().is_ok()) {
         let what = format!(
-            "{} is there already; nothing was written. Move it away, or name another directory by --to",
+            "{} already exists; nothing was written. Move it, or choose another directory with --to",
             there.display()
         );
         return Err(Failed::usage(what));
     }
     let failed = |path: &Path, e: &io::Error| {
-        Failed::outcome(format!("{} cannot be written: {e}; files before it are there", path.display()))
+        Failed::outcome(format!("cannot write {}: {e}; the files written so far were kept", path.display()))
     };
     if !files.is_empty() {
         fs::create_dir_all(to)
-            .map_err(|e| Failed::usage(format!("{} cannot be made: {e}; nothing was written", to.display())))?;
+            .map_err(|e| Failed::usage(format!("cannot create {}: {e}; nothing was written", to.display())))?;
     }
     for (path, text, mode) in &files {
         new_file::write(path, text, *mode).map_err(|e| failed(path, &e))?;
@@ -96,8 +99,8 @@ fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
 
 fn say_what_differs(out: &Out, imported: &Imported) {
     for (outcome, head) in [
-        (ImportOutcome::LeftOut, "not carried over:"),
-        (ImportOutcome::Differs, "not quite as it was:"),
+        (ImportOutcome::LeftOut, "not imported:"),
+        (ImportOutcome::Differs, "imported with differences:"),
         (ImportOutcome::ToFillIn, "to be filled in or corrected:"),
     ] {
         let notes: Vec<&Note> = imported.notes.iter().filter(|note| note.outcome == outcome).collect();
@@ -140,9 +143,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let to = dir.path().join("new/packages");
         let text = "package_name till\nnode_name a\nservice_name till\nservice_cmd /opt/till\n".to_owned();
-        let imported = read_all(&[Source { name: "till.conf".to_owned(), text }], &Wishes::default()).unwrap();
+        let imported = read_all(&[Source { name: "till.conf".to_owned(), text }], &ImportOptions::default()).unwrap();
         assert_eq!(write(&to, &imported).unwrap(), [to.join("till.toml")]);
         let again = write(&to, &imported).unwrap_err().message;
-        assert!(again.contains("is there already"), "{again}");
+        assert!(again.contains("already exists"), "{again}");
     }
 }

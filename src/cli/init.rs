@@ -6,9 +6,9 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use clap::Parser;
 use serde::Serialize;
 
-use super::args;
 use super::check::{CheckOutcome, ask_nodes, with_those_of_nodes};
 use super::client::Client;
 use super::exit::Failed;
@@ -22,8 +22,34 @@ use crate::engine::state::Desired;
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::{Package, PackageName, diff, parse, pasted, restart_needed};
 
+/// `pkgctl init`.
+#[derive(Debug, Parser)]
+pub struct Init {
+    /// The package
+    pub package: PackageName,
+    /// The package file [default: ./PACKAGE.toml, then /etc/pkgctl/packages/PACKAGE.toml]
+    #[arg(short, long)]
+    pub file: Option<PathBuf>,
+    /// Replace the stored definition if it differs from the file
+    #[arg(long)]
+    pub update: bool,
+    /// Allow the update to restart running resources
+    #[arg(long, requires = "update")]
+    pub restart: bool,
+    /// Do not wait for the restart to finish
+    #[arg(long, requires = "restart")]
+    pub no_wait: bool,
+}
+
+/// `pkgctl delete`.
+#[derive(Debug, Parser)]
+pub struct Delete {
+    /// The package
+    pub package: PackageName,
+}
+
 /// Stores a definition, shows a difference, or finds that there is none.
-pub async fn init(client: &Client, out: &Out, verb: &args::Init) -> Result<(), Failed> {
+pub async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed> {
     let Loaded { shown, text, mut definition, .. } = load(client, &verb.package, verb.file.as_deref()).await?;
     pasted_words(&definition).iter().for_each(|warning| out.warn(warning));
     let name = &verb.package;
@@ -41,7 +67,7 @@ pub async fn init(client: &Client, out: &Out, verb: &args::Init) -> Result<(), F
         return Ok(());
     };
     if stored.definition == definition {
-        out.say(&format!("package '{name}' is stored already, with the same content"));
+        out.say(&format!("package '{name}' is already stored with the same definition"));
         out.value(&serde_json::json!({"already": true, "revision": stored.view.revision}));
         return Ok(());
     }
@@ -55,7 +81,7 @@ pub async fn init(client: &Client, out: &Out, verb: &args::Init) -> Result<(), F
         // It is to run on every node of its list that nobody has taken it from.
         let request = NodeRequest { node: Some(node.clone()) };
         let _: Changed = client.call("POST", &format!("/v1/packages/{name}/run"), &request).await?;
-        out.say(&format!("{node} may run it too"));
+        out.say(&format!("{node} is now enabled for the package"));
     }
     if restarts && !verb.no_wait {
         follow(client, out, name, |view| runs_again(view, &stored.view)).await?;
@@ -96,19 +122,22 @@ fn pasted_words(definition: &Package) -> Vec<String> {
     for resource in &definition.resources {
         found.extend(resource.kind.spec().passed_on().into_iter().filter_map(|word| {
             let what = pasted::odd(word)?;
-            Some(format!("{} is given '{word}', with {what}: type it anew if that is not meant", resource.name))
+            Some(format!(
+                "the value '{word}' in resource {} contains {what}; retype it if that is unintended",
+                resource.name
+            ))
         }));
     }
     found
 }
 
 /// Forgets a stored definition; its file, if there is one, stays.
-pub async fn delete(client: &Client, out: &Out, verb: &args::Delete) -> Result<(), Failed> {
+pub async fn delete(client: &Client, out: &Out, verb: &Delete) -> Result<(), Failed> {
     let name = &verb.package;
     let stored: PackageDetail = client.get(&format!("/v1/packages/{name}")).await?;
     let path = format!("/v1/packages/{name}?revision={}", stored.view.revision);
     let changed: Changed = client.call("DELETE", &path, &serde_json::json!({})).await?;
-    out.say(&format!("package '{name}' is forgotten"));
+    out.say(&format!("package '{name}' is deleted"));
     out.value(&changed);
     Ok(())
 }
@@ -120,18 +149,20 @@ async fn define(client: &Client, definition: &Package, stored: Option<&PackageDe
 }
 
 /// Whether what runs will be restarted by it.
-fn check_update(verb: &args::Init, stored: &PackageDetail, definition: &Package) -> Result<bool, Failed> {
+fn check_update(verb: &Init, stored: &PackageDetail, definition: &Package) -> Result<bool, Failed> {
     let name = &definition.name;
     if !verb.update {
         return Err(Failed::rejected(format!(
-            "package '{name}' is stored with other content, see above; nothing was changed; add --update to replace it"
+            "package '{name}' is already stored with a different definition, see above; nothing was changed; add \
+             --update to replace it"
         )));
     }
     let restarts = restart_needed(&stored.definition, definition);
     let will_restart = stored.view.owner.is_some() && !restarts.is_empty();
     if will_restart && !verb.restart {
         return Err(Failed::rejected(format!(
-            "package '{name}' runs, and this update would restart it: {}; nothing was changed; add --restart to allow it",
+            "package '{name}' is running, and this update would restart it: {}; nothing was changed; add --restart \
+             to allow it",
             restarts.join("; ")
         )));
     }
@@ -154,8 +185,8 @@ pub(super) struct Loaded {
 pub(super) async fn load(client: &Client, package: &PackageName, file: Option<&Path>) -> Result<Loaded, Failed> {
     let path = find(client, package, file)?;
     let shown = path.display().to_string();
-    let text = read(&path, FILE_LIMIT)
-        .map_err(|e| Failed::usage(format!("{shown} cannot be read: {e}; nothing was changed")))?;
+    let text =
+        read(&path, FILE_LIMIT).map_err(|e| Failed::usage(format!("cannot read {shown}: {e}; nothing was changed")))?;
     let definition = match parse(&shown, &text) {
         Ok(definition) => definition,
         Err(problems) => {
@@ -164,7 +195,8 @@ pub(super) async fn load(client: &Client, package: &PackageName, file: Option<&P
     };
     if definition.name != *package {
         return Err(Failed::usage(format!(
-            "{shown} defines package '{}', not '{package}'; nothing was changed; name them alike",
+            "{shown} defines package '{}', not '{package}'; nothing was changed; use the same name in the file and \
+             the command",
             definition.name
         )));
     }
@@ -177,7 +209,7 @@ pub(super) fn read(path: &Path, limit: Limit) -> io::Result<String> {
     let mut options = OpenOptions::new();
     let file = options.read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
     if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("not a regular file"));
     }
     bounded::read_open_text(&file, limit)
 }
@@ -197,11 +229,13 @@ fn find(client: &Client, package: &PackageName, file: Option<&Path>) -> Result<P
 fn missing(package: &PackageName, here: &Path, there: &Path, template: &Path) -> Failed {
     if let Some(bare) = package.as_str().strip_suffix(".toml") {
         return Failed::usage(format!(
-            "'{package}' is a file; the package is '{bare}': type its name, or name the file with -f. Nothing was changed"
+            "'{package}' is a file name; use the package name '{bare}', or specify the file with -f; nothing was \
+             changed"
         ));
     }
     Failed::usage(format!(
-        "there is no ./{} and no {}; nothing was changed; copy {} to {package}.toml, edit it, or name a file with -f",
+        "cannot find ./{} or {}; nothing was changed; copy {} to {package}.toml and edit it, or specify a file with \
+         -f",
         here.display(),
         there.display(),
         template.display()

@@ -4,10 +4,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use clap::Parser;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::args;
 use super::client::Client;
 use super::exit::Failed;
 use super::print::Out;
@@ -25,8 +25,16 @@ const RESOLVE_WITHIN: Duration = Duration::from_secs(5);
 /// How long plain HTTP may take to say where the members are.
 const ASK_WITHIN: Duration = Duration::from_secs(5);
 
+/// `pkgctl cluster secret`.
+#[derive(Debug, Parser)]
+pub struct ClusterSecret {
+    /// Replace this node's secret with a new one
+    #[arg(long)]
+    pub renew: bool,
+}
+
 /// `pkgctl cluster secret`: makes it, or shows which one there is.
-pub fn secret(client: &Client, out: &Out, verb: &args::ClusterSecret) -> Result<(), Failed> {
+pub fn secret(client: &Client, out: &Out, verb: &ClusterSecret) -> Result<(), Failed> {
     client.on_this_node("cluster secret")?;
     let places = &client.places;
     let path = places.secret_file();
@@ -41,11 +49,12 @@ pub fn secret(client: &Client, out: &Out, verb: &args::ClusterSecret) -> Result<
         None => SharedSecret::make(&path)?,
     };
     let mark = secret.mark();
-    let word = if made { "made" } else { "there already, and unchanged" };
+    let word = if made { "created" } else { "already exists, unchanged" };
     out.say(&format!("secret {mark} in {shown}: {word}"));
     out.progress(
-        "copy it to every node of the cluster, over a channel you trust, with mode 0600; whoever has it can become a member\n\
-         (`scp -p`). Then, on a member: pkgctl raft add NAME ADDRESS; or on the new node: pkgctl cluster join ADDRESS",
+        "copy the file to every node over a secure channel, keeping mode 0600 (`scp -p`); anyone who has it can join \
+         the cluster.\nThen run `pkgctl raft add NAME ADDRESS` on a member, or `pkgctl cluster join ADDRESS` on the \
+         new node",
     );
     out.value(&serde_json::json!({"file": path, "mark": mark, "made": made}));
     Ok(())
@@ -69,8 +78,8 @@ fn may_make_one(places: &Places) -> Result<(), Failed> {
     let Ok(text) = std::fs::read(&path) else { return Ok(()) };
     let unclear = |e: String| {
         Failed::usage(format!(
-            "whether this node was removed from its cluster cannot be told: {}: {e}; no secret was made. `pkgctl status` says \
-             what it is",
+            "cannot determine whether this node was removed from its cluster: {}: {e}; no secret was created. Check \
+             the node with `pkgctl status`",
             path.display()
         ))
     };
@@ -82,9 +91,9 @@ fn may_make_one(places: &Places) -> Result<(), Failed> {
     }
     let Removal { cluster, name, node, how: _ } = removal;
     Err(Failed::rejected(format!(
-        "this node (id {node}) was removed from cluster {name} ({cluster}): a new secret would be on the machine that it is to \
-         shut out, and nowhere else; nothing was changed. On a node that stays: `pkgctl cluster secret --renew`, then copy \
-         that node's file to every other node that stays"
+        "cannot create a secret here: this node (id {node}) was removed from cluster {name} ({cluster}), so only the \
+         removed machine would have the new secret; nothing was changed. On a remaining node, run `pkgctl cluster \
+         secret --renew`, then copy the new secret file to the other remaining nodes"
     )))
 }
 
@@ -103,14 +112,14 @@ pub async fn resolve(given: &str) -> Result<Vec<SocketAddr>, Failed> {
 /// The same with all its addresses.
 pub async fn addresses(given: &str) -> Result<Vec<SocketAddr>, Failed> {
     let at = endpoint(given).map_err(Failed::usage)?;
-    let bad = |why: String| Failed::usage(format!("cannot find the address of '{given}': {why}; nothing was changed"));
+    let bad = |why: String| Failed::usage(format!("cannot resolve '{given}': {why}; nothing was changed"));
     let found = timeout(RESOLVE_WITHIN, tokio::net::lookup_host(&at)).await;
     let found = found.map_err(|_| bad(format!("no answer within {RESOLVE_WITHIN:?}")))?;
     let mut all: Vec<SocketAddr> = found.map_err(|e| bad(e.to_string()))?.collect();
     // A name that is in both families is listened on in the older one more often.
     all.sort_by_key(SocketAddr::is_ipv6);
     all.dedup();
-    if all.is_empty() { Err(bad("it has none".to_owned())) } else { Ok(all) }
+    if all.is_empty() { Err(bad("no address found".to_owned())) } else { Ok(all) }
 }
 
 /// What is known of a cluster where somebody was asked.
@@ -169,7 +178,7 @@ async fn heard(addresses: &[SocketAddr], secret: &SharedSecret) -> There {
     match (unclear, refused) {
         (None, Some(why)) => There::NoCluster(why),
         (Some(why), _) => There::Unclear(why),
-        (None, None) => There::Unclear(Failed::unreachable("there is no address to ask at".to_owned())),
+        (None, None) => There::Unclear(Failed::unreachable("there is no address to contact".to_owned())),
     }
 }
 
@@ -181,7 +190,7 @@ async fn at(address: SocketAddr, secret: &SharedSecret) -> Heard {
         Err(IntroductionError::NotOurs { .. }) => match members_behind(address).await {
             Ok(Some(members)) => first(&members, secret).await.map_or_else(Heard::Unclear, Heard::Token),
             Ok(None) => {
-                let why = format!("the node at {address} is in no cluster itself; nothing was changed");
+                let why = format!("the node at {address} is not in a cluster; nothing was changed");
                 Heard::InNone(Failed::unreachable(why))
             }
             Err(why) => Heard::Unclear(Failed::unreachable(why)),
@@ -202,7 +211,7 @@ async fn first(members: &[SocketAddr], secret: &SharedSecret) -> Result<JoinToke
             Err(error) => missed = missed.or(Some(explained(&error))),
         }
     }
-    Err(missed.unwrap_or_else(|| Failed::unreachable("no member is known there".to_owned())))
+    Err(missed.unwrap_or_else(|| Failed::unreachable("no member was found at that address".to_owned())))
 }
 
 /// What an introduction that failed makes of a verb.
@@ -224,8 +233,9 @@ pub fn explained(error: &IntroductionError) -> Failed {
 
 fn no_secret(places: &Places) -> Failed {
     Failed::by_hand(format!(
-        "this is no token, so a member's address is meant, and there is no secret in {}, by which that member would let this \
-         node in: copy it from a member, where `pkgctl cluster secret` makes it. Or, without a secret:\n  on a member:  pkgctl cluster token\n  here:         pkgctl cluster join TOKEN",
+        "cannot join: the argument is not a join token, and joining by address requires the shared secret in {}, \
+         which is missing. Create it on a member with `pkgctl cluster secret` and copy it here, or use a join \
+         token:\n  on a member:  pkgctl cluster token\n  here:         pkgctl cluster join TOKEN",
         places.secret_file().display()
     ))
 }
@@ -236,8 +246,7 @@ async fn members_behind(http: SocketAddr) -> Result<Option<Vec<SocketAddr>>, Str
     let call = Call { within: ASK_WITHIN, ..Call::new(Method::GET, "/v1/status") };
     let answer = Endpoint::Plain(http).call(&call).await.map_err(|e| e.to_string())?;
     let status = serde_json::from_slice::<Status>(&answer.body).ok().filter(|_| answer.status == 200);
-    let status =
-        status.ok_or_else(|| format!("what answers at {http} is neither a cluster port nor plain HTTP of pkgctl"))?;
+    let status = status.ok_or_else(|| format!("{http} is neither a cluster port nor a plain HTTP port of pkgctl"))?;
     let Some(cluster) = status.cluster else { return Ok(None) };
     let mut nodes: Vec<_> = cluster.nodes.iter().filter(|node| node.voter && !node.leaving).collect();
     nodes.sort_by_key(|node| (Some(&node.name) != cluster.leader.as_ref(), node.address.ip() != http.ip()));
@@ -309,7 +318,7 @@ mod tests {
             removal(how);
             let refused = may_make_one(&places).unwrap_err();
             assert_eq!(refused.number(), 4, "{}", refused.message);
-            for words in ["removed from cluster prod", "nothing was changed", "On a node that stays"] {
+            for words in ["removed from cluster prod", "nothing was changed", "On a remaining node"] {
                 assert!(refused.message.contains(words), "{}", refused.message);
             }
         }

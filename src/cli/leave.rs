@@ -3,13 +3,14 @@
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::Parser;
 use tokio::time::timeout;
 
-use super::args;
 use super::client::Client;
+use super::confirm::Typed;
 use super::exit::Failed;
 use super::kv::save;
 use super::new_file;
@@ -27,16 +28,39 @@ const KEYS_FILE: &str = "kv.jsonl";
 /// The directory of package files.
 const PACKAGES_DIR: &str = "packages";
 
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  pkgctl cluster leave --export /root/n1   export keys and packages first
+  pkgctl cluster leave --discard           leave without exporting
+  pkgctl cluster leave --discard --yes-i-know prod
+
+The node's store is kept. The node can then join a cluster as a new node
+(docs/guides/standalone.md). If the cluster has quorum, run
+`pkgctl cluster remove NODE` on any member instead.";
+
+/// `pkgctl cluster leave`.
+#[derive(Debug, Parser)]
+#[command(group = clap::ArgGroup::new("writes").required(true))]
+pub struct ClusterLeave {
+    /// Export all keys and package files to this directory first; it must be new or empty
+    #[arg(long, value_name = "DIR", group = "writes")]
+    pub export: Option<PathBuf>,
+    /// Leave without exporting keys and package files
+    #[arg(long, group = "writes")]
+    pub discard: bool,
+    #[command(flatten)]
+    pub typed: Typed,
+}
+
 /// Writes down what is wanted, has the node leave, and waits until it is in no cluster.
-pub async fn leave(client: &Client, out: &Out, verb: &args::ClusterLeave) -> Result<(), Failed> {
+pub async fn leave(client: &Client, out: &Out, verb: &ClusterLeave) -> Result<(), Failed> {
     client.on_this_node("cluster leave")?;
     let plan: LeavePlan = client.get("/v1/cluster/leave").await?;
     if let Some(why) = &plan.refused {
         return Err(Failed::rejected(why.clone()));
     }
-    let what =
-        if verb.discard { "discarding its keys and packages" } else { "after writing down its keys and packages" };
-    let ask = format!("To have {} leave cluster {} ({}), {what}", plan.node, plan.cluster, plan.id);
+    let what = if verb.discard { "discarding its keys and packages" } else { "after exporting its keys and packages" };
+    let ask = format!("To remove {} from cluster {} ({}), {what}", plan.node, plan.cluster, plan.id);
     let cluster = typed(out, &verb.typed, CLUSTER, &plan.cluster, &ask)?;
     let exported = match &verb.export {
         None => None,
@@ -46,11 +70,12 @@ pub async fn leave(client: &Client, out: &Out, verb: &args::ClusterLeave) -> Res
     let left: Left = client.call("POST", "/v1/cluster/leave", &LeaveRequest { cluster, exported: upto }).await?;
     if timeout(OUT_WITHIN, status_that(client, is_out)).await.is_err() {
         return Err(Failed::waiting(format!(
-            "this node is still a member after {OUT_WITHIN:?}; it goes on without this command: `pkgctl status` shows how"
+            "this node is still a member after {OUT_WITHIN:?}; the operation continues in the background, see \
+             `pkgctl status`"
         )));
     }
     out.say(&format!("{} has left cluster {}, and nothing runs on it", plan.node, plan.cluster));
-    out.say(&format!("its store will be kept in {} once it joins another", left.kept));
+    out.say(&format!("its store will be kept in {} when it joins another cluster", left.kept));
     out.value(&serde_json::json!({
         "cluster": left.cluster, "node": left.node, "kept": left.kept, "exported": verb.export, "revision": upto,
         "alone_after": exported.as_ref().and_then(|exported| exported.alone_after),
@@ -81,7 +106,7 @@ async fn export(client: &Client, out: &Out, dir: &Path) -> Result<Exported, Fail
     let packages = dir.join(PACKAGES_DIR);
     let empty = !dir.exists() || fs::read_dir(dir).map_err(failed)?.next().is_none();
     if !empty {
-        let text = format!("{} is not empty; name another directory. Nothing was changed", dir.display());
+        let text = format!("{} is not empty; choose another directory; nothing was changed", dir.display());
         return Err(Failed::usage(text));
     }
     // Package files may hold passwords of programs.
@@ -106,8 +131,8 @@ async fn export(client: &Client, out: &Out, dir: &Path) -> Result<Exported, Fail
     let load = plan.alone_after.map(|after| format!("pkgctl kv load {} --newer-than {after}", keys.display()));
     if let (Some(load), Some(after)) = (&load, plan.alone_after) {
         out.say(&format!(
-            "this node went on alone at revision {after}. In the old cluster, `{load}` takes only what was written here \
-             since; keys that were deleted here cannot be seen in the file"
+            "this node was forced standalone at revision {after}. In the old cluster, `{load}` restores only the \
+             keys written since then; the file does not record deletions"
         ));
     }
     Ok(Exported { upto: plan.upto, alone_after: plan.alone_after, load })

@@ -2,18 +2,35 @@
 
 use std::io::{IsTerminal, Write};
 
-use super::args;
+use clap::Parser;
+
 use super::client::Client;
 use super::exit::Failed;
 use super::print::Out;
 use crate::api::types::Status;
-use crate::package::PackageName;
+use crate::package::{NodeName, PackageName};
 
 /// How long one question for more may wait.
 const WITHIN_MS: u64 = 2_000;
 
+/// `pkgctl logs`.
+#[derive(Debug, Parser)]
+pub struct Logs {
+    /// The package
+    pub package: PackageName,
+    /// Read the log on this node [default: the node that pkgctl connects to]
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<NodeName>,
+    /// Keep printing new output
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Start about this many bytes before the end of the log
+    #[arg(long, default_value_t = 16_384, value_name = "BYTES")]
+    pub tail: u64,
+}
+
 /// Prints the end of the log, and goes on with `-f`.
-pub async fn logs(client: &Client, out: &Out, verb: &args::Logs) -> Result<(), Failed> {
+pub async fn logs(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed> {
     let node = verb.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
     let path = format!("/v1/packages/{}/log", verb.package);
     let mut printer = Printer { json: out.is_json(), open: Vec::new() };
@@ -42,7 +59,7 @@ async fn nothing_yet(client: &Client, package: &PackageName) -> String {
     let Ok(status) = client.get::<Status>("/v1/status").await else { return never };
     let owner = status.packages.into_iter().find(|view| view.name == *package).and_then(|view| view.owner);
     match owner.filter(|owner| *owner != status.node) {
-        Some(owner) => format!("{never}; it is on {owner}: `pkgctl logs {package} --node {owner}` reads it"),
+        Some(owner) => format!("{never}; it is on {owner}, so use `pkgctl logs {package} --node {owner}`"),
         None => never,
     }
 }
@@ -68,7 +85,8 @@ impl Printer {
             self.write(plain.as_deref().unwrap_or(&answer.body))?;
         }
         let next = answer.header(crate::api::routes::NEXT_OFFSET).and_then(|v| v.parse().ok());
-        let next = next.ok_or_else(|| Failed::outcome("the agent did not say where its log goes on".to_owned()))?;
+        let next = next
+            .ok_or_else(|| Failed::outcome("the agent's response does not include the next log offset".to_owned()))?;
         Ok((next, answer.body.len() as u64))
     }
 

@@ -13,17 +13,17 @@ use crate::package::{Millis, NodeName, PackageName};
 /// In its help.
 pub const EXAMPLES: &str = "\
 Examples:
-  pkgctl maintenance                     what is left alone, by whom, how long
-  pkgctl maintenance on web --for 30m    web is left alone for half an hour
-  pkgctl maintenance on --node n1        all that n1 has; it is given nothing
+  pkgctl maintenance                     list what is in maintenance
+  pkgctl maintenance on web --for 30m    stop managing web for 30 minutes
+  pkgctl maintenance on --node n1        stop managing the packages on n1
   pkgctl maintenance off --node n1
 
-Leases go on: a node that loses its own still ends what it runs.";
+Leases still apply: a node that loses its lease kills its packages.";
 
 /// `pkgctl maintenance`.
 #[derive(Debug, Parser)]
 pub struct MaintenanceArgs {
-    /// What to do [default: list what is in maintenance]
+    /// The subcommand [default: list what is in maintenance]
     #[command(subcommand)]
     pub verb: Option<MaintenanceVerb>,
 }
@@ -31,19 +31,19 @@ pub struct MaintenanceArgs {
 /// `pkgctl maintenance …`.
 #[derive(Debug, Subcommand)]
 pub enum MaintenanceVerb {
-    /// Watch and report, but start, stop, restart and move nothing
+    /// Enter maintenance mode: keep monitoring, but do not start, stop, restart or move anything
     On(Begin),
-    /// Look after it again
+    /// Leave maintenance mode
     Off(Target),
 }
 
 /// `pkgctl maintenance on`.
 #[derive(Debug, Parser)]
 pub struct Begin {
-    /// Of what
+    /// The scope
     #[command(flatten)]
     pub target: Target,
-    /// When it ends by itself; said again, it counts from then
+    /// End maintenance mode automatically after this time; repeating the command restarts the timer
     #[arg(long = "for", value_name = "TIME", default_value = "2h")]
     pub time: Millis,
 }
@@ -54,7 +54,7 @@ pub struct Begin {
 pub struct Target {
     /// A package
     pub package: Option<PackageName>,
-    /// What this node has; and it is given nothing
+    /// All packages on this node; the node also receives no new packages
     #[arg(long)]
     pub node: Option<NodeName>,
     /// Every package
@@ -101,13 +101,15 @@ pub async fn maintenance(client: &Client, out: &Out, verb: &MaintenanceArgs) -> 
             let request = TermRequest { for_ms: Some(begin.time.0) };
             let changed: Changed = client.call("POST", &path(&scope), &request).await?;
             let time = humantime::format_duration(begin.time.duration());
-            out.say(&format!("{scope}: for {time} nothing is started, stopped or moved; leases go on"));
+            out.say(&format!(
+                "{scope} is in maintenance for {time}: nothing is started, stopped or moved, but leases still apply"
+            ));
             out.value(&changed);
         }
         Some(MaintenanceVerb::Off(target)) => {
             let scope = target.scope();
             let changed: Changed = client.call("DELETE", &path(&scope), &serde_json::json!({})).await?;
-            out.say(&format!("{scope} is looked after again"));
+            out.say(&format!("maintenance has ended for {scope}"));
             out.value(&changed);
         }
     }

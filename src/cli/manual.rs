@@ -5,17 +5,24 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::CommandFactory;
+use clap::{CommandFactory, Parser};
 use clap_complete::{Shell, generate, generate_to};
 
-use super::args::{self, Args};
+use super::args::Args;
 use super::exit::Failed;
 
 const NAME: &str = "pkgctl";
 const SHELLS: [Shell; 3] = [Shell::Bash, Shell::Zsh, Shell::Fish];
 
+/// `pkgctl completions`.
+#[derive(Debug, Parser)]
+pub struct Completions {
+    /// The shell to generate completions for
+    pub shell: clap_complete::Shell,
+}
+
 /// `pkgctl completions SHELL`.
-pub fn completions(verb: &args::Completions) -> Result<(), Failed> {
+pub fn completions(verb: &Completions) -> Result<(), Failed> {
     let mut script = Vec::new();
     generate(verb.shell, &mut Args::command(), NAME, &mut script);
     io::stdout().write_all(&script).map_err(|e| Failed::outcome(format!("cannot print: {e}")))

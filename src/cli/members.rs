@@ -3,27 +3,44 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use clap::Parser;
 use tokio::time::sleep;
 
-use super::args::{self, ClusterInit};
 use super::client::Client;
-use super::cluster;
+use super::cluster::{self, ClusterInit};
 use super::exit::Failed;
 use super::introduction::{addresses, explained, read, resolve};
 use super::print::Out;
+use super::profile::ProfileArg;
 use crate::api::types::{ClusterStatus, IssuedToken, Status};
 use crate::engine::NodeId;
 use crate::net::introduction::{IntroductionError, Invitation, Knock, Newcomer, SharedSecret, invite};
 use crate::net::only_here::is_own;
-use crate::package::NodeName;
+use crate::package::{ClusterName, NodeName};
 
 /// How often somebody is called who does not listen yet, with [`PAUSE`] in between: a node that has just been started, or
 /// whose secret has just been copied.
 const CALLS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// `pkgctl raft add`.
+#[derive(Debug, Parser)]
+pub struct RaftAdd {
+    /// The node's name
+    pub node: NodeName,
+    /// The node's address and, optionally, its cluster port [default: resolved from the node's name]
+    #[arg(value_name = "HOST[:PORT]")]
+    pub address: Option<String>,
+    /// The display name, if a cluster is created
+    #[arg(long, value_name = "NAME", default_value_t)]
+    pub cluster: ClusterName,
+    /// The timing profile, if a cluster is created
+    #[arg(long, value_enum, default_value_t = ProfileArg::Default)]
+    pub profile: ProfileArg,
+}
+
 /// `pkgctl raft add NAME [ADDRESS]`.
-pub async fn add(client: &Client, out: &Out, verb: &args::RaftAdd) -> Result<(), Failed> {
+pub async fn add(client: &Client, out: &Out, verb: &RaftAdd) -> Result<(), Failed> {
     client.named_one("raft add")?;
     let at = verb.address.as_deref().unwrap_or(verb.node.as_str());
     let addresses = addresses(at).await?;
@@ -49,9 +66,9 @@ pub async fn add(client: &Client, out: &Out, verb: &args::RaftAdd) -> Result<(),
 fn elsewhere(name: &NodeName, (id, address): (NodeId, SocketAddr), given: Option<&[SocketAddr]>) -> Option<String> {
     let given = given.filter(|given| !given.contains(&address))?.first()?;
     Some(format!(
-        "{name} is a member already (node {id}), at {address}, not at {given}; nothing was changed. To give it another address: \
-         `pkgctl cluster remove {name}`, write the new `listen` into its agent.toml and restart its agent, then `pkgctl raft add \
-         {name} {given}`. To add another machine, name that"
+        "{name} is a member already (node {id}), at {address}, not at {given}; nothing was changed. To change its \
+         address, run `pkgctl cluster remove {name}`, update `listen` in its agent.toml, restart its agent, then run \
+         `pkgctl raft add {name} {given}`. To add a different machine, use that machine's name"
     ))
 }
 
@@ -59,7 +76,7 @@ fn elsewhere(name: &NodeName, (id, address): (NodeId, SocketAddr), given: Option
 async fn found(
     client: &Client,
     out: &Out,
-    verb: &args::RaftAdd,
+    verb: &RaftAdd,
     status: &Status,
     addresses: &[SocketAddr],
 ) -> Result<(), Failed> {
@@ -69,13 +86,13 @@ async fn found(
     let (own, given) = (&status.node, &verb.node);
     if own != given {
         return Err(Failed::rejected(format!(
-            "this node is {own} and unconfigured, so it can add itself only, or be added from a member; nothing was changed: \
-             `pkgctl raft add {own} ADDRESS` makes a cluster of it, `pkgctl raft add {own} ADDRESS` on a member takes it in"
+            "cannot add another node: this node ({own}) is unconfigured; nothing was changed. Run `pkgctl raft add \
+             {own} ADDRESS` here to create a cluster, or on a member to add this node to an existing one"
         )));
     }
     if !addresses.iter().any(|address| is_own(address.ip())) {
         return Err(Failed::rejected(format!(
-            "{} is no address of this machine, and {own} is this node; nothing was changed",
+            "{own} is this node, but {} is not an address of this machine; nothing was changed",
             addresses[0].ip()
         )));
     }
@@ -92,13 +109,13 @@ async fn admit(
 ) -> Result<(), Failed> {
     if let Some(node) = cluster.nodes.iter().find(|node| addresses.contains(&node.address)) {
         return Err(Failed::rejected(format!(
-            "{} is where the member {} answers; nothing was changed. Is the address of {name} another one?",
+            "{} is already the address of member {}; nothing was changed. Check the address of {name}",
             node.address, node.name
         )));
     }
     let Some(secret) = read(&client.places)? else { return Err(by_hand(client, name)) };
     let newcomer = called(client, out, name, addresses, &secret).await?;
-    out.progress(&format!("{name} was taken in as node {}", newcomer.node));
+    out.progress(&format!("{name} was admitted as node {}", newcomer.node));
     cluster::wait_for_vote_of(client, out, Some(newcomer.node)).await?;
     out.say(&format!("{name} is a voter of the cluster"));
     cluster::say_what_it_survives(client, out).await;
@@ -134,8 +151,8 @@ async fn called(
                 ) => {
                     if call == CALLS {
                         return Err(explained(&error).and(&format!(
-                            "is pkgctl running there, in no cluster, and does it have this node's secret ({})? Without the \
-                             secret it does not listen. Or type:\n{}",
+                            "check that pkgctl is running there, is not in a cluster, and has this node's secret \
+                             ({}); it does not listen without the secret. Alternatively, use a join token:\n{}",
                             client.places.secret_file().display(),
                             lines(name)
                         )));
@@ -151,8 +168,8 @@ async fn called(
 
 fn by_hand(client: &Client, name: &NodeName) -> Failed {
     Failed::by_hand(format!(
-        "there is no secret in {}, by which {name} would know this cluster; nothing was changed. `pkgctl cluster secret` makes \
-         one, to be copied to every node; or type:\n{}",
+        "there is no secret in {}, so {name} cannot authenticate this cluster; nothing was changed. Create one with \
+         `pkgctl cluster secret` and copy it to every node, or use a join token:\n{}",
         client.places.secret_file().display(),
         lines(name)
     ))

@@ -1,6 +1,7 @@
-//! Words for people: one file per verb, one file that prints, one that waits.
+//! The command-line client: parses arguments, calls an agent's API and prints the result.
 //!
-//! Output is for people by default and JSON with `--json`. Exit codes are in [`exit`].
+//! Each subcommand's module defines its arguments, and [`args`] lists the subcommands.
+//! Output is text by default and JSON with `--json`. Exit codes are in [`exit`].
 
 pub mod alias;
 pub mod args;
@@ -11,13 +12,17 @@ pub mod manual;
 pub mod reach;
 
 mod abandoned;
+mod agent;
 mod check;
 mod client;
 mod cluster;
+mod confirm;
 mod drill;
 mod fence;
+mod first_boot;
 mod follow;
 mod forced;
+mod help;
 mod history;
 pub mod import;
 mod init;
@@ -32,8 +37,11 @@ mod operators;
 mod plan;
 pub mod print;
 mod prober;
+mod profile;
 mod raft;
 mod run;
+mod serve;
+mod setup;
 mod standalone;
 mod status;
 mod stop;
@@ -47,7 +55,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::FromArgMatches;
 use tokio::time::sleep;
 
 use self::args::{Args, NodeArgs, VerbArgs};
@@ -55,13 +63,14 @@ use self::client::Client;
 use self::exit::Failed;
 use self::print::Out;
 use crate::api::types::Status;
+pub use crate::table::print_table;
 
 /// Reads the command line. What cannot be read is told, in the form that was asked for, and help is printed; the exit code
 /// then.
 pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Args, ExitCode> {
     let words: Vec<OsString> = words.into_iter().collect();
     let as_json = wants_json(&words);
-    match Args::try_parse_from(words) {
+    match help::command().try_get_matches_from(words).and_then(|matches| Args::from_arg_matches(&matches)) {
         Ok(args) => match of_this_machine(&args) {
             Ok(()) => Ok(args),
             Err(failed) => Err(report(&args, &failed)),
@@ -130,14 +139,9 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         return Ok(());
     }
     Err(Failed::usage(format!(
-        "`pkgctl {verb}` is about the machine that it is typed on, and --endpoint and --client name others: type it there, \
-         without them; nothing was started or changed"
+        "`pkgctl {verb}` acts only on the local machine; run it on the target machine, without --endpoint or \
+         --client; nothing was started or changed"
     )))
-}
-
-/// Prints a table for people.
-pub fn print_table(head: &[&str], rows: &[Vec<String>]) {
-    Out::new(false).table(head, rows);
 }
 
 /// Runs a verb that talks to an agent; prints what went wrong and answers the exit code.
@@ -227,12 +231,14 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
         | VerbArgs::FirstBoot(_)
         | VerbArgs::Import(_)
         | VerbArgs::Completions(_)
-        | VerbArgs::Setup(_) => Err(Failed::usage("this verb is not for an agent".to_owned())),
+        | VerbArgs::Setup(_) => Err(Failed::usage("this subcommand cannot be sent to an agent".to_owned())),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
 
     fn words(line: &str) -> Vec<OsString> {

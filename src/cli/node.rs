@@ -16,7 +16,7 @@ use crate::api::routes::{Leaving, TermRequest};
 use crate::api::types::{Changed, NodeStatus, Progress, Status};
 use crate::engine::forecast::Forecast;
 use crate::engine::view::{PackageView, StateWord};
-use crate::package::wishes::{CAPACITY_RULE, is_capacity};
+use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{Millis, NodeName};
 
 /// What systemd says of the whole system when it is going down.
@@ -31,24 +31,24 @@ const LOOK_EVERY_MS: u64 = 500;
 /// `pkgctl node …`.
 #[derive(Debug, Subcommand)]
 pub enum NodeArgs {
-    /// Start the node that lives in --root, or in this directory; where pkgctl's units are installed, by systemd
+    /// Start the node in --root or the current directory, using systemd if pkgctl's units are installed
     Start,
-    /// Stop it: packages move away first
+    /// Move all packages off this node, then stop it
     Stop,
-    /// Move everything away in good order, before this node goes down
+    /// Move all packages off this node gracefully before a shutdown
     Leave(Leave),
-    /// Move everything away from a node and give it nothing, for work on it
+    /// Move all packages off a node and place no new ones on it
     Drain(Drain),
-    /// Give packages to a drained node again
+    /// Allow a drained node to run packages again
     Undrain {
         /// The node
         node: NodeName,
     },
-    /// Say what a node has for the `needs` of packages: `pkgctl node set n1 memory=64 licences=none`
+    /// Set a node's capacities, which packages consume through `needs`: `pkgctl node set n1 memory=64 licences=none`
     Set {
         /// The node
         node: NodeName,
-        /// A capacity and how much there is of it; `none`: as much as is needed
+        /// A capacity and its amount; `none` means unlimited
         #[arg(required = true, value_name = "NAME=NUMBER", value_parser = capacity)]
         capacities: Vec<(String, Option<u32>)>,
     },
@@ -59,16 +59,16 @@ pub enum NodeArgs {
 pub struct Drain {
     /// The node
     pub node: NodeName,
-    /// Until it is given packages again by itself [default: until `undrain`]
+    /// Undrain the node automatically after this time [default: stay drained until `undrain`]
     #[arg(long = "for", value_name = "TIME")]
     pub time: Option<Millis>,
-    /// Do not wait until it has nothing
+    /// Do not wait for the packages to move
     #[arg(long)]
     pub no_wait: bool,
 }
 
 fn capacity(given: &str) -> Result<(String, Option<u32>), String> {
-    let bad = || format!("write a name and a number, memory=64 say, or memory=none; {CAPACITY_RULE}");
+    let bad = || format!("expected NAME=NUMBER or NAME=none, such as memory=64; {CAPACITY_RULE}");
     let (name, count) = given.trim().split_once('=').ok_or_else(bad)?;
     let (name, count) = (name.trim().to_lowercase(), count.trim());
     let count = if count == "none" { None } else { Some(count.parse().map_err(|_| bad())?) };
@@ -78,7 +78,7 @@ fn capacity(given: &str) -> Result<(String, Option<u32>), String> {
 /// `pkgctl node leave`.
 #[derive(Debug, Parser)]
 pub struct Leave {
-    /// Do so only while the system is going down (for the agent unit's ExecStop)
+    /// Act only if the system is shutting down (for the agent unit's ExecStop)
     #[arg(long)]
     pub when_stopping: bool,
     /// Whether its agent and keeper end right after it.
@@ -97,8 +97,8 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
             let status: Status = client.get("/v1/status").await?;
             let ends = |member: &NodeStatus| member.name == *node && member.ending;
             match status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(ends)) {
-                true => out.warn(&format!("{node} is about to end: it is given nothing before it is back")),
-                false => out.say(&format!("{node} is given packages again; what runs elsewhere stays there")),
+                true => out.warn(&format!("{node} is shutting down and accepts no packages until it has restarted")),
+                false => out.say(&format!("{node} accepts packages again; packages running elsewhere stay there")),
             }
             out.value(&changed);
             return Ok(());
@@ -118,14 +118,14 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
             return Ok(());
         }
         NodeArgs::Start | NodeArgs::Stop => {
-            return Err(Failed::usage("this verb is not for an agent".to_owned()));
+            return Err(Failed::usage("this subcommand cannot be sent to an agent".to_owned()));
         }
     };
     if leave.when_stopping {
         client.on_this_node("node leave --when-stopping")?;
     }
     if leave.when_stopping && !system_is_stopping() {
-        out.say("the system is not going down: packages stay");
+        out.say("the system is not shutting down; no packages were moved");
         return Ok(());
     }
     client.named_one("node leave")?;
@@ -133,7 +133,7 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
     let path = if ends { "/v1/node/leave?ends=true" } else { "/v1/node/leave" };
     let leaving: Leaving = client.call("POST", path, &serde_json::json!({})).await?;
     for (package, why) in &leaving.staying {
-        out.warn(&format!("{package} ends with this node: {why}"));
+        out.warn(&format!("{package} will stop with this node: {why}"));
     }
     let mut forced = ForcedStops::default();
     let away = async {
@@ -151,13 +151,15 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
     tokio::select! {
         done = away => done?,
         () = no_majority(client) => out.warn(
-            "no majority of voters is left, so nothing can move any more: what still runs here is stopped with the keeper"
+            "the cluster has lost quorum, so no more packages can move; those still running here will stop with the \
+             keeper"
         ),
     }
     if !ends {
         out.say(
-            "nothing of a package is left that could move. For two minutes this node is given nothing, so that it can go down or \
-             its keeper be restarted; then it takes part again by itself, and with `pkgctl node undrain` at once",
+            "no movable packages remain on this node. It accepts no packages for two minutes, so that you can shut \
+             it down or restart its keeper. It then returns to service automatically, or earlier with `pkgctl node \
+             undrain`",
         );
     }
     out.value(&forced.added_to(leaving));
@@ -180,13 +182,16 @@ async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
     let left = status.packages.iter().filter(|package| package.owner.as_ref() == Some(node));
     let left: Vec<String> = left.map(|package| package.name.to_string()).collect();
     if !left.is_empty() && !verb.no_wait {
-        out.warn(&format!("no other node can take {}: it stays on {node}, `pkgctl halt` stops it", left.join(", ")));
+        out.warn(&format!(
+            "no other node can take {}: still running on {node}; use `pkgctl halt` to stop a package",
+            left.join(", ")
+        ));
     }
     let until = match verb.time {
         Some(time) => format!("for {}", humantime::format_duration(time.duration())),
         None => format!("until `pkgctl node undrain {node}`"),
     };
-    out.say(&format!("{node} is drained: it is given nothing {until}"));
+    out.say(&format!("{node} is drained: it accepts no packages {until}"));
     out.value(&forced.added_to(changed));
     Ok(())
 }
@@ -260,7 +265,7 @@ fn gone(view: &PackageView, from: &NodeName) -> GoalStatus {
         }
         // Nobody else takes it: the others are about to end too, or it has failed there.
         StateWord::FailingOver if view.nodes.iter().all(|node| !node.eligible) => {
-            GoalStatus::Reached(format!("package '{}' runs nowhere: {}", view.name, view.headline()))
+            GoalStatus::Reached(format!("package '{}' is not running on any node: {}", view.name, view.headline()))
         }
         StateWord::Running | StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => {
             GoalStatus::Wait

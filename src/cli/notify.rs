@@ -10,7 +10,7 @@ use crate::api::types::NotifyOutcome;
 /// `pkgctl notify …`.
 #[derive(Debug, Subcommand)]
 pub enum NotifyArgs {
-    /// Send a test to every [[notify]] of this node's agent.toml, and say what came of it
+    /// Send a test notification to every [[notify]] target in this node's agent.toml and report the results
     Test,
 }
 
@@ -25,13 +25,14 @@ async fn test(client: &Client, out: &Out) -> Result<(), Failed> {
     client.named_one("notify test")?;
     let tried: Vec<NotifyOutcome> = client.call("POST", "/v1/notify/test", &serde_json::json!({})).await?;
     if tried.is_empty() {
-        let text = "this node's agent.toml names nobody to tell: write a [[notify]] into it, and restart pkgctl-agent";
+        let text = "no notification targets are configured; add a [[notify]] section to this node's agent.toml and restart \
+             pkgctl-agent";
         return Err(Failed::outcome(text.to_owned()));
     }
     for one in &tried {
         match &one.failed {
-            None => out.say(&format!("{}: it was taken", one.target)),
-            Some(why) => out.say(&format!("{}: it did not arrive: {why}", one.target)),
+            None => out.say(&format!("{}: delivered", one.target)),
+            Some(why) => out.say(&format!("{}: delivery failed: {why}", one.target)),
         }
     }
     let failed = tried.iter().filter(|one| one.failed.is_some()).count();
@@ -39,6 +40,6 @@ async fn test(client: &Client, out: &Out) -> Result<(), Failed> {
         out.value(&tried);
         return Ok(());
     }
-    let text = format!("{failed} of {} did not take it; what happens to packages is not concerned", tried.len());
+    let text = format!("{failed} of {} notifications failed; packages are not affected", tried.len());
     Err(Failed::outcome(text).with_found(&tried))
 }

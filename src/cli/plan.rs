@@ -15,28 +15,28 @@ use crate::package::{NodeName, PackageName};
 /// In its help.
 pub const EXAMPLES: &str = "\
 Examples:
-  pkgctl plan --lose n1        what the loss of n1 would come to
-  pkgctl plan --drain n1       what `pkgctl node drain n1` would do
-  pkgctl plan web -f web.toml  what the changed file would do
-  pkgctl plan --worst          for each node: what its loss would leave without a home";
+  pkgctl plan --lose n1        preview a failure of n1
+  pkgctl plan --drain n1       preview `pkgctl node drain n1`
+  pkgctl plan web -f web.toml  preview an update of package web
+  pkgctl plan --worst          find packages that could not fail over";
 
 /// `pkgctl plan`.
 #[derive(Debug, Parser)]
 #[command(group(ArgGroup::new("of").required(true).args(["lose", "drain", "worst", "file"])))]
 pub struct PlanArgs {
-    /// The package of the file that -f names
+    /// The package to update (with --file)
     #[arg(requires = "file")]
     pub package: Option<PackageName>,
-    /// This node loses power
+    /// Preview a power failure of this node
     #[arg(long, value_name = "NODE")]
     pub lose: Option<NodeName>,
-    /// This node is drained
+    /// Preview draining this node
     #[arg(long, value_name = "NODE")]
     pub drain: Option<NodeName>,
-    /// Each node in turn loses power: what would have no home, or no room
+    /// Preview the failure of each node in turn, and list packages left without an eligible node or capacity
     #[arg(long)]
     pub worst: bool,
-    /// This file is stored
+    /// Preview storing this package file
     #[arg(short, long, value_name = "FILE", requires = "package")]
     pub file: Option<PathBuf>,
 }
@@ -53,7 +53,9 @@ pub async fn plan(client: &Client, out: &Out, verb: &PlanArgs) -> Result<(), Fai
             let loaded = load(client, package, verb.file.as_deref()).await?;
             client.call("POST", "/v1/plan", &PlanRequest { definition: loaded.definition }).await?
         }
-        (None, None, None) => return Err(Failed::usage("say what is to be foreseen; `pkgctl plan --help`".to_owned())),
+        (None, None, None) => {
+            return Err(Failed::usage("specify what to preview; see `pkgctl plan --help`".to_owned()));
+        }
     };
     out.value(&forecast);
     show(out, &forecast);
@@ -65,11 +67,13 @@ fn show(out: &Out, forecast: &Forecast) {
         out.say("no package would move or stop");
     } else {
         let rows: Vec<Vec<String>> = forecast.packages.iter().map(row).collect();
-        out.table(&["PACKAGE", "FROM", "TO", "WHY"], &rows);
+        out.table(&["PACKAGE", "FROM", "TO", "REASON"], &rows);
     }
     match (forecast.majority, forecast.survives) {
-        (false, _) => out.warn("no majority of voters would be left: everything stops, and nothing can be changed"),
-        (true, 0) => out.warn("the cluster would survive no further failure"),
+        (false, _) => {
+            out.warn("the cluster would lose quorum: all packages would stop, and no changes would be possible")
+        }
+        (true, 0) => out.warn("the cluster could not tolerate another failure"),
         (true, _) => {}
     }
 }
@@ -101,12 +105,12 @@ async fn worst(client: &Client, out: &Out) -> Result<(), Failed> {
     }
     out.value(&all);
     if !stops.is_empty() {
-        out.warn(&format!("the loss of {} would leave no majority: everything would stop", stops.join(" or ")));
+        out.warn(&format!("the loss of {} would leave no quorum: all packages would stop", stops.join(" or ")));
     }
     match rows.is_empty() {
-        true if stops.is_empty() => out.say("whichever node is lost, every package has another home"),
+        true if stops.is_empty() => out.say("every package can fail over after the loss of any one node"),
         true => {}
-        false => out.table(&["PACKAGE", "LOST", "WHY"], &rows),
+        false => out.table(&["PACKAGE", "LOST", "REASON"], &rows),
     }
     Ok(())
 }
@@ -128,6 +132,6 @@ pub async fn why(client: &Client, out: &Out, verb: &WhyArgs) -> Result<(), Faile
         .iter()
         .map(|node| vec![node.name.to_string(), if node.may { "yes" } else { "no" }.to_owned(), node.why.clone()])
         .collect();
-    out.table(&["NODE", "MAY HAVE IT", "WHY"], &rows);
+    out.table(&["NODE", "ELIGIBLE", "REASON"], &rows);
     Ok(())
 }

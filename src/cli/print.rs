@@ -1,6 +1,5 @@
 //! Everything that is printed: tables, progress, JSON. Colour only on a terminal.
 
-use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
 
@@ -9,6 +8,8 @@ use serde::Serialize;
 use super::exit::Failed;
 use crate::engine::WallMillis;
 use crate::engine::view::StateWord;
+use crate::table::print_table;
+pub use crate::table::readable;
 
 /// The widest cell in which an agent's own words stand: what is longer is cut there, and shown whole below or elsewhere.
 const CELL_MAX_CHARS: usize = 48;
@@ -72,25 +73,9 @@ impl Out {
 
     /// A table with aligned columns; the last column is not padded.
     pub fn table(self, head: &[&str], rows: &[Vec<String>]) {
-        if self.json {
-            return;
+        if !self.json {
+            print_table(head, rows);
         }
-        let rows: Vec<Vec<String>> =
-            rows.iter().map(|row| row.iter().map(|cell| readable(cell).into_owned()).collect()).collect();
-        let mut widths: Vec<usize> = head.iter().map(|h| h.chars().count()).collect();
-        for row in &rows {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = (*width).max(cell.chars().count());
-            }
-        }
-        let head: Vec<String> = head.iter().map(|h| (*h).to_owned()).collect();
-        put(&self.bold(&line(&head, &widths)));
-        rows.iter().for_each(|row| put(&line(row, &widths)));
-    }
-
-    fn bold(self, text: &str) -> String {
-        let style = anstyle::Style::new().bold();
-        if self.colour { format!("{style}{text}{style:#}") } else { text.to_owned() }
     }
 
     /// A warning line.
@@ -110,26 +95,6 @@ fn put(text: &str) {
     let _ = printed(text);
 }
 
-/// What somebody else wrote must not lead the terminal of whoever reads it: control characters are shown as `^[` and the like,
-/// those of eight bits and those that turn the direction of writing as a blank.
-pub fn readable(text: &str) -> Cow<'_, str> {
-    let turns = |letter| matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let leads = |letter: char| (letter.is_control() && !matches!(letter, '\n' | '\t')) || turns(letter);
-    if !text.contains(leads) {
-        return Cow::Borrowed(text);
-    }
-    let mut plain = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            letter if !leads(letter) => plain.push(letter),
-            '\0'..' ' => plain.extend(['^', char::from(letter as u8 + b'@')]),
-            '\u{7f}' => plain.push_str("^?"),
-            _ => plain.push(' '),
-        }
-    }
-    Cow::Owned(plain)
-}
-
 fn printed(text: &str) -> std::io::Result<()> {
     let mut stdout = anstream::stdout();
     writeln!(stdout, "{text}").and_then(|()| stdout.flush())
@@ -138,14 +103,6 @@ fn printed(text: &str) -> std::io::Result<()> {
 /// The same beside the answer.
 fn put_aside(text: &str) {
     let _ = writeln!(anstream::stderr(), "{text}");
-}
-
-fn line(cells: &[String], widths: &[usize]) -> String {
-    let last = cells.len().saturating_sub(1);
-    let padded = cells.iter().zip(widths).enumerate();
-    let each: Vec<String> =
-        padded.map(|(i, (cell, width))| if i == last { cell.clone() } else { format!("{cell:width$}") }).collect();
-    each.join("  ").trim_end().to_owned()
 }
 
 /// `1 key is`, `2 keys are`.
@@ -191,19 +148,12 @@ mod tests {
     #[test]
     fn what_programs_write_leads_no_terminal() {
         assert_eq!(readable("a\u{1b}[31m\u{7}\u{9b}2J\u{202e}é\tb\n\r"), "a^[[31m^G 2J é\tb\n^M");
-        assert!(matches!(readable("plain é"), Cow::Borrowed(_)));
+        assert!(matches!(readable("plain é"), std::borrow::Cow::Borrowed(_)));
     }
 
     #[test]
     fn one_is_not_told_as_many() {
         let told = |number: u64| count(number, "key is", "keys are");
         assert_eq!([0, 1, 2].map(told), ["0 keys are", "1 key is", "2 keys are"]);
-    }
-
-    #[test]
-    fn columns_align_and_lines_end_without_blanks() {
-        let row = |a: &str, b: &str| line(&[a.to_owned(), b.to_owned()], &[5, 3]);
-        assert_eq!(row("ab", "x"), "ab     x");
-        assert_eq!(row("ab", ""), "ab");
     }
 }

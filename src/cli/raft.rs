@@ -1,30 +1,76 @@
 //! `pkgctl raft …`.
 
-use super::args;
+use clap::{Parser, Subcommand};
+
 use super::client::Client;
-use super::cluster;
+use super::cluster::{self, ClusterRemove};
+use super::confirm::Typed;
 use super::exit::Failed;
-use super::members;
+use super::members::{self, RaftAdd};
 use super::print::Out;
-use super::standalone;
+use super::standalone::{self, ForceStandalone};
 use crate::api::types::raft::{Leading, RaftMember, RaftView, StepDownRequest};
 use crate::engine::LogIndex;
+use crate::package::NodeName;
 use crate::raft::Role;
 
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  pkgctl raft status              show terms, indexes and replication progress
+  pkgctl raft add n1 10.0.0.1     on an unconfigured n1: create a cluster
+  pkgctl raft add n2 10.0.0.2     on a member: add n2, which must be running
+                                  with the same secret (pkgctl cluster secret)
+  pkgctl raft remove n2           remove n2, online or not; its packages move
+  pkgctl raft step-down           make the most up-to-date voter the leader
+  pkgctl raft step-down --to n2
+  pkgctl raft start-election      make this node the leader
+  pkgctl raft force-standalone    continue on this node after quorum is lost
+  pkgctl raft whole               declare the old cluster permanently gone
+
+force-standalone prints its risks first. See docs/guides/standalone.md.";
+
+/// `pkgctl raft …`.
+#[derive(Debug, Subcommand)]
+pub enum Raft {
+    /// Show this node's role, term and indexes, and every member as the leader sees it
+    Status,
+    /// Add a node that has the shared secret; on an unconfigured node, create a cluster
+    Add(RaftAdd),
+    /// Permanently remove a node, online or not, after moving its packages; it can rejoin as a new node
+    Remove(ClusterRemove),
+    /// Transfer leadership from the current leader to another voter
+    StepDown(StepDown),
+    /// Make this node the leader, by a transfer or, if there is no leader, by an election
+    StartElection,
+    /// Force this node to continue as a new single-node cluster after quorum is lost; all other nodes must be off
+    #[command(after_help = standalone::EXAMPLES)]
+    ForceStandalone(ForceStandalone),
+    /// After `force-standalone`: declare that the old cluster is permanently gone
+    Whole(Typed),
+}
+
+/// `pkgctl raft step-down`.
+#[derive(Debug, Parser)]
+pub struct StepDown {
+    /// The new leader [default: the most up-to-date voter]
+    #[arg(long, value_name = "NODE")]
+    pub to: Option<NodeName>,
+}
+
 /// Dispatches.
-pub async fn raft(client: &Client, out: &Out, verb: &args::Raft) -> Result<(), Failed> {
+pub async fn raft(client: &Client, out: &Out, verb: &Raft) -> Result<(), Failed> {
     match verb {
-        args::Raft::Status => status(client, out).await,
-        args::Raft::Add(verb) => members::add(client, out, verb).await,
-        args::Raft::Remove(verb) => cluster::give_up(client, out, verb).await,
-        args::Raft::StepDown(verb) => {
+        Raft::Status => status(client, out).await,
+        Raft::Add(verb) => members::add(client, out, verb).await,
+        Raft::Remove(verb) => cluster::give_up(client, out, verb).await,
+        Raft::StepDown(verb) => {
             let request = StepDownRequest { to: verb.to.clone() };
             led(out, &client.call("POST", "/v1/raft/step-down", &request).await?);
             Ok(())
         }
-        args::Raft::ForceStandalone(verb) => standalone::go_standalone(client, out, verb).await,
-        args::Raft::Whole(typed) => standalone::whole(client, out, typed).await,
-        args::Raft::StartElection => {
+        Raft::ForceStandalone(verb) => standalone::go_standalone(client, out, verb).await,
+        Raft::Whole(typed) => standalone::whole(client, out, typed).await,
+        Raft::StartElection => {
             client.named_one("raft start-election")?;
             led(out, &client.call("POST", "/v1/raft/start-election", &serde_json::json!({})).await?);
             Ok(())
@@ -34,8 +80,10 @@ pub async fn raft(client: &Client, out: &Out, verb: &args::Raft) -> Result<(), F
 
 fn led(out: &Out, leading: &Leading) {
     match &leading.leader {
-        Some(leader) => out.say(&format!("{leader} leads now (term {})", leading.term)),
-        None => out.say("leadership was handed over; who leads now is not known here yet: `pkgctl raft status`"),
+        Some(leader) => out.say(&format!("{leader} is now the leader (term {})", leading.term)),
+        None => out.say(
+            "leadership was transferred, but this node does not know the new leader yet; see `pkgctl raft status`",
+        ),
     }
     out.value(leading);
 }
@@ -45,7 +93,7 @@ async fn status(client: &Client, out: &Out) -> Result<(), Failed> {
         Ok(view) => view,
         Err(failed) => return cluster::unconfigured(client, out, failed).await,
     };
-    let cluster = view.cluster.map_or("of no cluster yet".to_owned(), |id| format!("of cluster {id}"));
+    let cluster = view.cluster.map_or("not in a cluster yet".to_owned(), |id| format!("of cluster {id}"));
     out.say(&format!("{} (node {}) {cluster}: {}, term {}", view.node, view.id, role(view.role), view.term));
     if let Some(profile) = view.profile {
         let ((min, max), heartbeat) = (profile.election(), profile.heartbeat());
@@ -58,20 +106,23 @@ async fn status(client: &Client, out: &Out) -> Result<(), Failed> {
         ));
     }
     out.say(&format!(
-        "log to {}, committed {}, applied {}, snapshot {}",
+        "last log index {}, committed {}, applied {}, snapshot {}",
         index(view.last_log),
         index(view.committed),
         index(view.applied),
         index(view.snapshot)
     ));
     if view.changing {
-        out.say("a change of voters is under way: majorities of the old and the new ones are needed until it ends");
+        out.say(
+            "a membership change is in progress: until it completes, both the old and the new voters must have a \
+             quorum",
+        );
     }
     let head = ["ID", "NODE", "ADDRESS", "VOTE", "ROLE", "LOG", "HEARD"];
     let rows: Vec<Vec<String>> = view.members.iter().map(|member| row(member, &view)).collect();
     out.table(&head, &rows);
     if !view.by_the_leader {
-        out.warn("no leader answers: how far the others are is not known");
+        out.warn("cannot reach a leader: the replication progress of the other members is unknown");
     }
     unfollowed(&view).iter().for_each(|text| out.warn(text));
     out.value(&view);
@@ -83,8 +134,9 @@ fn unfollowed(view: &RaftView) -> Option<String> {
     let (leader, profile) = (view.leader.as_ref()?, view.profile?);
     let ago = view.majority_heard.filter(|ago| ago.duration() > profile.election().1)?;
     Some(format!(
-        "no majority has answered {leader} for {ago}: nothing is decided here, and beyond a cut network another node may lead by \
-         now; ask there, or see why these are not heard"
+        "{leader} has had no response from a quorum for {ago} and cannot commit changes. If the network is \
+         partitioned, another node may be the leader by now; query the other nodes, or check why they are \
+         unresponsive"
     ))
 }
 

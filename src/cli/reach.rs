@@ -100,8 +100,8 @@ fn identity(named: Option<PathBuf>, places: &Places) -> Result<Arc<Credentials>,
     let none = || {
         let usual = client_file().map_or_else(|| "client.toml".to_owned(), |file| file.display().to_string());
         Failed::usage(format!(
-            "--endpoint needs a certificate, and there is no {usual}: `pkgctl cluster client NAME` on a member makes one \
-             with all that belongs to it; --client names the file where it lies elsewhere"
+            "--endpoint needs a certificate, but {usual} does not exist; create a client configuration with `pkgctl \
+             cluster client NAME` on a member, or specify an existing one with --client"
         ))
     };
     if !dir.is_dir() {
@@ -159,7 +159,7 @@ impl ClientFile {
                 }
             }
             if given.get_ref().is_empty() {
-                report.add(given.span(), "'endpoints' names no member", format!("write {ENDPOINTS}"));
+                report.add(given.span(), "'endpoints' is empty", format!("write {ENDPOINTS}"));
             }
         }
         let mut path = |key: &str, example: &str| {
@@ -178,11 +178,11 @@ impl ClientFile {
         };
         let (key, shown) = (read(&self.key)?, self.key.display());
         let mode = fs::metadata(&self.key).map(|found| (found.permissions().mode(), found.uid()));
-        let (mode, _) = mode.map_err(|e| Failed::usage(format!("cannot look at {shown}: {e}")))?;
+        let (mode, _) = mode.map_err(|e| Failed::usage(format!("cannot access {shown}: {e}")))?;
         if mode & 0o077 != 0 {
             return Err(Failed::usage(format!(
-                "{shown} has mode {:04o}, so that others can read the key; nothing was sent. `chmod 0600 {shown}`; if \
-                 somebody may have read it, `pkgctl cluster revoke` its owner",
+                "{shown} has mode {:04o}, which lets other users read the key; nothing was sent. Run `chmod 0600 \
+                 {shown}`; if the key may be compromised, revoke its operator with `pkgctl cluster revoke`",
                 mode & 0o7777
             )));
         }
@@ -209,9 +209,13 @@ pub fn endpoint(given: &str) -> Result<String, String> {
         !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_'));
     match port {
         Ok(port) if host_ok && port > 0 => Ok(format!("{host}:{port}")),
-        _ => Err(format!("'{}' is no address of a member: write HOST or HOST:PORT", given.escape_debug())),
+        _ => Err(format!("'{}' is not a valid member address; expected HOST or HOST:PORT", given.escape_debug())),
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use Endpoints as Reach;
 
 #[cfg(test)]
 mod tests {
@@ -232,9 +236,12 @@ mod tests {
         let bad = "endpoints = [\"a b\"]\nport = 1\nkey = 7\nca = \"ca.crt\"\n";
         let problems = ClientFile::parse("client.toml", bad, Path::new("/")).unwrap_err();
         assert_eq!(problems.count(), 4, "{problems}");
-        for words in
-            ["'a b' is no address of a member", "has no key", "'key' must be text", "certificate = \"client.crt\""]
-        {
+        for words in [
+            "'a b' is not a valid member address",
+            "does not accept the key",
+            "'key' must be a string",
+            "certificate = \"client.crt\"",
+        ] {
             assert!(problems.to_string().contains(words), "'{words}' is not in\n{problems}");
         }
     }

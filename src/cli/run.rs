@@ -1,6 +1,7 @@
 //! `pkgctl run` and `pkgctl clear`.
 
-use super::args;
+use clap::Parser;
+
 use super::client::Client;
 use super::exit::Failed;
 use super::follow::{GoalStatus, follow};
@@ -9,14 +10,38 @@ use crate::api::types::{Changed, NodeRequest};
 use crate::engine::Reply;
 use crate::engine::state::Desired;
 use crate::engine::view::{PackageView, StateWord};
+use crate::package::{NodeName, PackageName};
+
+/// `pkgctl run`.
+#[derive(Debug, Parser)]
+pub struct RunArgs {
+    /// The package
+    pub package: PackageName,
+    /// Re-enable only this node for the package
+    #[arg(long)]
+    pub node: Option<NodeName>,
+    /// Do not wait for the package to start
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
+/// `pkgctl clear`.
+#[derive(Debug, Parser)]
+pub struct Clear {
+    /// The package
+    pub package: PackageName,
+    /// The node on which the package failed
+    #[arg(long)]
+    pub node: NodeName,
+}
 
 /// `pkgctl run P [--node N]`.
-pub async fn run(client: &Client, out: &Out, verb: &args::RunArgs) -> Result<(), Failed> {
+pub async fn run(client: &Client, out: &Out, verb: &RunArgs) -> Result<(), Failed> {
     let package = &verb.package;
     let request = NodeRequest { node: verb.node.clone() };
     let changed: Changed = client.call("POST", &format!("/v1/packages/{package}/run"), &request).await?;
     if verb.no_wait {
-        out.say(&format!("package '{package}' shall run; `pkgctl status {package}` shows how far it is"));
+        out.say(&format!("start of package '{package}' was requested; `pkgctl status {package}` shows the progress"));
         out.value(&changed);
         return Ok(());
     }
@@ -29,8 +54,8 @@ pub async fn run(client: &Client, out: &Out, verb: &args::RunArgs) -> Result<(),
 fn started(view: &PackageView) -> GoalStatus {
     match running(view) {
         GoalStatus::Wait if view.was_failed_by_all() => GoalStatus::Missed(format!(
-            "package '{}' does not start: it has failed on every node that may have it, and is tried again. `pkgctl logs {}` on \
-             a node shows why",
+            "cannot start package '{}': it has failed on every eligible node and will be retried. Run `pkgctl logs \
+             {}` on one of them to see why",
             view.name, view.name
         )),
         status => status,
@@ -48,26 +73,26 @@ pub fn running(view: &PackageView) -> GoalStatus {
         }
         StateWord::Running => GoalStatus::Reached(format!("package '{}' runs on {owner} (token {token})", view.name)),
         StateWord::Awaiting => GoalStatus::Missed(format!(
-            "package '{}' is {}. It starts by itself once that is done",
+            "package '{}' is {}. It will then start automatically",
             view.name,
             view.headline()
         )),
         StateWord::Halted if view.desired == Desired::Running && view.nodes.iter().any(|node| node.permitted) => {
             GoalStatus::Missed(format!(
-                "package '{}' is {}; it starts by itself once that runs",
+                "package '{}' is {}; it will start automatically once its dependency is running",
                 view.name,
                 view.headline()
             ))
         }
         StateWord::Halted | StateWord::Held => GoalStatus::Missed(format!(
-            "package '{}' is {}; `pkgctl logs {}` on the node shows why, `pkgctl run {}` tries again",
+            "package '{}' is {}; run `pkgctl logs {}` on the node to see why, and `pkgctl run {}` to retry",
             view.name,
             view.headline(),
             view.name,
             view.name
         )),
         StateWord::FailingOver if view.failed_everywhere() => GoalStatus::Missed(format!(
-            "package '{}' does not start: {}. `pkgctl logs {}` on the node shows why",
+            "cannot start package '{}': {}. Run `pkgctl logs {}` on the node to see why",
             view.name, view.reason, view.name
         )),
         StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => GoalStatus::Wait,
@@ -75,7 +100,7 @@ pub fn running(view: &PackageView) -> GoalStatus {
 }
 
 /// `pkgctl clear P --node N`.
-pub async fn clear(client: &Client, out: &Out, verb: &args::Clear) -> Result<(), Failed> {
+pub async fn clear(client: &Client, out: &Out, verb: &Clear) -> Result<(), Failed> {
     let request = NodeRequest { node: Some(verb.node.clone()) };
     let changed: Changed = client.call("POST", &format!("/v1/packages/{}/clear", verb.package), &request).await?;
     match changed.reply {
@@ -83,7 +108,7 @@ pub async fn clear(client: &Client, out: &Out, verb: &args::Clear) -> Result<(),
             "package '{}' has not failed on {}: nothing to clear; `pkgctl run {}` makes a stopped node eligible again",
             verb.package, verb.node, verb.package
         )),
-        _ => out.say(&format!("package '{}' may be tried on {} again", verb.package, verb.node)),
+        _ => out.say(&format!("cleared the failure of package '{}' on {}", verb.package, verb.node)),
     }
     out.value(&changed);
     Ok(())

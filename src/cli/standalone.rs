@@ -4,10 +4,11 @@
 use std::io::{BufRead, IsTerminal, stdin};
 use std::time::Duration;
 
+use clap::Parser;
 use tokio::time::{sleep, timeout};
 
-use super::args;
 use super::client::Client;
+use super::confirm::Typed;
 use super::exit::Failed;
 use super::print::Out;
 use super::status::outside;
@@ -26,8 +27,33 @@ const UNAVAILABLE: &str = "unavailable";
 /// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  pkgctl raft force-standalone               show the risks, then prompt
+  pkgctl raft force-standalone --dry-run     only show the risks
+  pkgctl raft force-standalone --yes-i-know prod --fence
+  pkgctl fence confirm n2                    confirm that n2 is and stays off
+  pkgctl fence confirm --unlisted            confirm that no other node runs
+
+No package starts until all other nodes are known to be off. Exit codes:
+0 this node is standalone, 2 not confirmed, 4 refused (a quorum is reachable,
+or this node is not one of several voters), 5 still in progress.";
+
+/// `pkgctl raft force-standalone`.
+#[derive(Debug, Parser)]
+pub struct ForceStandalone {
+    #[command(flatten)]
+    pub typed: Typed,
+    /// Immediately fence the other nodes that have a fence device
+    #[arg(long)]
+    pub fence: bool,
+    /// Show the consequences without changing anything
+    #[arg(long, conflicts_with_all = ["fence", "name"])]
+    pub dry_run: bool,
+}
+
 /// Shows what is given up, asks for the cluster's name, and waits until the node is a cluster of one.
-pub async fn go_standalone(client: &Client, out: &Out, verb: &args::ForceStandalone) -> Result<(), Failed> {
+pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -> Result<(), Failed> {
     client.on_this_node("raft force-standalone")?;
     let plan: StandalonePlan = client.get("/v1/raft/force-standalone").await?;
     // First: the plan of a node that may not has holes, as where there is nobody else.
@@ -39,25 +65,25 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &args::ForceStandal
         out.value(&plan);
         return Ok(());
     }
-    let ask = "To have this node go on alone, answering for all of the others";
+    let ask = "To force this node standalone and take responsibility for keeping all other nodes off";
     let cluster = typed(out, &verb.typed, CLUSTER, &plan.cluster, ask)?;
     let request = StandaloneRequest { cluster, fence: verb.fence };
     let begun: StandaloneBegun = client.call("POST", "/v1/raft/force-standalone", &request).await?;
-    out.progress(&format!("the new store is ready; the agent begins again as cluster {}", begun.cluster));
+    out.progress(&format!("the new store is ready; the agent is restarting as cluster {}", begun.cluster));
     let leads = |cluster: &ClusterStatus| cluster.leader.is_some();
     let up = timeout(UP_WITHIN, comes_up(client, begun.cluster, leads)).await;
     let up = up.map_err(|_| {
         Failed::waiting(format!(
-            "this node is not cluster {} after {UP_WITHIN:?}: `pkgctl cluster status` shows which one it is, and the \
-             agent's log why. If a leader was there in that moment, nothing was changed",
+            "this node has not become cluster {} after {UP_WITHIN:?}; check `pkgctl cluster status` and the agent's \
+             log. If a leader was reachable at the time, nothing was changed",
             begun.cluster
         ))
     })?;
     // Without its keeper it is one all the same; its warnings then say so.
     let has_session = |cluster: &ClusterStatus| cluster.nodes.iter().any(|node| node.session.is_some());
     let up = timeout(KEEPER_WITHIN, comes_up(client, begun.cluster, has_session)).await.unwrap_or(up);
-    out.say(&format!("{} is a cluster of one now, {} ({})", plan.node, up.name, up.id));
-    out.say(&format!("what it was as a member of cluster {} is kept in {}", begun.from, begun.kept));
+    out.say(&format!("{} is now the single-node cluster {} ({})", plan.node, up.name, up.id));
+    out.say(&format!("its data from cluster {} is kept in {}", begun.from, begun.kept));
     up.warnings.iter().for_each(|text| out.warn(text));
     out.value(
         &serde_json::json!({"cluster": begun.cluster, "from": begun.from, "kept": begun.kept, "fallback": up.standalone}),
@@ -86,7 +112,7 @@ pub async fn status_that<T>(client: &Client, wanted: impl Fn(Status) -> Option<T
 fn show(out: &Out, plan: &StandalonePlan) {
     let upto = plan.last_log.map_or_else(|| "nothing".to_owned(), |last| format!("entry {last}"));
     out.say(&format!(
-        "{} is one of {} voters of cluster {} ({}); its log goes to {upto}. Every other node of it:",
+        "{} is one of {} voters of cluster {} ({}); last in its log: {upto}. The other nodes are:",
         plan.node, plan.voters, plan.cluster, plan.id
     ));
     let row = |other: &OtherMember| {
@@ -102,8 +128,8 @@ fn show(out: &Out, plan: &StandalonePlan) {
         ]
     };
     let rows: Vec<Vec<String>> = plan.others.iter().map(row).collect();
-    out.table(&["NODE", "ADDRESS", "VOTE", "ANSWERS", "FENCE DEVICE", "OWNED"], &rows);
-    out.say("\nIf this node goes on alone:");
+    out.table(&["NODE", "ADDRESS", "VOTE", "RESPONDS", "FENCE DEVICE", "OWNED"], &rows);
+    out.say("\nIf this node is forced standalone:");
     plan.gives_up.iter().for_each(|text| out.say(&format!("  - {text}")));
 }
 
@@ -112,14 +138,15 @@ pub const CLUSTER: &str = "cluster";
 const NODE: &str = "node";
 
 /// The name of such a thing as the operator gives it: on the command line, or at the terminal. Another name is refused.
-pub fn typed(out: &Out, given: &args::Typed, of: &str, name: &str, ask: &str) -> Result<String, Failed> {
+pub fn typed(out: &Out, given: &Typed, of: &str, name: &str, ask: &str) -> Result<String, Failed> {
     if let Some(given) = &given.name {
         let wrong = || Failed::rejected(format!("the {of} is called '{name}', not '{given}'; nothing was changed"));
         return if given == name { Ok(given.clone()) } else { Err(wrong()) };
     }
     if out.is_json() || !stdin().is_terminal() {
         return Err(Failed::usage(format!(
-            "nothing was changed: nobody is there to type the {of}'s name; add --yes-i-know {name} if you know"
+            "nothing was changed: cannot prompt for the {of}'s name in non-interactive mode; add --yes-i-know {name} \
+             to confirm"
         )));
     }
     out.say(&format!("\n{ask}, type the name of the {of}:"));
@@ -133,12 +160,7 @@ pub fn typed(out: &Out, given: &args::Typed, of: &str, name: &str, ask: &str) ->
 
 /// Before a word about the old cluster is given that lets packages start here: says what is claimed, and asks for it to be
 /// typed. Where nothing of that kind waits, nothing is asked.
-pub async fn answer_for(
-    client: &Client,
-    out: &Out,
-    node: Option<&NodeName>,
-    given: &args::Typed,
-) -> Result<(), Failed> {
+pub async fn answer_for(client: &Client, out: &Out, node: Option<&NodeName>, given: &Typed) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
     let Some(cluster) = &status.cluster else { return Ok(()) };
     let Some(claims) = cluster.standalone.as_ref().and_then(|standalone| claims(standalone, node)) else {
@@ -146,7 +168,7 @@ pub async fn answer_for(
     };
     claims.iter().for_each(|text| out.say(text));
     let (of, name) = node.map_or((CLUSTER, cluster.name.as_str()), |node| (NODE, node.as_str()));
-    typed(out, given, of, name, "To say that this is so, and answer for it").map(drop)
+    typed(out, given, of, name, "To confirm this and accept the risk").map(drop)
 }
 
 /// What an operator claims of a former member, or of whoever is not known here, and what follows if it is false; none when
@@ -157,7 +179,8 @@ fn claims(standalone: &Standalone, node: Option<&NodeName>) -> Option<[String; 2
         Some(node) => {
             let (_, former) = standalone.unconfirmed().find(|(_, former)| former.name == *node)?;
             let claim = format!(
-                "You say that {node} ({}), a node of cluster {from}, is off and will stay off, or has left that cluster.",
+                "You are confirming that {node} ({}), a node of cluster {from}, is off and will stay off, or has \
+                 left that cluster.",
                 former.address
             );
             (claim, node.as_str())
@@ -166,16 +189,16 @@ fn claims(standalone: &Standalone, node: Option<&NodeName>) -> Option<[String; 2
         None => {
             let formers: Vec<&str> = standalone.formers.values().map(|former| former.name.as_str()).collect();
             let claim = format!(
-                "You say that beside {} no machine acts for cluster {from}: that it has taken none in since this node last \
-                 heard of it, or that those are off.",
+                "You are confirming that, apart from {}, cluster {from} has no active nodes: either none has joined \
+                 since this node lost contact, or those that joined are off.",
                 formers.join(", ")
             );
-            (claim, "such a machine")
+            (claim, "an unlisted node")
         }
     };
     let false_then = format!(
-        "If that is false, {who} may act for packages that are started here: two nodes then write to the same data, and \
-         nothing of pkgctl prevents it."
+        "If this is wrong, {who} may run the same packages as this node (split-brain): two nodes would write to the \
+         same data, and pkgctl cannot prevent it."
     );
     Some([claim, false_then])
 }
@@ -192,13 +215,13 @@ pub async fn what_follows(client: &Client) -> String {
 fn follows(standalone: Option<&Standalone>) -> String {
     match standalone.and_then(Standalone::wait) {
         Some(wait) => format!("no package starts yet: {wait}"),
-        None => "packages that waited for that start now".to_owned(),
+        None => "packages that were waiting for this confirmation will now start".to_owned(),
     }
 }
 
 /// What comes first where a word about the old cluster meets no majority.
-const ALONE_FIRST: &str = "where the majority is lost for good, or for too long, `pkgctl raft force-standalone` on a node that is \
-                           left comes first: it makes the cluster that takes this word (docs/guides/standalone.md)";
+const ALONE_FIRST: &str = "if quorum cannot be restored in time, first run `pkgctl raft force-standalone` on a surviving node, then repeat \
+     this command there (docs/guides/standalone.md)";
 
 /// That nobody took a word about the old cluster; with what comes first, where no leader is why.
 pub fn not_taken(failed: Failed) -> Failed {
@@ -207,13 +230,13 @@ pub fn not_taken(failed: Failed) -> Failed {
 
 /// What `raft whole` says in a cluster that did not go on from another one.
 fn nothing_to_declare(has_leader: bool) -> String {
-    let nothing = "this cluster did not go on alone from another one, or is whole again: there is nothing to declare, and \
-                   nothing was changed";
-    if has_leader { nothing.to_owned() } else { format!("{nothing}. It has no leader now: {ALONE_FIRST}") }
+    let nothing = "this cluster was not forced standalone, or has already been declared whole: there is nothing to declare, \
+         and nothing was changed";
+    if has_leader { nothing.to_owned() } else { format!("{nothing}. The cluster has no leader: {ALONE_FIRST}") }
 }
 
 /// `pkgctl raft whole`.
-pub async fn whole(client: &Client, out: &Out, given: &args::Typed) -> Result<(), Failed> {
+pub async fn whole(client: &Client, out: &Out, given: &Typed) -> Result<(), Failed> {
     client.on_this_node("raft whole")?;
     let status: Status = client.get("/v1/status").await?;
     let Some(cluster) = &status.cluster else { return Err(Failed::rejected(outside(&status))) };
@@ -221,13 +244,14 @@ pub async fn whole(client: &Client, out: &Out, given: &args::Typed) -> Result<()
     let Some(standalone) = &cluster.standalone else { return Err(Failed::rejected(nothing_to_declare(has_leader))) };
     let formers: Vec<&str> = standalone.formers.values().map(|former| former.name.as_str()).collect();
     out.say(&format!(
-        "this cluster went on from cluster {}. Declare it whole only if none of these will ever start again with its old store: {}",
+        "this cluster was split from cluster {} by force-standalone. Declare it whole only if none of these nodes \
+         will ever start again with its old store: {}",
         standalone.from,
         formers.join(", ")
     ));
-    typed(out, given, CLUSTER, &cluster.name, "To say that this is so")?;
+    typed(out, given, CLUSTER, &cluster.name, "To confirm this")?;
     let changed: Changed = client.call("POST", "/v1/raft/whole", &serde_json::json!({})).await?;
-    out.say("the cluster is whole: nothing is left to be said about the old one");
+    out.say("the cluster is whole: it no longer tracks the old cluster, and needs no further confirmations");
     out.value(&changed);
     Ok(())
 }
@@ -262,9 +286,9 @@ mod tests {
         let mut standalone = standalone();
         let [claim, false_then] = claims(&standalone, Some(&name("n2"))).unwrap();
         assert!(claim.contains("n2 (10.0.0.9:7420)") && claim.contains("will stay off"), "{claim}");
-        assert!(false_then.contains("n2 may act") && false_then.contains("two nodes"), "{false_then}");
+        assert!(false_then.contains("n2 may run") && false_then.contains("two nodes"), "{false_then}");
         let [claim, _] = claims(&standalone, None).unwrap();
-        assert!(claim.contains("beside n2, n3"), "{claim}");
+        assert!(claim.contains("apart from n2, n3"), "{claim}");
         assert_eq!(claims(&standalone, Some(&name("n3"))), None, "it was said before");
         assert_eq!(claims(&standalone, Some(&name("n4"))), None, "it is nobody of the old cluster");
         standalone.unlisted = Some(Confirmation { at: WallMillis(6), how: "root".to_owned() });
@@ -283,8 +307,8 @@ mod tests {
         standalone.unlisted = Some(word.clone());
         assert!(follows(Some(&standalone)).starts_with("no package starts yet"));
         standalone.formers.get_mut(&NodeId(2)).unwrap().off = Some(word);
-        assert_eq!(follows(Some(&standalone)), "packages that waited for that start now");
-        assert_eq!(follows(None), "packages that waited for that start now");
+        assert_eq!(follows(Some(&standalone)), "packages that were waiting for this confirmation will now start");
+        assert_eq!(follows(None), "packages that were waiting for this confirmation will now start");
     }
 
     #[test]
@@ -302,8 +326,8 @@ mod tests {
     #[test]
     fn only_the_very_name_is_taken_for_a_word() {
         let out = Out::new(true);
-        let given = |given: Option<&str>| args::Typed { name: given.map(str::to_owned) };
-        let ask = |words: &args::Typed| typed(&out, words, NODE, "n2", "To say so");
+        let given = |given: Option<&str>| Typed { name: given.map(str::to_owned) };
+        let ask = |words: &Typed| typed(&out, words, NODE, "n2", "To say so");
         assert_eq!(ask(&given(Some("n2"))).ok().as_deref(), Some("n2"));
         let refused = |words| ask(&given(words)).unwrap_err().message;
         assert!(refused(Some("n3")).contains("the node is called 'n2', not 'n3'; nothing was changed"));

@@ -1,5 +1,7 @@
 //! `pkgctl status [P]`.
 
+use clap::Parser;
+
 use super::client::Client;
 use super::exit::Failed;
 use super::print::{Out, when, word};
@@ -10,6 +12,13 @@ use crate::package::{On, PackageName};
 
 /// How many of a package's latest events `status P` shows.
 const EVENTS_SHOWN: usize = 5;
+
+/// `pkgctl status`.
+#[derive(Debug, Parser)]
+pub struct StatusArgs {
+    /// Show this package in detail
+    pub package: Option<PackageName>,
+}
 
 /// The cluster in a line and its packages in a table, or one package in detail.
 pub async fn status(client: &Client, out: &Out, package: Option<&PackageName>) -> Result<(), Failed> {
@@ -30,7 +39,7 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
     warnings(out, cluster, status.stale);
     if status.packages.is_empty() {
         let template = client.places.template();
-        out.say(&format!("no packages: copy {}, edit it, and `pkgctl init NAME`", template.display()));
+        out.say(&format!("no packages: copy {}, edit it, and run `pkgctl init NAME`", template.display()));
         return Ok(());
     }
     packages(out, &status.packages, status.stale);
@@ -46,7 +55,8 @@ fn packages(out: &Out, views: &[PackageView], stale: bool) {
 /// What a node says that is in no cluster.
 pub fn outside(status: &Status) -> String {
     let never = || {
-        "this node is in no cluster yet: `pkgctl cluster init` makes one, `pkgctl cluster join TOKEN` joins one"
+        "this node is not in a cluster yet; create one with `pkgctl cluster init`, or join one with `pkgctl cluster \
+         join TOKEN`"
             .to_owned()
     };
     status.removed.as_ref().map_or_else(never, |removed| removed.sentence.clone())
@@ -77,11 +87,11 @@ fn headline(cluster: &ClusterStatus, status: &Status) -> String {
 /// What is not right.
 pub fn warnings(out: &Out, cluster: &ClusterStatus, stale: bool) {
     if stale {
-        out.warn("no leader could be asked: this is what this node knew last");
+        out.warn("cannot reach a leader: showing this node's last known state");
     }
     cluster.warnings.iter().for_each(|text| out.warn(text));
     let silent = cluster.nodes.iter().filter(|n| n.silent);
-    silent.for_each(|n| out.warn(&format!("{} is silent", n.name)));
+    silent.for_each(|n| out.warn(&format!("{} is unresponsive", n.name)));
 }
 
 fn or_dash<T: ToString>(value: Option<&T>) -> String {
@@ -121,7 +131,7 @@ async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Fa
             vec![n.name.to_string(), if n.eligible { "yes" } else { "no" }.to_owned(), when(n.since), n.why.clone()]
         })
         .collect();
-    out.table(&["NODE", "ELIGIBLE", "SINCE", "WHY"], &nodes);
+    out.table(&["NODE", "ELIGIBLE", "SINCE", "REASON"], &nodes);
     let latest = &detail.events[detail.events.len().saturating_sub(EVENTS_SHOWN)..];
     if !latest.is_empty() {
         out.say("");

@@ -1,6 +1,7 @@
 //! `pkgctl stop` and `pkgctl halt`. The output always says which happened: it respawned elsewhere, or it is down.
 
-use super::args;
+use clap::Parser;
+
 use super::client::Client;
 use super::exit::Failed;
 use super::follow::{GoalStatus, is_owned_since, owner_name};
@@ -11,10 +12,43 @@ use crate::engine::LogIndex;
 use crate::engine::command::StopScope;
 use crate::engine::state::Desired;
 use crate::engine::view::{PackageView, StateWord};
-use crate::package::NodeName;
+use crate::package::{NodeName, PackageName};
+
+/// `pkgctl stop`.
+#[derive(Debug, Clone, Parser)]
+pub struct Stop {
+    /// The package
+    pub package: PackageName,
+    /// Disable this node for the package, whether it is active or a standby
+    #[arg(long, conflicts_with = "everywhere")]
+    pub node: Option<NodeName>,
+    /// Stop the package on all nodes (same as `pkgctl halt`)
+    #[arg(long)]
+    pub everywhere: bool,
+    /// Do not wait for the outcome
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
+/// `pkgctl halt`.
+#[derive(Debug, Parser)]
+pub struct Halt {
+    /// The package
+    pub package: PackageName,
+    /// Do not wait for the outcome
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
+impl Halt {
+    /// The same as `stop --everywhere`.
+    pub fn everywhere(&self) -> Stop {
+        Stop { package: self.package.clone(), node: None, everywhere: true, no_wait: self.no_wait }
+    }
+}
 
 /// `pkgctl stop P [--node N | --everywhere]`.
-pub async fn stop(client: &Client, out: &Out, verb: &args::Stop) -> Result<(), Failed> {
+pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed> {
     let package = &verb.package;
     let scope = match (&verb.node, verb.everywhere) {
         (_, true) => StopScope::Everywhere,
@@ -24,7 +58,7 @@ pub async fn stop(client: &Client, out: &Out, verb: &args::Stop) -> Result<(), F
     let request = StopRequest { scope: scope.clone() };
     let stopped: Stopped = client.call("POST", &format!("/v1/packages/{package}/stop"), &request).await?;
     if verb.no_wait {
-        out.say(&format!("package '{package}' is being stopped; `pkgctl status {package}` shows how far it is"));
+        out.say(&format!("package '{package}' is being stopped; `pkgctl status {package}` shows the progress"));
         out.value(&stopped);
         return Ok(());
     }
@@ -42,14 +76,15 @@ fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped) -> Goal
         (StopScope::Everywhere, _, StateWord::Halted) => {
             GoalStatus::Reached(format!("package '{name}' is stopped in the whole cluster; {again}"))
         }
-        (StopScope::Everywhere, ..) if view.desired == Desired::Running => {
-            GoalStatus::Missed(format!("package '{name}' was run again by a later change; it is {}", view.headline()))
-        }
-        (StopScope::Owner | StopScope::Node(_), _, StateWord::Halted | StateWord::Awaiting) => {
-            GoalStatus::Reached(format!("package '{name}' is stopped and runs nowhere: {}; {again}", view.reason))
-        }
+        (StopScope::Everywhere, ..) if view.desired == Desired::Running => GoalStatus::Missed(format!(
+            "package '{name}' was started again by a later request; it is {}",
+            view.headline()
+        )),
+        (StopScope::Owner | StopScope::Node(_), _, StateWord::Halted | StateWord::Awaiting) => GoalStatus::Reached(
+            format!("package '{name}' is stopped and no node has taken over: {}; {again}", view.reason),
+        ),
         (StopScope::Owner | StopScope::Node(_), ..) if view.failed_everywhere() => {
-            GoalStatus::Reached(format!("package '{name}' is stopped and runs nowhere: {}", view.reason))
+            GoalStatus::Reached(format!("package '{name}' is stopped and no node has taken over: {}", view.reason))
         }
         (StopScope::Owner | StopScope::Node(_), Some(node), StateWord::Running) => elsewhere(view, node, stopped.index),
         (StopScope::Everywhere | StopScope::Owner | StopScope::Node(_), ..) => GoalStatus::Wait,
@@ -59,9 +94,9 @@ fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped) -> Goal
 /// It runs: elsewhere, as it should, or on the node that was to stay out of it.
 fn elsewhere(view: &PackageView, node: &NodeName, stopped: LogIndex) -> GoalStatus {
     let (name, owner) = (&view.name, owner_name(view));
-    let stays_out = format!("{node} stays out of it until `pkgctl run {name}`");
+    let stays_out = format!("{node} is disabled for this package until `pkgctl run {name}`");
     match view.owner.as_ref() == Some(node) {
-        true => GoalStatus::Missed(format!("package '{name}' runs on {node}: it was run again by a later change")),
+        true => GoalStatus::Missed(format!("package '{name}' runs on {node}: it was started again by a later request")),
         false if is_owned_since(view, stopped) => {
             GoalStatus::Reached(format!("package '{name}' stopped on {node} and respawned on {owner}; {stays_out}"))
         }

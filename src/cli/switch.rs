@@ -1,6 +1,7 @@
 //! `pkgctl move`: a planned switchover, one act.
 
-use super::args;
+use clap::Parser;
+
 use super::client::Client;
 use super::exit::Failed;
 use super::follow::{GoalStatus, is_owned_since, owner_name};
@@ -10,8 +11,24 @@ use crate::api::types::{MoveRequest, Moving};
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::{NodeName, PackageName};
 
+/// `pkgctl move`.
+#[derive(Debug, Parser)]
+pub struct Move {
+    /// The package
+    pub package: PackageName,
+    /// The target node [default: the next eligible node in the package's list]
+    #[arg(long)]
+    pub to: Option<NodeName>,
+    /// Same as --to
+    #[arg(value_name = "NODE", conflicts_with = "to", hide = true)]
+    pub node: Option<NodeName>,
+    /// Do not wait for the outcome
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
 /// `pkgctl move P [--to N]`.
-pub async fn switch(client: &Client, out: &Out, verb: &args::Move) -> Result<(), Failed> {
+pub async fn switch(client: &Client, out: &Out, verb: &Move) -> Result<(), Failed> {
     let package = &verb.package;
     let request = MoveRequest { to: verb.to.clone().or_else(|| verb.node.clone()) };
     let moving: Moving = client.call("POST", &format!("/v1/packages/{package}/move"), &request).await?;
@@ -38,7 +55,7 @@ fn goal_status(view: &PackageView, moving: &Moving) -> GoalStatus {
     let reason = &view.reason;
     match view.state {
         StateWord::Running if !is_owned_since(view, moving.index) => GoalStatus::Missed(format!(
-            "package '{name}' stays on {}: the move was called off by a later change",
+            "package '{name}' stays on {}: the move was cancelled by a later change",
             moving.from
         )),
         StateWord::Running if view.owner.as_ref() == Some(&moving.to) => {
@@ -47,7 +64,7 @@ fn goal_status(view: &PackageView, moving: &Moving) -> GoalStatus {
         StateWord::Running => {
             let (to, owner) = (&moving.to, owner_name(view));
             GoalStatus::Missed(format!(
-                "package '{name}' did not come up on {to} or is there no more; it runs on {owner} ({reason})"
+                "package '{name}' did not start on {to} or has since left it; it runs on {owner} ({reason})"
             ))
         }
         StateWord::Halted | StateWord::Held | StateWord::Awaiting => {

@@ -16,10 +16,10 @@ use crate::engine::tuning::{ProfileAdvice, advise};
 /// `pkgctl tune`.
 #[derive(Debug, Parser)]
 pub struct TuneArgs {
-    /// For how long to measure; the busiest hour says most
+    /// How long to measure; for reliable results, measure under peak load
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=600))]
     pub seconds: u64,
-    /// Have the cluster go by this profile, or by the one with the shortest leases that its machines bear
+    /// Apply this profile to the running cluster; without a value, the profile with the shortest safe lease
     #[arg(long, value_name = "PROFILE", num_args = 0..=1, default_missing_value = "best")]
     pub apply: Option<String>,
 }
@@ -36,7 +36,7 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
         Some("best") => Some(None),
         Some(word) => Some(Some(word.parse::<Profile>().map_err(|why| Failed::usage(format!("--apply: {why}")))?)),
     };
-    out.progress(&format!("(every member measures its machine for {} s)", verb.seconds));
+    out.progress(&format!("(measuring on every member for {} s)", verb.seconds));
     let request = TuneRequest { seconds: verb.seconds };
     let within = Duration::from_secs(verb.seconds) + ANSWERS_LATE;
     let nodes: Vec<MeasuredNode> = client.call_within(within, "POST", "/v1/tune", &request).await?;
@@ -55,7 +55,8 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     let profile = wanted.or(best).ok_or_else(|| {
         let why = against(Profile::Wan);
         Failed::rejected(format!(
-            "no profile can be borne: {why}. Nothing was changed; `--apply PROFILE` takes longer leases"
+            "no profile is safe for these nodes: {why}; nothing was changed. Use `--apply PROFILE` to select a \
+             longer lease anyway"
         ))
     })?;
     let status: Status = client.get("/v1/status").await?;
@@ -64,18 +65,23 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     if !against.is_empty() {
         // Longer leases only help machines that stand still.
         if present.is_none_or(|present| profile.ttl() <= present.ttl()) {
-            return Err(Failed::rejected(format!("profile {}: {against}. Nothing was changed", profile.word())));
+            return Err(Failed::rejected(format!(
+                "cannot apply profile {}: {against}; nothing was changed",
+                profile.word()
+            )));
         }
-        out.progress(&format!("(leases become longer although {against})"));
+        out.progress(&format!("(applying the longer lease although {against})"));
     }
     let changed: Changed = client.call("PUT", "/v1/cluster/profile", &ProfileRequest { profile }).await?;
     let taken_up = timeout(TAKEN_UP_WITHIN, until_taken_up(client, out, profile)).await;
     taken_up.map_err(|_| {
-        Failed::waiting("not every node has these leases yet; each takes them up as soon as it can".to_owned())
+        Failed::waiting(
+            "some nodes do not use the new lease duration yet; each will apply it as soon as it can".to_owned(),
+        )
     })??;
     out.say(&format!(
-        "profile {}: leases are {} long on every node. The agents begin again with it, one after the other; what runs \
-         does not notice",
+        "profile {}: the lease duration is now {} on every node. The agents will restart one at a time; running \
+         packages are not affected",
         profile.word(),
         profile.ttl()
     ));
@@ -109,11 +115,11 @@ fn show(out: &Out, nodes: &[MeasuredNode], advice: &[ProfileAdvice]) {
         }
         None => vec![one.node.to_string(), "-".into(), "-".into(), "-".into(), one.failed.clone().unwrap_or_default()],
     };
-    out.table(&["NODE", "STOOD STILL", "ANSWERS", "DISK", "SCHEDULING"], &nodes.iter().map(row).collect::<Vec<_>>());
+    out.table(&["NODE", "STALL", "LATENCY", "DISK", "SCHEDULING"], &nodes.iter().map(row).collect::<Vec<_>>());
     out.say("");
     let row = |one: &ProfileAdvice| {
         let verdict =
-            if one.against.is_empty() { "can be borne".to_owned() } else { format!("no: {}", one.against.join("; ")) };
+            if one.against.is_empty() { "safe".to_owned() } else { format!("unsafe: {}", one.against.join("; ")) };
         vec![one.profile.word().to_owned(), one.profile.ttl().to_string(), one.outage.to_string(), verdict]
     };
     out.table(&["PROFILE", "LEASE", "FAILOVER", "VERDICT"], &advice.iter().map(row).collect::<Vec<_>>());
@@ -133,7 +139,7 @@ async fn until_taken_up(client: &Client, out: &Out, profile: Profile) -> Result<
         if others.is_empty() {
             return Ok(());
         }
-        let line = format!("  {} still with the leases of before", others.join(", "));
+        let line = format!("  still using the previous lease duration: {}", others.join(", "));
         if line != shown {
             out.progress(&line);
             shown = line;

@@ -40,10 +40,10 @@ use crate::net::random;
 /// `pkgctl ui`.
 #[derive(Debug, Parser)]
 pub struct UiArgs {
-    /// The port on this machine's loopback address [default: any that is free]
+    /// The loopback port to listen on [default: any free port]
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     pub port: u16,
-    /// Only print the address
+    /// Print the URL without opening a browser
     #[arg(long)]
     pub no_browser: bool,
 }
@@ -60,7 +60,7 @@ type Errand = (Call, oneshot::Sender<Result<HttpResponse, Failed>>);
 
 /// What requests are judged by, and the way on for those that are let through.
 #[derive(Clone)]
-struct Door {
+struct Backend {
     errands: mpsc::Sender<Errand>,
     address: SocketAddr,
     token: Arc<str>,
@@ -73,7 +73,8 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
     // Before anybody is sent to a page that could show nothing.
     client.get::<serde_json::Value>("/v1/overview").await?;
     let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, verb.port));
-    let taken = |e: std::io::Error| Failed::usage(format!("cannot listen on {wanted}: {e}; name another --port"));
+    let taken =
+        |e: std::io::Error| Failed::usage(format!("cannot listen on {wanted}: {e}; choose another port with --port"));
     let listener = TcpListener::bind(wanted).await.map_err(taken)?;
     let address = listener.local_addr().map_err(taken)?;
     let (token, secret) = (secret(), secret());
@@ -81,15 +82,20 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
     out.say(&url);
     out.value(&serde_json::json!({"url": url}));
     let opened_by = if verb.no_browser || out.is_json() { None } else { open(&url) };
-    let next = if opened_by.is_some() { "it opens in your browser" } else { "open it in a browser on this machine" };
+    let next = if opened_by.is_some() {
+        "opening this URL in your browser"
+    } else {
+        "open this URL in a browser on this machine"
+    };
     let port = address.port();
     out.progress(&format!(
-        "({next}; it works once. From another machine: `ssh -L {port}:127.0.0.1:{port} THIS-MACHINE` first. Ctrl-C ends it)"
+        "({next}; it works only once. From another machine, first run `ssh -L {port}:127.0.0.1:{port} THIS-MACHINE`. \
+         Press Ctrl-C to stop)"
     ));
     let opened = Arc::default();
     let (errands, mut asked) = mpsc::channel::<Errand>(ERRANDS_MAX);
-    let door = Door { errands, address, token: token.into(), opened, secret: secret.into() };
-    let pages: Router<Door> = page_routes();
+    let door = Backend { errands, address, token: token.into(), opened, secret: secret.into() };
+    let pages: Router<Backend> = page_routes();
     let router = pages.fallback(pass_on).layer(middleware::from_fn_with_state(door.clone(), admit)).with_state(door);
     let (client, mut under_way) = (client.quiet(), FuturesUnordered::new());
     let (input, output) = (std::io::stdin(), std::io::stdout());
@@ -112,7 +118,7 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
 }
 
 fn secret() -> String {
-    random::bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(random::bytes::<16>())
 }
 
 /// Starts a browser, by a file that only this user reads and that leads to the address: others see the arguments of programs.
@@ -128,19 +134,22 @@ fn open(url: &str) -> Option<NamedTempFile> {
 }
 
 /// Lets the requests of the page through that was opened with the token, and no others.
-async fn admit(State(door): State<Door>, request: Request, next: Next) -> Response {
+async fn admit(State(door): State<Backend>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (address, port) = (door.address.to_string(), door.address.port());
     let host = text(HOST);
     // A name that leads here, but is another site's, is refused: its pages would read what this one may.
     if host != address && host != format!("localhost:{port}") {
-        return refused(StatusCode::MISDIRECTED_REQUEST, "this address answers only under its own name");
+        return refused(
+            StatusCode::MISDIRECTED_REQUEST,
+            "unexpected Host header; use the URL that `pkgctl ui` printed",
+        );
     }
     let cookie = format!("pkgctl-{port}");
     if request.uri().path() == "/" && request.uri().query() == Some(&format!("token={}", door.token)) {
         if door.opened.swap(true, Ordering::Relaxed) && !has_cookie(headers, &cookie, &door.secret) {
-            return refused(StatusCode::FORBIDDEN, "this address was opened before: type `pkgctl ui` again");
+            return refused(StatusCode::FORBIDDEN, "this one-time URL has already been used; run `pkgctl ui` again");
         }
         let given = format!("{cookie}={}; HttpOnly; SameSite=Lax; Path=/", door.secret);
         return (StatusCode::SEE_OTHER, [(LOCATION, "/".to_owned()), (SET_COOKIE, given)]).into_response();
@@ -149,7 +158,10 @@ async fn admit(State(door): State<Door>, request: Request, next: Next) -> Respon
     let is_ours = origin.is_empty() || origin == format!("http://{host}");
     let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
     if !has_cookie(headers, &cookie, &door.secret) || !is_ours || (changes && origin.is_empty()) {
-        return refused(StatusCode::FORBIDDEN, "open the address that `pkgctl ui` printed, or type it again");
+        return refused(
+            StatusCode::FORBIDDEN,
+            "access denied; open the URL that `pkgctl ui` printed, or run `pkgctl ui` again",
+        );
     }
     next.run(request).await
 }
@@ -164,18 +176,14 @@ fn refused(status: StatusCode, why: &str) -> Response {
 }
 
 /// Asks the agent what the page asks, and brings its answer back.
-async fn pass_on(State(door): State<Door>, request: Request) -> Response {
+async fn pass_on(State(door): State<Backend>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let path = head.uri.path_and_query().map_or_else(String::new, ToString::to_string);
     if !path.starts_with("/v1/") {
         return refused(StatusCode::NOT_FOUND, "there is no such page");
     }
     let Ok(body) = to_bytes(body, BODY_MAX_BYTES).await else {
-        return failure(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            "too_large",
-            "the body is longer than any route takes".to_owned(),
-        );
+        return failure(StatusCode::PAYLOAD_TOO_LARGE, "too_large", "the request body is too large".to_owned());
     };
     let known = head.headers.get(IF_NONE_MATCH).and_then(|tag| tag.to_str().ok());
     let headers = known.map(|tag| ("if-none-match", tag.to_owned())).into_iter().collect();
@@ -201,7 +209,7 @@ async fn pass_on(State(door): State<Door>, request: Request) -> Response {
 }
 
 fn ended() -> Response {
-    failure(StatusCode::SERVICE_UNAVAILABLE, "unreachable", "`pkgctl ui` has ended; type it again".to_owned())
+    failure(StatusCode::SERVICE_UNAVAILABLE, "unreachable", "`pkgctl ui` has exited; run it again".to_owned())
 }
 
 fn failure(status: StatusCode, code: &str, message: String) -> Response {

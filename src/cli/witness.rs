@@ -17,30 +17,30 @@ use crate::raft;
 pub(super) const EXAMPLES: &str = "\
 Examples:
   pkgctl witness --raft-addr 192.0.2.7 --join TOKEN /srv/witness
-                                    joins as the cluster's witness, and runs it;
-                                    TOKEN is from `pkgctl cluster token` there
-  pkgctl witness /srv/witness       again, for every cluster that was joined
+                                    join a cluster and run as its witness;
+                                    TOKEN comes from `pkgctl cluster token`
+  pkgctl witness /srv/witness       restart the witness for all its clusters
   pkgctl witness --join TOKEN /srv/witness
-                                    one more cluster, while the others go on
+                                    add a cluster without affecting the others
   pkgctl witness --list /srv/witness
 
-Any user may run it. Ctrl-C ends it; started again, it votes on.";
+The witness needs no root. Ctrl-C stops it; it resumes voting when restarted.";
 
 /// `pkgctl witness`.
 #[derive(Debug, Parser)]
 pub struct WitnessArgs {
-    /// The directory, made if there is none [default: --root, then the one that this is typed in]
+    /// The data directory, created if missing [default: --root, then the current directory]
     pub dir: Option<PathBuf>,
-    /// Be the witness of the cluster that gave this token, too
+    /// Join the cluster that issued this token, in addition to any already joined
     #[arg(long, value_name = "TOKEN", value_delimiter = ',')]
     pub join: Vec<String>,
-    /// Its name; with --join, in the clusters that are joined now [default: the host name]
+    /// The witness's node name; with --join, its name in the clusters being joined [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub id: Option<NodeName>,
-    /// Where the clusters' nodes reach it, tcp and udp
+    /// The address at which cluster nodes reach the witness (TCP and UDP)
     #[arg(long, value_name = "HOST[:PORT]")]
     pub raft_addr: Option<String>,
-    /// Show the clusters that it is the witness of, and change nothing
+    /// List the clusters that this witness has joined, and exit
     #[arg(long, conflicts_with_all = ["join", "id", "raft_addr"])]
     pub list: bool,
 }
@@ -68,7 +68,7 @@ pub async fn list(nodes: Vec<Args>, as_json: bool) {
     }
     out.value(&all);
     if all.is_empty() {
-        return out.say("this machine is the witness of no cluster: --join TOKEN makes it one");
+        return out.say("this witness has not joined any cluster; join one with --join TOKEN");
     }
     let row = |one: &Witnessed| {
         let named = one.cluster.as_ref().map(|cluster| {

@@ -61,19 +61,23 @@ pub(super) fn targets(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<Target> 
     for one in elements {
         let span = one.span();
         let DeValue::Table(table) = one.get_ref() else {
-            report.add(span, "'notify' must be tables", format!("write [[notify]], and below it {COMMAND}"));
+            report.add(span, "'notify' must be an array of tables", format!("write [[notify]] followed by {COMMAND}"));
             continue;
         };
         let keys = Keys::new(table, span.clone(), "a [[notify]]");
         let Some(target) = target(&keys, span.clone(), report) else { continue };
         if all.iter().any(|other| other.name == target.name) {
-            let what = format!("two [[notify]] are called '{}'", target.name);
-            report.add(span.clone(), what, "give one of them another name: name = \"night-shift\"");
+            let what = format!("two [[notify]] targets are named '{}'", target.name);
+            report.add(span.clone(), what, "rename one of them: name = \"night-shift\"");
         }
         all.push(target);
     }
     if all.len() > TARGETS_MAX {
-        report.add(given.span(), format!("there are {} [[notify]]", all.len()), format!("{TARGETS_MAX} are possible"));
+        report.add(
+            given.span(),
+            format!("there are {} [[notify]] targets", all.len()),
+            format!("the maximum is {TARGETS_MAX}"),
+        );
     }
     all
 }
@@ -89,7 +93,7 @@ fn target(keys: &Keys<'_>, header: std::ops::Range<usize>, report: &mut Diagnost
             if !words.first().is_some_and(|program| program.starts_with('/')) {
                 report.add(
                     command.span(),
-                    "'command' must begin with the whole path of a program",
+                    "'command' must begin with the absolute path of a program",
                     format!("write {COMMAND}"),
                 );
             }
@@ -98,12 +102,16 @@ fn target(keys: &Keys<'_>, header: std::ops::Range<usize>, report: &mut Diagnost
         (None, Some(url)) => {
             let text = (*url.get_ref()).to_owned();
             if !(text.starts_with("https://") || text.starts_with("http://")) || host(&text).is_none_or(str::is_empty) {
-                report.add(url.span(), "'url' must be a whole address", format!("write {URL}"));
+                report.add(url.span(), "'url' must be a full http:// or https:// URL", format!("write {URL}"));
             }
             Channel::Webhook { url: text, slack: format(keys, report) }
         }
         (Some(_), Some(url)) => {
-            report.add(url.span(), "a [[notify]] has either 'command' or 'url'", "write one [[notify]] for each");
+            report.add(
+                url.span(),
+                "a [[notify]] cannot have both 'command' and 'url'",
+                "write one [[notify]] for each",
+            );
             return None;
         }
         (None, None) => {
@@ -131,7 +139,11 @@ fn chosen(keys: &Keys<'_>, report: &mut Diagnostics) -> Choice {
         if known.contains(one.get_ref()) {
             events.insert((*one.get_ref()).to_owned());
         } else {
-            report.add(one.span(), format!("nobody is told of '{}'", one.get_ref().escape_debug()), choice(&known));
+            report.add(
+                one.span(),
+                format!("unknown notification event '{}'", one.get_ref().escape_debug()),
+                choice(&known),
+            );
         }
     }
     let mut packages = BTreeSet::new();
@@ -165,14 +177,14 @@ mod tests {
     #[test]
     fn what_cannot_be_told_is_refused_with_what_to_write() {
         for (text, words) in [
-            ("notify = 7", "'notify' must be tables"),
+            ("notify = 7", "'notify' must be an array of tables"),
             ("[[notify]]\n", "neither 'command' nor 'url'"),
-            ("[[notify]]\ncommand = [\"page\"]", "whole path"),
-            ("[[notify]]\nurl = \"hooks.example\"", "whole address"),
-            ("[[notify]]\ncommand = [\"/a\"]\nurl = \"https://b\"", "either 'command' or 'url'"),
-            ("[[notify]]\ncommand = [\"/a\"]\nevents = [\"failover\"]", "nobody is told of 'failover'"),
+            ("[[notify]]\ncommand = [\"page\"]", "absolute path"),
+            ("[[notify]]\nurl = \"hooks.example\"", "full http:// or https:// URL"),
+            ("[[notify]]\ncommand = [\"/a\"]\nurl = \"https://b\"", "both 'command' and 'url'"),
+            ("[[notify]]\ncommand = [\"/a\"]\nevents = [\"failover\"]", "unknown notification event 'failover'"),
             ("[[notify]]\ncommand = [\"/a\"]\nseverty = \"info\"", "severty"),
-            ("[[notify]]\ncommand = [\"/a\"]\n[[notify]]\ncommand = [\"/a\"]", "two [[notify]] are called '/a'"),
+            ("[[notify]]\ncommand = [\"/a\"]\n[[notify]]\ncommand = [\"/a\"]", "two [[notify]] targets are named '/a'"),
         ] {
             let said = Config::parse("agent.toml", text).unwrap_err().to_string();
             assert!(said.contains(words), "{text}: {said}");

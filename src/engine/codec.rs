@@ -18,19 +18,19 @@ pub const ENVELOPE_BYTES: usize = 5;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Shorter than an envelope.
-    #[error("record is cut off: {bytes} bytes")]
+    #[error("record is truncated: {bytes} bytes")]
     Short {
         /// How many bytes there were.
         bytes: usize,
     },
     /// Written by a newer program.
-    #[error("record has version {version}, this program reads up to {VERSION}: install the newer pkgctl again")]
+    #[error("record has version {version}, but this release supports only up to {VERSION}; reinstall the newer pkgctl")]
     Version {
         /// The version found.
         version: u8,
     },
     /// The bytes are not those that were written.
-    #[error("checksum {found:08x} is not {expected:08x}: the record is damaged")]
+    #[error("the record is damaged: checksum is {found:08x}, expected {expected:08x}")]
     Checksum {
         /// As stored.
         expected: u32,
@@ -38,7 +38,7 @@ pub enum DecodeError {
         found: u32,
     },
     /// The bytes are whole but are not the expected value.
-    #[error("record does not decode: {0}")]
+    #[error("cannot decode record: {0}")]
     Form(String),
 }
 

@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use super::Rejected;
 use super::containment::ContainmentReport;
 use super::event::{ResourceStep, Timeline};
 use super::everywhere::LocalReport;
@@ -18,7 +20,7 @@ use super::maintenance::Scope;
 use super::operator::{ClientName, Grant};
 use super::reason::Reason;
 use super::state::{Cluster, DatagramKey, Phase, ResourceReport, Watchdog};
-use super::{Incarnation, Level, LogIndex, NodeId, Nonce, Profile, Rejected, SessionId, SetId, Token, WallMillis};
+use super::{Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName};
 
 /// Unused join tokens kept; expired ones make room.

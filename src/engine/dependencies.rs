@@ -44,10 +44,11 @@ fn reach<'s>(
 /// Why a package cannot run now for want of one that it needs.
 pub fn lack(state: &State, entry: &PackageEntry) -> Option<String> {
     let needed = bases(state, entry);
-    let of =
-        |base: &&PackageEntry| Some(format!("it needs '{}', which {}", base.definition.name, trouble(state, base)?));
+    let of = |base: &&PackageEntry| {
+        Some(format!("it depends on '{}', which {}", base.definition.name, trouble(state, base)?))
+    };
     let anew = || std::iter::once(&entry).chain(&needed).find_map(|one| started_anew(state, one));
-    needed.iter().find_map(of).or_else(|| anew().map(|base| format!("it needs '{base}', which has started anew")))
+    needed.iter().find_map(of).or_else(|| anew().map(|base| format!("it depends on '{base}', which has restarted")))
 }
 
 /// What a package needs and was given away after it: that was lost, and the package has to start again too, however quickly the
@@ -74,18 +75,18 @@ fn trouble(state: &State, base: &PackageEntry) -> Option<String> {
     }
     match (base.desired, &base.owner) {
         (Desired::Halted, _) => return Some("is halted".to_owned()),
-        (Desired::Running, None) => return Some("has no node now".to_owned()),
+        (Desired::Running, None) => return Some("has no owner".to_owned()),
         (Desired::Running, Some(owner)) => {
             if let Some(why) = reason_to_leave(state, owner.node, base) {
                 return Some(format!("is about to stop: {why}"));
             }
             if let Some(other) = parted(state, base, owner.node) {
-                return Some(format!("is about to stop: it runs with '{other}', which is not there"));
+                return Some(format!("is about to stop: it must run with '{other}', which is not on that node"));
             }
         }
     }
     let runs = base.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
-    (!runs).then(|| "does not run yet".to_owned())
+    (!runs).then(|| "is not running yet".to_owned())
 }
 
 /// Whether it can go on when a session ends: nothing that it needs is lost with that.

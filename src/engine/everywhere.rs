@@ -35,6 +35,12 @@ pub struct LocalReport {
 }
 
 impl LocalReport {
+    /// Keeps the first cause of a failure, instead of later errors from the stop.
+    pub(crate) fn keeping_the_cause(self, before: Option<&Self>) -> Self {
+        let cause = before.filter(|before| before.condition == LocalHealth::Ill && self.condition == LocalHealth::Ill);
+        Self { note: cause.map_or(self.note, |before| before.note.clone()), ..self }
+    }
+
     /// What a node says now, after what it said before. What has been well or ill is not coming for the first time, and a
     /// text that is too long is cut.
     pub fn after(before: Option<&Self>, said: &Self) -> Self {
@@ -70,11 +76,11 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
         LocalHealth::Well => None,
         LocalHealth::Coming | LocalHealth::Ill => {
             let Some(report) = entry.every_node.get(&node) else {
-                return Some("nothing is known yet of what runs on every node".to_owned());
+                return Some("the every-node resources have not reported their status yet".to_owned());
             };
             let is_up = report.resources.iter().all(|resource| resource.state == ResourceState::Up);
             Some(match is_up && !report.resources.is_empty() {
-                true => "what runs on every node has only just come up there".to_owned(),
+                true => "the every-node resources have only just started".to_owned(),
                 false => report.note.clone(),
             })
         }

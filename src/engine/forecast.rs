@@ -241,7 +241,7 @@ fn changed(
 /// A package that runs now, when no majority is left.
 fn stopped(state: &State, name: &PackageName) -> Option<PackageForecast> {
     let from = package_view(state, name)?.owner?;
-    let why = "no majority of voters is left: everything stops".to_owned();
+    let why = "the cluster loses quorum: all packages stop".to_owned();
     Some(PackageForecast { package: name.clone(), from: Some(from), to: None, why })
 }
 
@@ -259,7 +259,7 @@ mod tests {
     use crate::engine::{
         ClusterId, Incarnation, Level, Nonce, Profile, SessionId, SetId, Token, WallMillis, command::Command,
     };
-    use crate::package::{Failback, Package, Preference, Wishes, parse};
+    use crate::package::{Constraints, Failback, Package, Preference, parse};
 
     /// A cluster of some nodes, each with room for so much.
     fn cluster(rooms: &[u32]) -> State {
@@ -287,7 +287,7 @@ mod tests {
         state
     }
 
-    fn package(at: usize, nodes: usize, wishes: Wishes) -> Package {
+    fn package(at: usize, nodes: usize, wishes: Constraints) -> Package {
         let text = format!(
             "name = \"p{at}\"\nnodes = [{}]\n[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n",
             (1..=nodes).map(|node| format!("\"n{}\"", (node + at) % nodes + 1)).collect::<Vec<_>>().join(", ")
@@ -295,12 +295,12 @@ mod tests {
         Package { wishes, ..parse("p", &text).unwrap() }
     }
 
-    fn wishes() -> impl Strategy<Value = Wishes> {
+    fn wishes() -> impl Strategy<Value = Constraints> {
         let placement = prop_oneof![Just(Preference::Listed), Just(Preference::Fewest), Just(Preference::Free)];
         let apart = prop::collection::btree_set(0usize..8, 0..3);
         let near = prop_oneof![6 => Just((Vec::new(), Vec::new())), 1 => others(0), 1 => others(1)];
         let all = (placement, -2i32..3, 0u32..6, apart, near);
-        all.prop_map(|(placement, priority, needed, apart, (after, with))| Wishes {
+        all.prop_map(|(placement, priority, needed, apart, (after, with))| Constraints {
             after,
             with,
             placement,
@@ -308,7 +308,7 @@ mod tests {
             failback: if placement == Preference::Listed { Failback::Automatic } else { Failback::Manual },
             needs: [("room".to_owned(), needed)].into(),
             apart_from: apart.into_iter().map(|other| PackageName::new(format!("p{other}")).unwrap()).collect(),
-            ..Wishes::default()
+            ..Constraints::default()
         })
     }
 

@@ -13,7 +13,7 @@ pub const PREFIX_BYTES: usize = 4;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Longer than the protocol allows.
-    #[error("a frame of {bytes} bytes is longer than the {limit} allowed; the other side does not speak this protocol")]
+    #[error("a frame of {bytes} bytes exceeds the limit of {limit}; the peer does not use this protocol")]
     TooLong {
         /// Its length.
         bytes: usize,
@@ -21,7 +21,7 @@ pub enum FrameError {
         limit: usize,
     },
     /// Not a value that this program knows.
-    #[error("a frame does not decode ({0}); the other side speaks another version of this protocol")]
+    #[error("cannot decode a frame ({0}); the peer uses a different protocol version")]
     Form(#[from] DecodeError),
 }
 

@@ -156,12 +156,12 @@ impl PhaseKind {
     /// In words.
     pub fn word(self) -> &'static str {
         match self {
-            PhaseKind::Silence => "silent, not noticed yet",
-            PhaseKind::Agreement => "its lease runs out",
-            PhaseKind::Assignment => "nobody has it",
-            PhaseKind::Stop => "stops",
-            PhaseKind::Start => "starts",
-            PhaseKind::Failure => "fails",
+            PhaseKind::Silence => "failure detection",
+            PhaseKind::Agreement => "waiting for lease expiry",
+            PhaseKind::Assignment => "waiting for an owner",
+            PhaseKind::Stop => "stopping",
+            PhaseKind::Start => "starting",
+            PhaseKind::Failure => "failed",
         }
     }
 }
@@ -523,7 +523,7 @@ mod tests {
         let why = match what.as_str() {
             "moving_unreached" => {
                 let [owner, next] = ["n1", "n2"].map(|name| NodeName::new(name).unwrap());
-                Reason::Unreached { owner, why: "web is ill".to_owned(), next }
+                Reason::Unreached { owner, why: "web is unhealthy".to_owned(), next }
             }
             _ => format!("{what} because").into(),
         };
@@ -567,10 +567,10 @@ mod tests {
             told(&[&RUNS[..], &lost].concat())[4..],
             [
                 "9000 failover n1>n2 7600..9035 away 1435, running",
-                "  silent, not noticed yet 0+1000",
-                "  its lease runs out 1000+400",
-                "  ip starts 1410+20",
-                "  app starts 1430+5",
+                "  failure detection 0+1000",
+                "  waiting for lease expiry 1000+400",
+                "  ip starting 1410+20",
+                "  app starting 1430+5",
             ]
         );
     }
@@ -588,14 +588,14 @@ mod tests {
             told(&[&RUNS[..], &moved].concat()),
             [
                 "1000 start ->n1 1000..1050 away -, running",
-                "  nobody has it 0+10",
-                "  ip starts 15+25",
-                "  app starts 40+10",
+                "  waiting for an owner 0+10",
+                "  ip starting 15+25",
+                "  app starting 40+10",
                 "5000 move n1>n2 5000..5050 away 47, running",
-                "  app stops 3+9",
-                "  ip stops 13+2",
-                "  ip starts 25+15",
-                "  app starts 44+6",
+                "  app stopping 3+9",
+                "  ip stopping 13+2",
+                "  ip starting 25+15",
+                "  app starting 44+6",
             ]
         );
     }
@@ -609,14 +609,14 @@ mod tests {
             told(&[&RUNS[..], &ends, &gives_up, &back].concat())[4..],
             [
                 "3000 restart n1>- 2998..3015 away 17, running",
-                "  app fails 0+0",
-                "  app starts 9+8",
+                "  app failed 0+0",
+                "  app starting 9+8",
                 "4000 failover n1>n2 3999..4030 away 31, running",
-                "  app fails 0+0",
-                "  ip stops 6+3",
-                "  nobody has it 9+4",
-                "  ip starts 16+5",
-                "  app starts 26+5",
+                "  app failed 0+0",
+                "  ip stopping 6+3",
+                "  waiting for an owner 9+4",
+                "  ip starting 16+5",
+                "  app starting 26+5",
             ]
         );
     }
@@ -666,7 +666,7 @@ mod tests {
         assert_eq!(told(&[&RUNS[..], &stops].concat())[4..], ["6000 stop n1>- 6000..9000 away -, stopped"]);
         let fenced = ["9000 unowned n1", "9900 unowned n1", "9910 assigned n2", "9950 running n2: app up 10 5"];
         let said = told(&[&RUNS[..], &fenced].concat());
-        assert_eq!(said[4..6], ["9000 failover n1>n2 9000..9940 away 940, running", "  nobody has it 0+910"]);
+        assert_eq!(said[4..6], ["9000 failover n1>n2 9000..9940 away 940, running", "  waiting for an owner 0+910"]);
         let again = ["10000 run", "10010 assigned n2", "10050 running n2: app up 10 5"];
         let said = told(&[&RUNS[..], &lost, &again].concat());
         assert_eq!(said[5], "10000 start ->n2 10000..10040 away -, running");

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::apply::clip;
+use super::{Level, wording};
 use crate::package::NodeName;
 
 /// Interfaces of one node that are kept.
@@ -71,8 +72,5 @@ impl ContestedAddresses {
 
 /// That clients may reach either of two machines, and what to do.
 pub fn contested_sentence(address: IpAddr, by: &str, node: &NodeName) -> String {
-    format!(
-        "{address} is up on {node}, and the machine with hardware address {by} has it too: clients may reach either. Take the \
-         address from that machine"
-    )
+    wording::address_conflict(Level::PROGRAM, address, by, node)
 }

@@ -29,7 +29,7 @@ impl Source for &[u8] {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The source has no more bytes.
-    #[error("it ends within a value")]
+    #[error("unexpected end of data")]
     Ended,
     /// It is not what was expected.
     #[error("{0}")]
@@ -160,8 +160,7 @@ impl Reader<'_> {
         length: u32,
         read: impl FnOnce(&mut Values<'_, '_>) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
-        self.depth =
-            self.depth.checked_sub(1).ok_or_else(|| ReadError::Form("values lie too deep in each other".into()))?;
+        self.depth = self.depth.checked_sub(1).ok_or_else(|| ReadError::Form("values are nested too deeply".into()))?;
         let mut values = Values { of: self, left: length };
         let value = read(&mut values)?;
         let left = values.left;
@@ -217,7 +216,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'_> {
     ) -> Result<V::Value, ReadError> {
         let holds = matches!(self.peek()?, 0x80..=0x8f | 0xde | 0xdf);
         if holds && !matches!(self.head()?, Head::Map(1)) {
-            return Err(ReadError::Form("a variant is a map of one value".into()));
+            return Err(ReadError::Form("a variant must be a map with one entry".into()));
         }
         visitor.visit_enum(Variant { of: self, holds })
     }
@@ -272,11 +271,7 @@ struct Variant<'a, 'r> {
 
 impl Variant<'_, '_> {
     fn held(&self) -> Result<(), ReadError> {
-        if self.holds {
-            Ok(())
-        } else {
-            Err(de::Error::invalid_type(Unexpected::UnitVariant, &"a variant that holds something"))
-        }
+        if self.holds { Ok(()) } else { Err(de::Error::invalid_type(Unexpected::UnitVariant, &"a variant with data")) }
     }
 }
 
@@ -294,10 +289,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, '_> {
 
     fn unit_variant(self) -> Result<(), ReadError> {
         if self.holds && !matches!(self.of.head()?, Head::Nil) {
-            return Err(de::Error::invalid_type(
-                Unexpected::Other("a variant that holds something"),
-                &"its name alone",
-            ));
+            return Err(de::Error::invalid_type(Unexpected::Other("a variant with data"), &"a unit variant"));
         }
         Ok(())
     }
@@ -415,9 +407,9 @@ mod tests {
     #[test]
     fn lies_about_depth_and_length_end_in_an_error() {
         let refusal = |bytes: &[u8]| read::<serde_json::Value>(&mut &*bytes).unwrap_err().to_string();
-        assert_eq!(refusal(&[0x91; 5000]), "values lie too deep in each other");
-        assert!(refusal(&[0xdb, 0xff, 0xff, 0xff, 0xff, b'a']).starts_with("it ends within a value"));
-        assert!(refusal(&[0xdd, 0xff, 0xff, 0xff, 0xff, 1]).starts_with("it ends within a value"));
+        assert_eq!(refusal(&[0x91; 5000]), "values are nested too deeply");
+        assert!(refusal(&[0xdb, 0xff, 0xff, 0xff, 0xff, b'a']).starts_with("unexpected end of data"));
+        assert!(refusal(&[0xdd, 0xff, 0xff, 0xff, 0xff, 1]).starts_with("unexpected end of data"));
         assert_eq!(refusal(&[0xd4, 1, 1]), "no value begins with byte 0xd4");
         assert!(refusal(&[0xa1, 0xff]).starts_with("text is not UTF-8"));
     }
@@ -425,7 +417,7 @@ mod tests {
     #[test]
     fn a_value_of_another_form_is_refused_with_both_forms() {
         let said = read::<Tree>(&mut &*written(&"Number")).unwrap_err().to_string();
-        assert_eq!(said, "invalid type: unit variant, expected a variant that holds something");
+        assert_eq!(said, "invalid type: unit variant, expected a variant with data");
         assert!(read::<bool>(&mut &*written(&3)).unwrap_err().to_string().contains("integer `3`, expected a boolean"));
         assert!(read::<[u8; 2]>(&mut &*written(&[1, 2, 3])).unwrap_err().to_string().contains("1 values too many"));
     }

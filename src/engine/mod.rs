@@ -1,25 +1,22 @@
-//! Every decision of the cluster, pure: facts and time come in as arguments, values go out.
+//! The cluster's decision logic, as pure functions and state machines. Observations and time are passed in as arguments.
 //!
-//! No clock, no I/O, no task, no chance, no hash map order; `tests/repo/tidy` and clippy hold that line.
+//! It uses no clock, I/O, tasks, randomness or hash map order; `tests/repo/tidy` and clippy enforce this.
 //!
-//! - [`command`] and [`state`]: the replicated state and the only ways to change it; `apply` is deterministic and total.
-//! - [`check`]: the invariants, apart from the code that keeps them.
-//! - [`view`]: a package as an operator sees it.
-//! - [`lease`]: the three machines of a lease (holder, promiser, collector) and their messages.
-//! - [`fence`]: nodes that are switched off from outside, and who waits for it.
-//! - [`standalone`]: a node of a minority that goes on alone.
-//! - [`kv`]: the key/value tree beside the packages.
-//! - [`lane`]: a bounded number of starts at a time.
-//! - [`operator`]: who uses the API from elsewhere.
-//! - [`level`]: what every member of the cluster can read. [`interfaces`]: those of a node that carry nothing.
-//! - [`everywhere`]: what runs on every node of a package's list. [`retry`]: when a node that failed a package is tried again.
-//! - [`dependencies`]: packages that need others to run. [`maintenance`]: what pkgctl keeps its hands off.
-//! - [`incident`]: failovers, moves and restarts, put together from events.
-//! - [`tuning`]: which profile the machines bear.
-//! - [`forecast`]: what would happen. [`notice`]: what people are told of without asking.
+//! - [`state`] and [`command`]: the replicated state and the commands that change it; `apply` is deterministic and total.
+//! - [`planner`]: the leader's next actions. [`placement`]: node selection. [`forecast`]: previews of both.
+//! - [`supervisor`]: starts, monitors and stops a package's resources. [`lane`]: limits concurrent starts.
+//! - [`lease`]: the lease protocol (holder, promiser, collector) and its messages.
+//! - [`fence`]: external fencing. [`standalone`]: forcing a node without quorum to run alone.
+//! - [`dependencies`]: dependencies between packages. [`everywhere`]: resources that run on every listed node.
+//! - [`retry`]: backoff after failures. [`maintenance`]: maintenance mode.
+//! - [`interfaces`]: failed network interfaces and address conflicts.
 //! - `containment`: inspection reports, and the guarantee that follows from them.
-//! - [`event`]: what happened, as data; [`reason`]: why; [`ledger`]: the newest events.
-//! - [`codec`]: how values become bytes on disk and wire, [`message_pack`]: how they are read; [`frame`]: values on a byte stream.
+//! - [`kv`]: the key/value store. [`operator`]: remote API users and their roles.
+//! - [`level`]: the feature level that all members support. `wording`: stored text that depends on it.
+//! - [`view`]: package status. [`notice`]: notifications. [`tuning`]: profile recommendations.
+//! - [`event`], [`reason`] and [`ledger`]: the event log. [`incident`]: failovers, switchovers and restarts derived from it.
+//! - [`codec`], [`message_pack`] and [`frame`]: encoding, decoding and framing for disk and network.
+//! - [`check`]: invariant checks, independent of the code that maintains the invariants.
 
 pub mod apply;
 pub mod check;
@@ -59,6 +56,7 @@ pub mod supervisor;
 pub mod time;
 pub mod tuning;
 pub mod view;
+mod wording;
 
 pub use apply::{Applied, apply, apply_blank, apply_membership};
 pub use command::{Command, Reply};
@@ -68,3 +66,7 @@ pub use profile::Profile;
 pub use rejected::Rejected;
 pub use state::State;
 pub use time::{BootTime, HolderTime, VoterTime, WallMillis};
+
+#[doc(hidden)]
+#[deprecated]
+pub use standalone as fallback;

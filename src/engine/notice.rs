@@ -46,7 +46,7 @@ impl FromStr for Severity {
     fn from_str(given: &str) -> Result<Self, String> {
         let all = [Severity::Info, Severity::Warning, Severity::Critical];
         let found = all.into_iter().find(|severity| severity.word() == given);
-        found.ok_or_else(|| "write info, warning or critical".to_owned())
+        found.ok_or_else(|| "expected info, warning or critical".to_owned())
     }
 }
 
@@ -160,12 +160,12 @@ fn notice(entry: &[(&Event, Severity)]) -> Option<Notice> {
         let node = event.node.as_ref().map(ToString::to_string).unwrap_or_default();
         sentences.push(match event.what.as_str() {
             "running" => format!("{package} runs on {node}"),
-            "taken_over" => format!("{node} takes {package} over: {}", event.why),
+            "taken_over" => format!("{package} fails over to {node}: {}", event.why),
             _ => format!("{package}: {}", event.why),
         });
     }
     if of_packages.len() > NAMED_MAX {
-        sentences.push(format!("the same of {} more packages", of_packages.len() - NAMED_MAX));
+        sentences.push(format!("{} more packages are affected", of_packages.len() - NAMED_MAX));
     }
     Some(Notice {
         id: first.index,
@@ -190,7 +190,7 @@ fn summary(notices: &[Notice]) -> Option<Notice> {
         packages: notices.iter().flat_map(|notice| notice.packages.clone()).collect(),
         nodes: notices.iter().flat_map(|notice| notice.nodes.clone()).collect(),
         sentence: format!(
-            "{} things happened, among them: {}. `pkgctl history` has them all",
+            "{} events occurred, including: {}. See `pkgctl history` for details",
             notices.len(),
             worst.sentence
         ),
@@ -239,11 +239,10 @@ mod tests {
         let mut events = vec![event(3, "moved", "a"), event(7, "expired", "")];
         events.extend(["a", "b", "c", "d", "e"].map(|package| event(7, "taken_over", package)));
         events.push(event(8, "starting", "a"));
-        let all =
-            "7 warning: w7; n2 takes a over: w7; n2 takes b over: w7; n2 takes c over: w7; the same of 2 more packages";
+        let all = "7 warning: w7; a fails over to n2: w7; b fails over to n2: w7; c fails over to n2: w7; 2 more packages are affected";
         assert_eq!(told(&Choice::default(), &events), [all]);
         let only_b = Choice { packages: [PackageName::new("b").unwrap()].into(), ..Choice::default() };
-        assert_eq!(told(&only_b, &events), ["7 warning: n2 takes b over: w7"]);
+        assert_eq!(told(&only_b, &events), ["7 warning: b fails over to n2: w7"]);
         let moves = Choice { events: ["moved".to_owned()].into(), ..Choice::default() };
         assert_eq!(told(&moves, &events), ["3 info: a: w3"]);
     }
@@ -253,7 +252,7 @@ mod tests {
         let mut events: Vec<Event> = (1..=40).map(|at| event(at, "taken_over", "a")).collect();
         events.insert(5, event(100, "held", "b"));
         let told = told(&Choice::default(), &events);
-        assert_eq!(told, ["100 critical: 41 things happened, among them: b: w100. `pkgctl history` has them all"]);
+        assert_eq!(told, ["100 critical: 41 events occurred, including: b: w100. See `pkgctl history` for details"]);
     }
 
     #[test]

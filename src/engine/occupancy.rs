@@ -113,7 +113,9 @@ impl<'s> Load<'s> {
             let Some(has) = capacities.and_then(|capacities| capacities.get(what)) else { continue };
             let free = self.free(entry, what, *has);
             if u64::from(*needed) > free {
-                return Err(Obstacle::Full { what: format!("it needs {what} = {needed}, and {free} is left") });
+                return Err(Obstacle::Full {
+                    what: format!("the package needs {what} = {needed}, with only {free} free"),
+                });
             }
         }
         Ok(())

@@ -35,7 +35,9 @@ impl ClientName {
             Ok(Self(given))
         } else {
             let shown: String = given.chars().take(80).collect();
-            Err(format!("'{shown}' is not an operator's name: use 1 to {CLIENT_NAME_MAX_BYTES} of a-z 0-9 -"))
+            Err(format!(
+                "'{shown}' is not a valid operator name: use 1 to {CLIENT_NAME_MAX_BYTES} characters from a-z 0-9 -"
+            ))
         }
     }
 
@@ -103,7 +105,7 @@ impl FromStr for Role {
     fn from_str(given: &str) -> Result<Self, String> {
         let all = [Role::Viewer, Role::Operator, Role::Admin];
         let found = all.into_iter().find(|role| role.word() == given);
-        found.ok_or_else(|| "write viewer, operator or admin".to_owned())
+        found.ok_or_else(|| "expected viewer, operator or admin".to_owned())
     }
 }
 

@@ -99,24 +99,24 @@ impl fmt::Display for Obstacle {
     /// As it follows the node's name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Obstacle::NotRun => "was never told to run it",
+            Obstacle::NotRun => "has not been enabled with `pkgctl run`",
             Obstacle::Stopped { by } => return write!(f, "was stopped by {by}"),
             Obstacle::Failed { reason } => return write!(f, "failed ({reason})"),
-            Obstacle::NotListed => "is not in its node list",
+            Obstacle::NotListed => "is not in the package's node list",
             Obstacle::NoMember => "is not a member of the cluster",
             Obstacle::Witness => "is a witness, which only votes",
             Obstacle::Leaving => "is being removed",
-            Obstacle::Ending => "is about to end",
-            Obstacle::NoSession => "has no live session (its keeper is not up)",
-            Obstacle::Silent => "is silent",
+            Obstacle::Ending => "is shutting down",
+            Obstacle::NoSession => "is down (its keeper is not up)",
+            Obstacle::Silent => "is unresponsive",
             Obstacle::Arriving => "has only just come up",
             Obstacle::Unleased => "has no lease yet",
             Obstacle::Unfit { why } => return f.write_str(why),
             Obstacle::Drained { by } => return write!(f, "was drained by {by}"),
-            Obstacle::Maintained { by } => return write!(f, "is in maintenance by {by}"),
-            Obstacle::Parted { from } => return write!(f, "does not have '{from}', with which it runs"),
-            Obstacle::Apart { other } => return write!(f, "has '{other}', from which it stays apart"),
-            Obstacle::Full { what } => return write!(f, "has no room: {what}"),
+            Obstacle::Maintained { by } => return write!(f, "was put in maintenance by {by}"),
+            Obstacle::Parted { from } => return write!(f, "does not run '{from}', which must be on the same node"),
+            Obstacle::Apart { other } => return write!(f, "runs '{other}', which must be on a different node"),
+            Obstacle::Full { what } => return write!(f, "lacks capacity: {what}"),
         })
     }
 }
@@ -207,8 +207,8 @@ impl Placement {
         let others: Vec<Candidate> = others;
         let unfit = others.into_iter().map(|Candidate { name, unreached, is_coming, .. }| {
             let why = match unreached {
-                Some(_) | None if is_coming => "is still starting what runs on every node".to_owned(),
-                unreached => format!("would give clients no answer: {}", unreached.unwrap_or_default()),
+                Some(_) | None if is_coming => "is still starting the every-node resources".to_owned(),
+                unreached => format!("cannot serve clients: {}", unreached.unwrap_or_default()),
             };
             Ruled { name, obstacle: Obstacle::Unfit { why } }
         });
@@ -218,14 +218,14 @@ impl Placement {
     /// That nobody can take it, and why; who failed is no last word.
     pub fn nobody(&self, entry: &PackageEntry) -> String {
         let failed = entry.eligibility.values().any(|eligibility| matches!(eligibility, Eligibility::Failed { .. }));
-        let again = if failed { "; it is tried again by itself" } else { "" };
+        let again = if failed { "; retrying automatically" } else { "" };
         format!("no eligible node: {}{again}", self.reasons())
     }
 
     /// `n1 failed here (…), n2 is silent`: why nobody can take it.
     pub fn reasons(&self) -> String {
         let each: Vec<String> = self.ruled_out.iter().map(|r| format!("{} {}", r.name, r.obstacle)).collect();
-        if each.is_empty() { "every node of its list may".to_owned() } else { each.join(", ") }
+        if each.is_empty() { "all listed nodes are eligible".to_owned() } else { each.join(", ") }
     }
 }
 

@@ -32,7 +32,7 @@ impl FromStr for Profile {
 
     fn from_str(given: &str) -> Result<Self, String> {
         let found = Profile::ALL.into_iter().find(|profile| profile.word() == given);
-        found.ok_or_else(|| "write default, fast, vm or wan".to_owned())
+        found.ok_or_else(|| "expected default, fast, vm or wan".to_owned())
     }
 }
 

@@ -104,8 +104,8 @@ pub enum Reason {
 /// What is said of an owner whose datagrams alone do not come.
 pub fn unheard(owner: &impl fmt::Display, port: u16) -> String {
     format!(
-        "udp port {port} of {owner} is not heard, though its tcp port {port} answers (a firewall between the nodes, or its \
-         keeper stands still)"
+        "no heartbeats arrive from UDP port {port} of {owner}, although its TCP port {port} responds (a firewall \
+         between the nodes, or a stalled keeper)"
     )
 }
 
@@ -165,19 +165,18 @@ impl Reason {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let next =
-            |f: &mut fmt::Formatter<'_>, next: &NodeName| write!(f, "; {next} is the next eligible node of its list");
+        let next = |f: &mut fmt::Formatter<'_>, next: &NodeName| write!(f, "; {next} is the next eligible node");
         match self {
             Reason::Preferred { node } => write!(f, "{node} is the preferred node"),
-            Reason::FirstEligible { node } => write!(f, "{node} is the first eligible node of its list"),
+            Reason::FirstEligible { node } => write!(f, "{node} is the first eligible node"),
             Reason::Wished { node, placement } => match placement {
-                Preference::Listed => write!(f, "{node} is the first eligible node of its list"),
-                Preference::Fewest => write!(f, "{node} has the fewest packages of its list"),
-                Preference::Free => write!(f, "{node} has most room for it"),
+                Preference::Listed => write!(f, "{node} is the first eligible node"),
+                Preference::Fewest => write!(f, "{node} has the fewest packages among the eligible nodes"),
+                Preference::Free => write!(f, "{node} has the most free capacity"),
             },
-            Reason::Follows { node, with } => write!(f, "it runs with '{with}', which is on {node}"),
+            Reason::Follows { node, with } => write!(f, "it must run with '{with}', which is on {node}"),
             Reason::Silent { owner, next: to } => {
-                write!(f, "{owner} is silent")?;
+                write!(f, "{owner} is unresponsive")?;
                 next(f, to)
             }
             Reason::Unheard { owner, port, next: to } => {
@@ -189,15 +188,15 @@ impl fmt::Display for Reason {
                 next(f, to)
             }
             Reason::Unreached { owner, why, next: to } => {
-                write!(f, "it left {owner}, where clients get no answer: {why}")?;
+                write!(f, "moved off {owner}, which cannot serve clients: {why}")?;
                 next(f, to)
             }
             Reason::Asked { from, to, by } => write!(f, "moved from {from} to {to} by {by}"),
             Reason::Home { owner, next } => {
-                write!(f, "{next} stands before {owner} in its list, and has been well for long enough")
+                write!(f, "failback: {next} is preferred over {owner} and has been healthy for long enough")
             }
             Reason::GivesWay { to, node } => {
-                write!(f, "it gives way to '{to}', which has the higher priority, on {node}")
+                write!(f, "preempted on {node} by '{to}', which has a higher priority")
             }
             Reason::Words(text) => f.write_str(text),
         }

@@ -15,10 +15,10 @@ use crate::package::{NodeName, PackageName};
 #[serde(rename_all = "snake_case")]
 pub enum Rejected {
     /// There is a cluster already.
-    #[error("this log already holds a cluster")]
+    #[error("the cluster has already been created")]
     ClusterExists,
     /// There is none yet.
-    #[error("there is no cluster in this log yet")]
+    #[error("the cluster has not been created yet")]
     NoCluster,
     /// The token is unknown, used up or revoked.
     #[error("the join token is unknown or already used; make a new one with `pkgctl cluster token` on a member")]
@@ -28,9 +28,9 @@ pub enum Rejected {
     TokenExpired,
     /// Another node has that name.
     #[error(
-        "a node named '{name}' is already in the cluster. If this is that machine, with its store lost: \
-         `pkgctl cluster remove {name}` on a member, then join again; else give this one another \
-         name (`name` in agent.toml, `--id` of `pkgctl witness`)"
+        "a node named '{name}' is already in the cluster. If this is the same machine and its data was lost, run \
+         `pkgctl cluster remove {name}` on a member and join again; otherwise choose another name (`name` in \
+         agent.toml, `--id` of `pkgctl witness`)"
     )]
     NameTaken {
         /// The name.
@@ -44,8 +44,8 @@ pub enum Rejected {
     },
     /// It owns what nobody else could take.
     #[error(
-        "{name} stays, and nothing was changed: {packages}. Have another node take it (`pkgctl run PACKAGE --node NODE`) \
-         or stop it (`pkgctl halt PACKAGE`), then remove {name}"
+        "cannot remove {name}: {packages}; nothing was changed. Enable another node (`pkgctl run PACKAGE --node \
+         NODE`) or halt the package (`pkgctl halt PACKAGE`), then retry"
     )]
     NodeOwns {
         /// Which node.
@@ -55,8 +55,8 @@ pub enum Rejected {
     },
     /// The voters that stay could not work without it.
     #[error(
-        "{name} stays, and nothing was changed: of the {voters} voters without it only {there} would be there, which is no \
-         majority. Bring {absent} back, or remove what is down first"
+        "cannot remove {name}: only {there} of the remaining {voters} voters would be up, which is not a quorum; \
+         nothing was changed. Bring {absent} back, or first remove the nodes that are down"
     )]
     NodeNeeded {
         /// Which node.
@@ -70,7 +70,8 @@ pub enum Rejected {
     },
     /// Nobody else votes.
     #[error(
-        "{name} is the last voter; a cluster cannot go on without one: `pkgctl cluster leave --export DIR` there ends it"
+        "cannot remove {name}: it is the last voter; to dissolve the cluster, run `pkgctl cluster leave --export \
+         DIR` on it"
     )]
     LastVoter {
         /// Which one.
@@ -78,7 +79,8 @@ pub enum Rejected {
     },
     /// Another node has that address.
     #[error(
-        "node '{name}' already has the address {address}; if it is gone, `pkgctl cluster remove {name}` on a member"
+        "node '{name}' already has the address {address}; if that node no longer exists, run `pkgctl cluster remove \
+         {name}` on a member"
     )]
     AddressTaken {
         /// Who has it.
@@ -99,7 +101,7 @@ pub enum Rejected {
         package: PackageName,
     },
     /// The package exists although it should be new, or is at another revision.
-    #[error("package '{package}' is at revision {current}, not {expected}; look at it again and retry")]
+    #[error("package '{package}' is at revision {current}, not {expected}; review the current definition and retry")]
     RevisionMoved {
         /// Its name.
         package: PackageName,
@@ -117,7 +119,7 @@ pub enum Rejected {
         node: NodeName,
     },
     /// The package must be halted for this.
-    #[error("package '{package}' is to run; `pkgctl halt {package}` first")]
+    #[error("package '{package}' is not halted; run `pkgctl halt {package}` first")]
     NotHalted {
         /// The package.
         package: PackageName,
@@ -151,13 +153,13 @@ pub enum Rejected {
         package: PackageName,
     },
     /// Somebody owns it.
-    #[error("package '{package}' is owned already")]
+    #[error("package '{package}' currently has an owner")]
     Owned {
         /// The package.
         package: PackageName,
     },
     /// The node may not own the package now.
-    #[error("node '{node}' may not own package '{package}': {why}")]
+    #[error("node '{node}' is not eligible for package '{package}': {why}")]
     NotEligible {
         /// The package.
         package: PackageName,
@@ -168,8 +170,8 @@ pub enum Rejected {
     },
     /// Somebody works on it.
     #[error(
-        "package '{package}' is in maintenance by {by}: nothing of it is started, stopped or moved, and nothing was changed; \
-         `pkgctl maintenance` shows what ends that"
+        "package '{package}' was put in maintenance by {by} and cannot be started, stopped or moved; nothing was \
+         changed. `pkgctl maintenance` shows how to end maintenance"
     )]
     Maintenance {
         /// The package.
@@ -178,13 +180,15 @@ pub enum Rejected {
         by: String,
     },
     /// The session is not live.
-    #[error("session {session} is not live")]
+    #[error("the node's lease has expired (session {session})")]
     SessionNotLive {
         /// Which one.
         session: SessionId,
     },
     /// The node has a live session of another keeper life that the command does not supersede.
-    #[error("node {node} still has session {live}; a new keeper supersedes it or it expires")]
+    #[error(
+        "node {node} still holds an earlier lease (session {live}), which must expire or be replaced by a new keeper"
+    )]
     SessionInTheWay {
         /// The node.
         node: NodeId,
@@ -192,7 +196,7 @@ pub enum Rejected {
         live: SessionId,
     },
     /// Agreements that are current are no majority of an unretired lease set (rule 12).
-    #[error("{have} current agreements of {needed} needed in lease set {set}")]
+    #[error("no quorum to expire the lease: {have} of the required {needed} voters agreed (lease set {set})")]
     NoMajority {
         /// The set.
         set: SetId,
@@ -202,10 +206,10 @@ pub enum Rejected {
         needed: usize,
     },
     /// There are two unretired lease sets (rule 15).
-    #[error("two lease sets are unretired; the older one must be retired first")]
+    #[error("the previous change of lease voters is still in progress")]
     TooManySets,
     /// The newest lease set is another one than expected, or cannot be retired.
-    #[error("lease set {given:?} is not what the state has (newest {newest:?})")]
+    #[error("the lease voters have changed (requested set {given:?}, newest {newest:?})")]
     SetMoved {
         /// The newest in the state.
         newest: Option<SetId>,
@@ -214,8 +218,8 @@ pub enum Rejected {
     },
     /// Nobody but a fence device knows whether its old owner still acts.
     #[error(
-        "package '{package}' waits until {node} is fenced; if you have made sure that {node} is off: `pkgctl fence \
-         confirm {node}`"
+        "package '{package}' is waiting until {node} is fenced; if you have verified that {node} is off, run `pkgctl \
+         fence confirm {node}`"
     )]
     AwaitsFencing {
         /// The package.
@@ -224,7 +228,7 @@ pub enum Rejected {
         node: String,
     },
     /// Nobody knows whether somebody acts for it under the cluster that this one went on from.
-    #[error("package '{package}' is given to nobody yet: {why}")]
+    #[error("package '{package}' cannot start yet: {why}")]
     AwaitsFormers {
         /// The package.
         package: PackageName,
@@ -232,17 +236,18 @@ pub enum Rejected {
         why: String,
     },
     /// Nobody went on alone.
-    #[error("this cluster did not go on from another one, or is whole again; nothing was changed")]
+    #[error("this cluster is not in standalone mode; nothing was changed")]
     NotAlone,
     /// Somebody may still act under the old cluster.
-    #[error("it cannot be said that the old cluster is gone: {why}. Nothing was changed")]
+    #[error("cannot end standalone mode: {why}. Nothing was changed")]
     FormersLeft {
         /// Who is not known to be off, and what to do.
         why: String,
     },
     /// A former member of that name may still act under the old cluster.
     #[error(
-        "{name} was a member of the cluster that this one went on from and is not known to be off there. Have it leave that (`pkgctl cluster leave` on it), say so by `pkgctl fence confirm {name}` here, then join it"
+        "{name} was a member of the old cluster and may still be active in it. Run `pkgctl cluster leave` on that \
+         node and `pkgctl fence confirm {name}` here, then join again"
     )]
     FormerNode {
         /// The name.
@@ -250,8 +255,8 @@ pub enum Rejected {
     },
     /// Packages wait until it is fenced.
     #[error(
-        "{node} must be fenced first: nobody gets {packages} before that; once it is off for certain: `pkgctl fence \
-         confirm {node}`, then remove it"
+        "{node} must be fenced first: {packages} cannot start until then; once you have verified that the node is \
+         off, run `pkgctl fence confirm {node}`, then remove it"
     )]
     FenceFirst {
         /// The node.
@@ -260,40 +265,37 @@ pub enum Rejected {
         packages: String,
     },
     /// There is nothing to confirm.
-    #[error("no package waits until {node} is fenced; nothing was changed")]
+    #[error("no package is waiting for {node} to be fenced; nothing was changed")]
     NobodyWaits {
         /// The node.
         node: NodeName,
     },
     /// There is nothing to fence it with.
-    #[error("{node} has no fence device; `pkgctl fence set {node} --agent …` gives it one")]
+    #[error("{node} has no fence device; configure one with `pkgctl fence set {node} --agent …`")]
     NoFenceDevice {
         /// The node.
         node: NodeName,
     },
     /// It lives.
-    #[error(
-        "{node} is up: it has a live session, and what runs there would be cut off. Move its packages away first, or add \
-         --force"
-    )]
+    #[error("{node} is up, and fencing would kill everything that runs on it; move its packages first, or add --force")]
     FenceLives {
         /// The node.
         node: NodeName,
     },
     /// Nobody got a certificate under that name.
-    #[error("no operator is called {name}; `pkgctl cluster clients` lists them")]
+    #[error("there is no operator named {name}; `pkgctl cluster clients` lists them")]
     NoSuchOperator {
         /// The name.
         name: ClientName,
     },
     /// Its certificates were made void, which is for good.
-    #[error("operator {name} was revoked, and a name is never given again; take another one, such as {name}-2")]
+    #[error("operator {name} was revoked, and names cannot be reused; choose another name, such as {name}-2")]
     OperatorRevoked {
         /// The name.
         name: ClientName,
     },
     /// A change of keys comes under the name of another one.
-    #[error("the name {request} was used for another request; nothing was changed: take a new one")]
+    #[error("request ID {request} was used for another request; nothing was changed. Use a new ID")]
     RequestNameTaken {
         /// The name.
         request: kv::RequestId,
@@ -305,6 +307,7 @@ pub enum Rejected {
 
 impl Rejected {
     /// Whether that is the sentence of a rejected join that another token could mend: what a member's refusal comes as.
+    /// Other releases compare these two messages too, so their wording must not change.
     pub fn is_of_token(sentence: &str) -> bool {
         [Self::TokenUnknown, Self::TokenExpired].iter().any(|rejected| rejected.to_string() == sentence)
     }
@@ -314,9 +317,11 @@ impl Rejected {
 fn token_moved(package: &PackageName, current: Token, given: Token) -> String {
     if current == given {
         return format!(
-            "nobody owns package '{package}' now (its last token was {current}), so nothing was changed under that token; \
-             whoever owns it next has another one. `pkgctl status {package}` shows why nobody does"
+            "package '{package}' has no owner (its last fencing token was {current}), so nothing was changed; the \
+             next owner gets a new token. `pkgctl status {package}` shows why it has no owner"
         );
     }
-    format!("package '{package}' has token {current}, not {given}: its ownership has moved on; nothing was changed")
+    format!(
+        "package '{package}' has fencing token {current}, not {given}: its ownership has changed; nothing was changed"
+    )
 }

@@ -14,7 +14,7 @@ use super::apply::clip;
 use super::event::Event;
 use super::fence::{FenceAction, Fencing};
 use super::state::{Cause, Cluster, DatagramKey, Node, State};
-use super::{ClusterId, LogIndex, NodeId, WallMillis};
+use super::{ClusterId, LogIndex, NodeId, WallMillis, wording};
 use crate::package::NodeName;
 
 /// How far the log of the new cluster begins beyond the end of the old one's as it is known here: more entries than the old
@@ -71,6 +71,8 @@ impl Standalone {
     }
 
     /// Whether everybody who might act for the old cluster is known to be off.
+    #[doc(hidden)]
+    #[deprecated(note = "use `wait().is_none()`")]
     pub fn is_confirmed(&self) -> bool {
         self.unlisted.is_some() && self.unconfirmed().next().is_none()
     }
@@ -80,21 +82,27 @@ impl Standalone {
         let names = self.unconfirmed_names();
         let nodes = (!names.is_empty()).then(|| {
             format!(
-                "packages may run under the old cluster on {names}: `pkgctl fence off NODE` where there is a device, or make \
-                 sure that the node is off and `pkgctl fence confirm NODE`"
+                "the old cluster may still run packages on {names}: run `pkgctl fence off NODE` if the node has a \
+                 fence device, or verify that it is off and run `pkgctl fence confirm NODE`"
             )
         });
         let others = self.unlisted.is_none().then(|| {
-            "machines that the old cluster may have taken in since: make sure that there are none, or that they are off, \
-             and `pkgctl fence confirm --unlisted`"
+            "other machines may have joined the old cluster: verify that there are none, or that they are off, and \
+             run `pkgctl fence confirm --unlisted`"
                 .to_owned()
         });
         let all: Vec<String> = nodes.into_iter().chain(others).collect();
-        (!all.is_empty()).then(|| format!("this node went on alone; {}", all.join("; and ")))
+        (!all.is_empty()).then(|| format!("this node was forced standalone; {}", all.join("; and ")))
     }
 }
 
 impl State {
+    #[doc(hidden)]
+    #[deprecated(note = "use `standalone_wait`")]
+    pub fn fallback_wait(&self) -> Option<String> {
+        self.standalone_wait()
+    }
+
     /// Why no package may be granted to anybody, because others may act for it under the old cluster.
     pub fn standalone_wait(&self) -> Option<String> {
         self.standalone.as_ref().and_then(Standalone::wait)
@@ -137,16 +145,16 @@ pub struct Alone {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAlone {
     /// It knows of no cluster.
-    #[error("this node's log does not hold its cluster yet; nothing was changed")]
+    #[error("this node has not received the cluster state yet; nothing was changed")]
     NoCluster,
     /// It is no voter.
     #[error(
-        "this node has no vote in the cluster: what it knows may be far behind, and nothing was promised to it; nothing was \
-         changed. Go on from a voter"
+        "this node is not a voter, so its state may be far out of date; nothing was changed. Run the command on a \
+         voter"
     )]
     NoVoter,
     /// There is nobody else.
-    #[error("this node is the only voter of its cluster: it needs nobody's consent, and nothing was changed")]
+    #[error("this node is the only voter of its cluster and has quorum on its own; nothing was changed")]
     OnlyVoter,
 }
 
@@ -209,12 +217,7 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
             |id: &NodeId| (*id, Fencing { ordered: Some(FenceAction::Off), since: wall, ..Fencing::default() });
         next.fencing = devices.map(ordered).collect();
     }
-    let why = format!(
-        "{} goes on alone as cluster {cluster}, by the word of {by}: it was one of {} voters of cluster {}",
-        node.name,
-        state.raft_voters.len(),
-        old.id
-    );
+    let why = wording::forced_standalone(state.level, &node.name, cluster, &by, state.raft_voters.len(), old.id);
     let known = |id: &NodeId| next.nodes.contains_key(id) || standalone.formers.contains_key(id);
     next.fence_devices.retain(|id, _| known(id));
     next.standalone = Some(standalone);
@@ -248,12 +251,7 @@ fn disown(next: &mut State, old: &State, wall: WallMillis) {
     for entry in next.packages.values_mut() {
         entry.report = None;
         if let Some(owner) = entry.owner.take() {
-            let why = format!(
-                "{} owned it under token {} when this node went on alone; what became of that under the old cluster is not \
-                 known here",
-                old.name_of(owner.node),
-                owner.token
-            );
+            let why = wording::owner_before_standalone(old.level, old.name_of(owner.node), owner.token);
             entry.unowned = Some(Cause { since: wall, why: clip(&why) });
         }
     }
@@ -272,3 +270,9 @@ impl ClusterId {
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{
+    Confirmation as Word, Standalone as Fallback, go_standalone as go_alone, may_go_standalone as may_go_alone,
+};

@@ -18,7 +18,9 @@ use super::operator::{ClientName, Operator};
 use super::reason::Reason;
 use super::retry::Failures;
 use super::standalone::Standalone;
-use super::{ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis};
+use super::{
+    ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis, wording,
+};
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 
 /// Removed nodes whose removal's entry is kept.
@@ -277,11 +279,14 @@ pub enum Watchdog {
 impl Watchdog {
     /// In a sentence, after the node's name.
     pub fn sentence(&self) -> String {
+        self.sentence_at(Level::PROGRAM)
+    }
+
+    /// The sentence as it is stored at `level`. Frozen for released levels: see `wording`.
+    pub(super) fn sentence_at(&self, level: Level) -> String {
         match self {
-            Watchdog::Armed { timeout } => {
-                format!("is reset by its watchdog when its keeper stands still for {timeout}")
-            }
-            Watchdog::Unusable { why } => format!("goes without its watchdog: {why}"),
+            Watchdog::Armed { timeout } => wording::watchdog_armed(level, timeout),
+            Watchdog::Unusable { why } => wording::watchdog_unusable(level, why),
             Watchdog::Starved { why } => format!("is being reset by its watchdog: {why}"),
         }
     }

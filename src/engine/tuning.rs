@@ -64,23 +64,20 @@ fn judge(profile: Profile, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Pro
             continue;
         };
         if seen.stall > stall {
-            against.push(format!(
-                "a core of {node} stood still for {}, and {} is the most that leaves room to spare",
-                seen.stall, stall
-            ));
+            against.push(format!("a CPU core of {node} stalled for {}; the safe limit is {}", seen.stall, stall));
         }
         if profile == Profile::Fast && !seen.fifo {
-            against.push(format!("{node} may not schedule its keeper in real time (CAP_SYS_NICE)"));
+            against.push(format!("{node} is not permitted to run its keeper with real-time priority (CAP_SYS_NICE)"));
         }
         if seen.answer > heartbeat {
             against.push(format!(
-                "other members answer {node} after {}, and heartbeats come every {heartbeat}",
+                "other members take {} to respond to {node}, but the heartbeat interval is {heartbeat}",
                 seen.answer
             ));
         }
         if seen.sync > election {
             against.push(format!(
-                "the disk of {node} takes {} to keep a write, and {election} is the most that leaves elections room to spare",
+                "the disk of {node} takes {} to sync a write; the safe limit for leader elections is {election}",
                 seen.sync
             ));
         }
@@ -109,7 +106,7 @@ mod tests {
         let busy = [node("n1", 4, true, 1, 3), node("n2", 300, false, 1, 2)];
         let said = advise(&busy);
         assert_eq!(said[0].against.len(), 2, "{said:?}");
-        assert!(said[0].against[0].contains("a core of n2 stood still for 300ms"), "{said:?}");
+        assert!(said[0].against[0].contains("a CPU core of n2 stalled for 300ms"), "{said:?}");
         let bearable: Vec<Profile> = said.iter().filter(|one| one.against.is_empty()).map(|one| one.profile).collect();
         assert_eq!(bearable, [Profile::Default, Profile::Vm, Profile::Wan]);
         let absent = [good[0].clone(), (NodeName::new("n2").unwrap(), None)];

@@ -195,7 +195,8 @@ fn owned(state: &State, entry: &PackageEntry, owner: &Ownership) -> Condition {
     if report.is_some_and(|r| r.phase == Phase::Held) {
         return (StateWord::Held, since, note());
     }
-    let first = dependencies::stops_first(state, entry).map(|name| format!("; '{name}', which needs it, stops first"));
+    let first =
+        dependencies::stops_first(state, entry).map(|name| format!("; the dependent package '{name}' stops first"));
     let first = first.unwrap_or_default();
     if let Some(switch) = &owner.moving_to {
         return (StateWord::Moving, since, format!("{}{first}", switch.why));
@@ -215,7 +216,7 @@ fn owned(state: &State, entry: &PackageEntry, owner: &Ownership) -> Condition {
         (Desired::Running, None, Some(Phase::Running)) => {
             let reason = match (unreached(state, entry, owner.node), name) {
                 (None, _) if worked_on.is_some() => worked_on.unwrap_or_default(),
-                (Some(why), Some(name)) => format!("clients get no answer on {name}: {why}"),
+                (Some(why), Some(name)) => format!("{name} cannot serve clients: {why}"),
                 (Some(_) | None, _) => owner.why.to_string(),
             };
             (StateWord::Running, since, reason)
@@ -264,7 +265,7 @@ fn unowned(state: &State, entry: &PackageEntry) -> Condition {
             (word, since.max(lost), nobody_left(entry))
         }
         Desired::Running if entry.last_token == Token(0) => {
-            (StateWord::Starting, since, "waiting for an eligible node with a live session".to_owned())
+            (StateWord::Starting, since, "waiting for an eligible node to come up".to_owned())
         }
         Desired::Running => (StateWord::FailingOver, since, unowned.map(|cause| cause.why.clone()).unwrap_or_default()),
     }
@@ -276,7 +277,7 @@ fn halted_reason(entry: &PackageEntry, halted: Option<&Cause>) -> String {
         Some(cause) => cause.why.clone(),
         None if never_run => format!("not run yet; `pkgctl run {}` starts it", entry.definition.name),
         // Stopped under a version that did not keep it.
-        None => "stopped everywhere; who did it and when was not kept".to_owned(),
+        None => "stopped everywhere; the user and time were not recorded".to_owned(),
     }
 }
 
@@ -295,7 +296,7 @@ fn nobody_left(entry: &PackageEntry) -> String {
     }
     let failed: Vec<String> =
         failed.into_iter().map(|(why, nodes)| format!("{} ({why})", nodes.join(" and "))).collect();
-    let again = if entry.is_tried_again() { "; tried again by itself, at least once a minute" } else { "" };
+    let again = if entry.is_tried_again() { "; retrying automatically, at least once a minute" } else { "" };
     format!("failed on {}{again}", failed.join(", "))
 }
 
@@ -336,7 +337,7 @@ fn node(state: &State, entry: &PackageEntry, name: &NodeName) -> NodeView {
     let failures = entry.failures.get(name).map_or(0, |failures| failures.count);
     let why = match id.and_then(|id| unreached(state, entry, id)) {
         _ if !eligible => why.join("; "),
-        Some(unreached) => format!("eligible, if no other is: {unreached}"),
+        Some(unreached) => format!("eligible only as a last resort: {unreached}"),
         None if failures > 0 => format!("eligible again; has failed {}", times(failures)),
         None => "eligible".to_owned(),
     };
@@ -362,7 +363,7 @@ fn eligibility_since(entry: &PackageEntry, name: &NodeName) -> Option<WallMillis
 fn not_permitted(entry: &PackageEntry, name: &NodeName) -> Option<String> {
     match entry.eligibility.get(name) {
         Some(Eligibility::Eligible) => None,
-        Some(Eligibility::NotRun) | None => Some("has not been told to run it".to_owned()),
+        Some(Eligibility::NotRun) | None => Some("has not been enabled with `pkgctl run`".to_owned()),
         Some(Eligibility::Withdrawn { by, .. }) => Some(format!("was stopped by {by}")),
         Some(Eligibility::Failed { reason, .. }) => Some(format!("failed: {reason}")),
     }
@@ -371,15 +372,15 @@ fn not_permitted(entry: &PackageEntry, name: &NodeName) -> Option<String> {
 /// Why a node can own nothing at all now, and since when where that is kept.
 fn absent(state: &State, name: &NodeName) -> Option<(&'static str, Option<WallMillis>)> {
     let Some(id) = state.node_named(name) else {
-        return Some(("is no member of the cluster: it was removed or has never joined", None));
+        return Some(("is not a member of the cluster: it was removed or has never joined", None));
     };
     let down = state.down.get(&id).copied();
     if state.leaving.contains(&id) {
         return Some(("is being removed from the cluster", down));
     }
     if let Some(ending) = state.session_of(id).and_then(|session| state.ending.get(&session)) {
-        return Some(("is about to end", Some(ending.since)));
+        return Some(("is shutting down", Some(ending.since)));
     }
     let lives = state.sessions.values().any(|session| session.node == id);
-    (!lives).then_some(("is down: its keeper has no session", down))
+    (!lives).then_some(("is down: its keeper holds no lease", down))
 }

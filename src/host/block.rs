@@ -152,6 +152,11 @@ pub fn loops_below(dir: &str) -> Vec<(String, String)> {
     backing.filter(|(_, file)| Path::new(file).starts_with(dir)).collect()
 }
 
+/// The system ID in the output of `lvm systemid`, if the node has one.
+pub fn lvm_system_id(output: &str) -> Option<&str> {
+    output.trim().strip_prefix("system ID:").map(str::trim).filter(|id| !id.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

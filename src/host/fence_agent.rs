@@ -83,7 +83,7 @@ async fn carry_out(agent: &str, command: Command, input: &str, within: Duration,
     let mut child = match spawn(agent, command).await {
         Ok(child) => child,
         Err(why) if why.kind() == ErrorKind::NotFound => return FenceSaid::Absent,
-        Err(why) => return FenceSaid::Failed { why: format!("{agent} cannot be run: {why}") },
+        Err(why) => return FenceSaid::Failed { why: format!("cannot run {agent}: {why}") },
     };
     // Nobody else gets its number while anything is left of its group, and numbers are not given again at once.
     let group = child.id().and_then(|pid| i32::try_from(pid).ok()).map(Pid::from_raw);
@@ -154,15 +154,17 @@ async fn attend(child: &mut Child, input: &str, within: Duration, keep: Keep) ->
         Ok(Ok(code)) => FenceSaid::Ran { code, output },
         Ok(Err(why)) => FenceSaid::Failed { why },
         Err(_elapsed) => {
-            let said = if output.is_empty() { String::new() } else { format!("; it had said: {output}") };
-            FenceSaid::Failed { why: format!("it had not ended after {}{said}", humantime::format_duration(within)) }
+            let said = if output.is_empty() { String::new() } else { format!("; output so far: {output}") };
+            FenceSaid::Failed {
+                why: format!("the command timed out after {}{said}", humantime::format_duration(within)),
+            }
         }
     }
 }
 
 async fn child_end(child: &mut Child) -> Result<i32, String> {
     let status = child.wait().await.map_err(|why| why.to_string())?;
-    status.code().ok_or_else(|| format!("it was killed ({status})"))
+    status.code().ok_or_else(|| format!("the command was killed ({status})"))
 }
 
 /// The values among an agent's options that nobody may see.
@@ -275,7 +277,7 @@ mod tests {
         let agent = script(dir.path(), "cd \"${0%/*}\"; echo waiting; sleep 600 & echo $! >child; wait");
         let said = run(&agent, "", Duration::from_millis(700), Keep::End).await;
         let FenceSaid::Failed { why } = said else { panic!("{said:?}") };
-        assert!(why.contains("not ended") && why.contains("waiting"), "{why}");
+        assert!(why.contains("timed out") && why.contains("waiting"), "{why}");
         let child: i32 = std::fs::read_to_string(dir.path().join("child")).unwrap().trim().parse().unwrap();
         let gone = || std::fs::read_to_string(format!("/proc/{child}/stat")).map_or(true, |s| s.contains(") Z"));
         for _ in 0..200 {

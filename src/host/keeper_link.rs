@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::{Places, Scheduling};
 use crate::engine::frame::{self, Frames};
-use crate::keeper::link::{KeeperEvent, KeeperLink};
-use crate::keeper::protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper, VERSION};
+use crate::keeper_protocol::link::{KeeperEvent, KeeperLink};
+use crate::keeper_protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper, VERSION};
 use crate::package::Millis;
 
 /// Pause between attempts to reach a keeper that is not there yet.
@@ -58,7 +58,7 @@ async fn keep_up(keeper: KeeperStart, orders: Receiver<ToKeeper>, events: Sender
                 starts.linked();
                 waits = None;
                 if let Err(why) = talk(stream, &orders, &events).await {
-                    tracing::warn!("the link to the keeper broke: {why}; it is being made again");
+                    tracing::warn!("lost the connection to the keeper: {why}; reconnecting");
                 }
                 if events.send(KeeperEvent::Detached).await.is_err() {
                     return;
@@ -91,8 +91,8 @@ pub async fn end_keeper(socket: &Path, why: String, within: Duration) {
     };
     match timeout(within, ending).await {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "no keeper to end"),
-        Err(_elapsed) => tracing::warn!("the keeper has not ended within {within:?}; it holds no lease. Restart it"),
+        Ok(Err(error)) => tracing::debug!(%error, "no keeper to stop"),
+        Err(_elapsed) => tracing::warn!("the keeper did not exit within {within:?} and holds no lease; restart it"),
     }
 }
 
@@ -138,8 +138,8 @@ impl<C: Started> Starts<C> {
         if let Some(child) = &mut self.child {
             match child.ended() {
                 Ok(None) => return,
-                Ok(Some(how)) => self.failed(&format!("the keeper ended with {how}; its log says why")),
-                Err(error) => self.failed(&format!("the keeper's end is not known: {error}")),
+                Ok(Some(how)) => self.failed(&format!("the keeper exited with {how}; see its log")),
+                Err(error) => self.failed(&format!("cannot get the keeper's exit status: {error}")),
             }
             self.child = None;
         }
@@ -149,7 +149,7 @@ impl<C: Started> Starts<C> {
         }
         match start() {
             Ok(child) => self.child = Some(child),
-            Err(error) => self.failed(&format!("the keeper cannot be started: {error}")),
+            Err(error) => self.failed(&format!("cannot start the keeper: {error}")),
         }
     }
 
@@ -158,8 +158,8 @@ impl<C: Started> Starts<C> {
         self.pause = (self.pause * 2).min(START_PAUSE_MAX);
         if self.is_news(why) {
             tracing::warn!(
-                "{why}; this node can own nothing until one runs. It is tried again and again, after pauses of up to \
-                 {START_PAUSE_MAX:?}, and this is not repeated"
+                "{why}; this node cannot own packages until a keeper is running. Retrying at intervals of up to \
+                 {START_PAUSE_MAX:?} without repeating this message"
             );
         }
     }

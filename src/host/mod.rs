@@ -1,27 +1,27 @@
-//! The operating system, and nowhere else.
+//! Wrappers around the Linux interfaces that the agent and the keeper use.
 //!
-//! - [`block`], [`mounts`]: block devices and what is mounted of them.
-//! - [`clock`]: the one place that reads clocks.
-//! - [`sched`]: real-time scheduling, locked memory, protection from the OOM killer, and their reset for programs.
-//! - [`process`]: processes held by descriptor, so that a number that was used again is never signalled.
-//! - `procfs`: facts about other processes. `containment`: whether the lease would end all processes of a resource.
+//! - [`block`], [`mounts`]: block devices and the mount table.
+//! - [`clock`]: reads the system clocks.
+//! - [`sched`]: real-time scheduling, memory locking and OOM protection, and resetting them for child programs.
+//! - [`process`]: pidfd handles, which prevent signalling a reused PID.
+//! - `procfs`: information about other processes.
+//! - `containment`: checks that lease expiry would kill all processes of a resource.
 //! - [`kill_timer`]: a kernel timer that kills its own process at an absolute time.
-//! - [`timed`]: a packet socket that a kernel timer takes away from its thread.
-//! - [`inherited`]: descriptors that outlast an exec.
-//! - [`own_files`]: files and directories made with their mode, and refused where others could change them.
-//! - [`packets`]: local sockets that keep message boundaries and carry descriptors and process ids.
-//! - [`shared_port`]: what a node says to who holds a port for it and for others.
-//! - [`keeper_link`]: the agent's link to its keeper, and starting one.
-//! - [`needs`]: whether a package finds here what it takes for granted.
-//! - [`users`]: users and groups by name or number.
-//! - [`netlink`]: links, addresses, nftables, sockets of an address.
-//! - [`pr`]: persistent reservations of block devices.
-//! - [`pressure`]: what processes here wait for.
-//! - [`systemd`]: what the service manager is told, without ever waiting for it. [`units`]: its services.
-//! - [`fence_agent`]: fence agents, bounded in time and output.
-//! - [`watchdog`]: the machine's watchdog device.
-//! - [`arp`], [`nd`]: probes and announcements of an address, as bytes.
-//! - [`tap`]: the packet socket that carries them.
+//! - [`timed`]: a packet socket that a kernel timer disables at a deadline.
+//! - [`inherited`]: file descriptors preserved across exec.
+//! - [`own_files`]: creates files and directories with safe permissions, and rejects those that other users could modify.
+//! - [`packets`]: Unix sockets that preserve message boundaries and pass file descriptors and PIDs.
+//! - [`shared_port`]: the protocol between a node and a process that listens on one port for several nodes.
+//! - [`keeper_link`]: connects the agent to its keeper, starting one if needed.
+//! - [`needs`]: checks a package's prerequisites on this node.
+//! - [`users`]: user and group lookup.
+//! - [`netlink`]: interfaces, addresses, nftables, and the sockets bound to an address.
+//! - [`pr`]: persistent reservations on block devices.
+//! - [`pressure`]: pressure stall information for CPU, I/O and memory.
+//! - [`systemd`]: non-blocking service notifications. [`units`]: control of systemd services.
+//! - [`fence_agent`]: runs fence agents with time and output limits.
+//! - [`watchdog`]: the watchdog device.
+//! - [`arp`], [`nd`]: encoding of address probes and announcements. [`tap`]: the packet socket that carries them.
 
 pub mod arp;
 pub mod block;

@@ -21,7 +21,7 @@ use super::users::UserError;
 use super::{block, mounts, units, users};
 use crate::blocking;
 use crate::engine::fence::call::FenceSaid;
-use crate::keeper::storage::lvm::system_id;
+use crate::host::block::lvm_system_id;
 use crate::package::kind::ocf::metadata;
 use crate::package::kind::{Verb, Verbs};
 use crate::package::{Advice, Examination, Finding, Millis, Need, OcfResource, Package, Thing, needs};
@@ -45,8 +45,8 @@ type Amiss = (String, String);
 pub async fn examine(package: &Package) -> Examination {
     let looks = needs(package).into_iter().map(|need| async move {
         let late = || {
-            let what = "this node cannot tell whether it is there: its answer takes too long".to_owned();
-            lacking(need.lacks(what, "look at the node: a device or a server behind it hangs".to_owned()))
+            let what = "the check of this requirement timed out".to_owned();
+            lacking(need.lacks(what, "check the node for an unresponsive device or server".to_owned()))
         };
         timeout(LOOK_WITHIN, look(&need)).await.unwrap_or_else(|_elapsed| late())
     });
@@ -147,13 +147,13 @@ fn first_line(path: &str) -> Result<(), Amiss> {
     let text = beginning(path, FIRST_LINE_MAX_BYTES);
     let Some(words) = text.split('\n').next().and_then(|line| line.strip_prefix("#!")) else { return Ok(()) };
     if words.ends_with('\r') {
-        let remedy = format!("`sed -i 's/\\r$//' {path}` on that node");
-        return Err((format!("{path} has the line ends of Windows, and cannot be run"), remedy));
+        let remedy = format!("run `sed -i 's/\\r$//' {path}` on that node");
+        return Err((format!("{path} has Windows line endings and cannot be run"), remedy));
     }
     match words.split_whitespace().next() {
         Some(interpreter) if !Path::new(interpreter).exists() => Err((
-            format!("{path} is to be run by {interpreter}, which is not there"),
-            "install that, or correct the script's first line".to_owned(),
+            format!("{path} needs the interpreter {interpreter}, which does not exist"),
+            "install the interpreter, or correct the script's first line".to_owned(),
         )),
         Some(_) | None => Ok(()),
     }
@@ -167,8 +167,8 @@ fn says_how_it_is(path: &str) -> Result<(), Amiss> {
         text.lines().map(str::trim_start).any(|line| line.starts_with(". ") || line.starts_with("source "));
     match text.contains("start)") && !text.contains("status") && !reads_others {
         true => Err((
-            format!("{path} has no `status`, which is asked whether it is up"),
-            "add `status)` to it: exit 0 while it is up, 1 while it is down".to_owned(),
+            format!("{path} has no `status` action, which pkgctl uses to check whether the service is running"),
+            "add a `status)` case that exits with 0 if the service is running and 1 if it is stopped".to_owned(),
         )),
         false => Ok(()),
     }
@@ -178,54 +178,56 @@ fn says_how_it_is(path: &str) -> Result<(), Amiss> {
 fn at_rest(thing: &Thing) -> Result<(), Amiss> {
     let amiss = |what: String, remedy: &str| Err((what, remedy.to_owned()));
     match thing {
-        Thing::Interface(name) if if_nametoindex(name.as_str()).is_err() => {
-            amiss(format!("there is no interface {name}"), "name one that `ip link` shows on every node of the list")
-        }
+        Thing::Interface(name) if if_nametoindex(name.as_str()).is_err() => amiss(
+            format!("there is no interface {name}"),
+            "specify an interface that `ip link` shows on every node of the package",
+        ),
         Thing::FreeAddress(address) => match interface_with(*address) {
             Some(interface) => Err((
-                format!("{address} is on {interface} already, and pkgctl did not put it there"),
+                format!("{address} is already on {interface}, and pkgctl did not add it"),
                 format!(
-                    "end what did (`systemctl disable --now keepalived`, say); a leftover goes by `ip address del` \
-                     (`ip address show to {address}` shows it)"
+                    "stop the service that added it (for example, `systemctl disable --now keepalived`), or remove a \
+                     leftover address with `ip address del` (see `ip address show to {address}`)"
                 ),
             )),
             None => Ok(()),
         },
         Thing::Executable(path) | Thing::Script(path) if !Path::new(path).exists() => {
-            amiss(format!("there is no {path}"), "install it there, or correct the path")
+            amiss(format!("{path} does not exist"), "install it on that node, or correct the path")
         }
         Thing::Executable(path) | Thing::Script(path) if Path::new(path).is_dir() => {
-            amiss(format!("{path} is a directory"), "name the file in it that is to be run")
+            amiss(format!("{path} is a directory"), "specify the path of an executable file")
         }
         Thing::Executable(path) | Thing::Script(path)
             if !Path::new(path).is_file() || access(path.as_str(), AccessFlags::X_OK).is_err() =>
         {
-            amiss(format!("{path} cannot be run"), "make it executable: `chmod +x`")
+            amiss(format!("{path} is not executable"), "make it executable: `chmod +x`")
         }
         Thing::User(user) => users::lookup(user).map(|_| ()).map_err(|error| match error {
             UserError::Unknown { user } => {
-                (format!("there is no user {user}"), "create it there, or change 'user'".to_owned())
+                (format!("there is no user {user}"), "create the user on that node, or change 'user'".to_owned())
             }
             UserError::Lookup { user, why } => {
-                (format!("user {user} cannot be looked up: {why}"), "check nsswitch.conf there".to_owned())
+                (format!("cannot look up user {user}: {why}"), "check nsswitch.conf on that node".to_owned())
             }
         }),
         Thing::Directory(path) if !Path::new(path).is_dir() => {
-            amiss(format!("there is no directory {path}"), "make it there, or correct the path")
+            amiss(format!("there is no directory {path}"), "create it on that node, or correct the path")
         }
         Thing::Device(path) => match std::fs::metadata(path) {
             Ok(about) if about.file_type().is_block_device() => Ok(()),
-            Ok(_) => amiss(format!("{path} is no block device"), "name one that `lsblk -p` shows"),
+            Ok(_) => amiss(format!("{path} is not a block device"), "specify a device that `lsblk -p` shows"),
             Err(error) => amiss(
-                format!("{path} is not there ({})", error.kind()),
-                "connect it to that node: `lsblk -p` and `ls -l /dev/disk/by-id` show what it has",
+                format!("cannot access {path} ({})", error.kind()),
+                "attach the device to that node; `lsblk -p` and `ls -l /dev/disk/by-id` list the available devices",
             ),
         },
         Thing::Unmounted(path) => match mounted(path) {
             Some(there) => Err((
-                format!("{} is mounted at {} already, and pkgctl did not mount it", there.source, there.point),
+                format!("{} is already mounted at {}, and pkgctl did not mount it", there.source, there.point),
                 format!(
-                    "`umount {}`, and take it out of /etc/fstab if it stands there: the package mounts itself",
+                    "run `umount {}` and remove any entry for it from /etc/fstab, because the package mounts the \
+                     filesystem",
                     there.point
                 ),
             )),
@@ -263,19 +265,22 @@ async fn volume_group(group: &str) -> Result<(), Amiss> {
     let lvm = async |arguments: &[&str]| {
         fence_agent::run_with("lvm", arguments, &BTreeMap::new(), LOOK_WITHIN, Keep::End).await
     };
-    let needs_id = "set system_id_source = \"uname\" in /etc/lvm/lvm.conf there".to_owned();
+    let needs_id = "set system_id_source = \"uname\" in /etc/lvm/lvm.conf on that node".to_owned();
     match lvm(&["systemid"]).await {
-        FenceSaid::Absent => return Err(("LVM is not installed".to_owned(), "install lvm2 there".to_owned())),
-        FenceSaid::Ran { code: 0, output } if system_id(&output).is_none() => {
-            return Err(("LVM has no system ID, by which nodes tell whose a group is".to_owned(), needs_id));
+        FenceSaid::Absent => return Err(("LVM is not installed".to_owned(), "install lvm2 on that node".to_owned())),
+        FenceSaid::Ran { code: 0, output } if lvm_system_id(&output).is_none() => {
+            return Err((
+                "LVM has no system ID, which it needs to record which node owns a volume group".to_owned(),
+                needs_id,
+            ));
         }
         FenceSaid::Ran { .. } | FenceSaid::Failed { .. } => {}
     }
     match lvm(&["vgs", "--foreign", "--noheadings", "-o", "vg_name", group]).await {
         FenceSaid::Ran { code: 0, .. } | FenceSaid::Absent => Ok(()),
         FenceSaid::Ran { output: why, .. } | FenceSaid::Failed { why } => Err((
-            format!("LVM finds no volume group {group}: {why}"),
-            "connect its devices to that node: `vgs --foreign` and `pvs` show what it has".to_owned(),
+            format!("LVM cannot find volume group {group}: {why}"),
+            "attach the group's devices to that node; `vgs --foreign` and `pvs` list what is available".to_owned(),
         )),
     }
 }
@@ -285,8 +290,8 @@ async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: boo
     let Some(path) = agent.command(Verb::Probe).into_iter().next() else { return Examination::default() };
     let file = path.clone();
     if let Ok(false) = blocking::run(&path, move || Path::new(&file).exists()).await {
-        let remedy = "install resource-agents there, or correct the name: `ls /usr/lib/ocf/resource.d/*`";
-        return lacking(need.lacks(format!("there is no agent {path}"), remedy.to_owned()));
+        let remedy = "install resource-agents on that node, or correct the name (see `ls /usr/lib/ocf/resource.d/*`)";
+        return lacking(need.lacks(format!("resource agent {path} does not exist"), remedy.to_owned()));
     }
     let within = Millis(u64::try_from(LOOK_WITHIN.as_millis()).unwrap_or(u64::MAX));
     let environment = agent.environment(need.resource.as_str(), Verb::Probe, within);
@@ -317,9 +322,14 @@ async fn validated(agent: &OcfResource, path: &str, environment: &BTreeMap<Strin
         FenceSaid::Ran { code: 0 | 3, .. } | FenceSaid::Absent => Ok(()),
         FenceSaid::Ran { code, output } => {
             let what = agent.trouble(Verb::Start, Some(code)).unwrap_or_default();
-            Err((format!("{} cannot run there: {what}: {output}", agent.agent), "mend what it names".to_owned()))
+            Err((
+                format!("{} cannot run on that node: {what}: {output}", agent.agent),
+                "fix the problem that the resource agent reports".to_owned(),
+            ))
         }
-        FenceSaid::Failed { why } => Err((format!("{}: {why}", agent.agent), "see why it hangs".to_owned())),
+        FenceSaid::Failed { why } => {
+            Err((format!("{}: {why}", agent.agent), "check why the resource agent does not complete".to_owned()))
+        }
     }
 }
 
@@ -376,8 +386,8 @@ mod tests {
         assert!(!dir.path().join("other.called").exists(), "it may take any word for a start");
 
         for (name, first, says) in [
-            ("windows", "#!/bin/sh\r", "line ends of Windows"),
-            ("lacking", "#! /no/such -x", "is to be run by /no/such"),
+            ("windows", "#!/bin/sh\r", "Windows line endings"),
+            ("lacking", "#! /no/such -x", "needs the interpreter /no/such"),
         ] {
             let found = examined(&script(name, &format!("{first}\n"))).await.findings;
             assert!(found.len() == 1 && found[0].what.contains(says), "{found:?}");

@@ -18,7 +18,7 @@ const PRIVATE_MODE: u32 = 0o600;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotOurs {
     /// Another user's, who could change it.
-    #[error("it belongs to user {owner} and this runs as user {me}: give it to user {me} (chown {me} {path})")]
+    #[error("it belongs to user {owner}, but pkgctl runs as user {me}; change the owner (chown {me} {path})")]
     Owner {
         /// What it is.
         path: String,
@@ -28,7 +28,7 @@ pub enum NotOurs {
         me: u32,
     },
     /// Others could change or read it.
-    #[error("its mode is {mode:04o}, so that others get at what is in it: chmod {wanted:04o} {path}")]
+    #[error("its mode is {mode:04o}, which gives other users access; run chmod {wanted:04o} {path}")]
     Exposed {
         /// What it is.
         path: String,
@@ -38,7 +38,7 @@ pub enum NotOurs {
         wanted: u32,
     },
     /// Something else has the name.
-    #[error("it is not a {wanted}: move it away")]
+    #[error("it is not a {wanted}; move or rename it")]
     Kind {
         /// What it should be.
         wanted: &'static str,
@@ -83,11 +83,11 @@ pub fn append(path: &Path) -> io::Result<File> {
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
     let opened = OpenOptions::new().append(true).create(true).mode(LOG_MODE).custom_flags(flags).open(path);
     let file = opened.map_err(|e| match e.raw_os_error() {
-        Some(libc::ELOOP | libc::ENXIO) => NotOurs::Kind { wanted: "plain file" }.into(),
+        Some(libc::ELOOP | libc::ENXIO) => NotOurs::Kind { wanted: "regular file" }.into(),
         _ => e,
     })?;
     if !file.metadata()?.is_file() {
-        return Err(NotOurs::Kind { wanted: "plain file" }.into());
+        return Err(NotOurs::Kind { wanted: "regular file" }.into());
     }
     // It is passed on to programs, which expect to wait for a full disk.
     fcntl(&file, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
@@ -174,16 +174,16 @@ mod tests {
         assert_eq!((fs::read_to_string(&name).unwrap().as_str(), mode(&name) & !LOG_MODE), ("one\ntwo\n", 0));
         fs::remove_file(&name).unwrap();
         symlink(&precious, &name).unwrap();
-        assert!(append(&name).unwrap_err().to_string().contains("not a plain file"));
+        assert!(append(&name).unwrap_err().to_string().contains("not a regular file"));
         assert_eq!(fs::read_to_string(&precious).unwrap(), "as it was");
         fs::remove_file(&name).unwrap();
         mkfifo(&name, Mode::S_IRWXU).unwrap();
         assert!(
-            append(&name).unwrap_err().to_string().contains("not a plain file"),
+            append(&name).unwrap_err().to_string().contains("not a regular file"),
             "and it did not wait for a reader"
         );
         let _reader = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&name).unwrap();
-        assert!(append(&name).unwrap_err().to_string().contains("not a plain file"));
+        assert!(append(&name).unwrap_err().to_string().contains("not a regular file"));
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub fn words() -> Option<String> {
         (percent >= NOTABLE).then(|| format!("for {what} {percent:.0} % of the time"))
     });
     let waits: Vec<String> = waits.collect();
-    (!waits.is_empty()).then(|| format!("processes here wait {}", waits.join(", ")))
+    (!waits.is_empty()).then(|| format!("processes on this node are waiting {}", waits.join(", ")))
 }
 
 /// The part of the last ten seconds in which some process waited.

@@ -261,3 +261,7 @@ fn close_range(first: i32, flags: libc::c_uint) -> Result<(), Errno> {
     // SAFETY: no arguments by reference; what is closed is the caller's word.
     Errno::result(unsafe { libc::syscall(libc::SYS_close_range, first, libc::c_uint::MAX, flags) }).map(drop)
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use ProcessExit as Ended;

@@ -102,9 +102,10 @@ fn without_priority(policy: i32) -> Result<(), Errno> {
 /// # Errors
 /// Says why it was not done.
 pub fn lock_memory() -> Result<(), String> {
-    let (soft, _) = getrlimit(Resource::RLIMIT_MEMLOCK).map_err(|e| format!("memory limit unknown: {}", e.desc()))?;
+    let (soft, _) = getrlimit(Resource::RLIMIT_MEMLOCK)
+        .map_err(|e| format!("cannot read the locked-memory limit: {}", e.desc()))?;
     if soft != RLIM_INFINITY {
-        return Err(format!("memory not locked: its limit is {} KiB, not unlimited", soft / 1024));
+        return Err(format!("memory not locked: RLIMIT_MEMLOCK is {} KiB, not unlimited", soft / 1024));
     }
     let on_fault = MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT);
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault)

@@ -61,7 +61,7 @@ impl Systemd {
         match Self::at(socket.as_deref(), patience) {
             Ok(systemd) => systemd,
             Err(why) => {
-                tracing::warn!("systemd cannot be told anything: {why}; it may take this process for dead");
+                tracing::warn!("cannot notify systemd: {why}; systemd may consider this process failed");
                 Self::default()
             }
         }
@@ -118,7 +118,7 @@ impl Systemd {
         match line.send_to_addr(text.as_bytes(), address) {
             Ok(_) => words.told(pet, now),
             Err(why) => {
-                tracing::debug!("systemd was not told: {why}");
+                tracing::debug!("cannot notify systemd: {why}");
                 words.retry_at = Some(now + RETRY);
             }
         }

@@ -10,7 +10,7 @@ use crate::resource::Credentials;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UserError {
     /// Nobody of that name or number.
-    #[error("there is no user \"{user}\" on this node; nothing was started. Create it here, or change `user`")]
+    #[error("there is no user \"{user}\" on this node; nothing was started. Create the user, or change `user`")]
     Unknown {
         /// As written in the package.
         user: String,

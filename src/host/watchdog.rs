@@ -27,7 +27,7 @@ const CARD_RESET: c_int = 0x20;
 #[derive(Debug, thiserror::Error)]
 pub enum WatchdogError {
     /// It cannot be opened.
-    #[error("the watchdog {} cannot be opened: {why}. {}", path.display(), advice(why))]
+    #[error("cannot open the watchdog {}: {why}. {}", path.display(), advice(why))]
     Open {
         /// The device.
         path: PathBuf,
@@ -35,7 +35,7 @@ pub enum WatchdogError {
         why: io::Error,
     },
     /// It is something else.
-    #[error("{} is no watchdog: {}", path.display(), why.desc())]
+    #[error("{} is not a watchdog device: {}", path.display(), why.desc())]
     NoWatchdog {
         /// The device.
         path: PathBuf,
@@ -44,7 +44,8 @@ pub enum WatchdogError {
     },
     /// Its driver bears too little.
     #[error(
-        "the watchdog {} bears {took} at most, and less than {TIMEOUT_MIN} would reset healthy machines; it is not used",
+        "cannot use the watchdog {}: its maximum timeout is {took}, and a timeout below {TIMEOUT_MIN} would reset \
+         healthy machines",
         path.display()
     )]
     TooShort {
@@ -58,10 +59,10 @@ pub enum WatchdogError {
 fn advice(why: &io::Error) -> &'static str {
     match Errno::from_raw(why.raw_os_error().unwrap_or_default()) {
         Errno::ENOENT | Errno::ENODEV | Errno::ENXIO => {
-            "Load its driver's module; softdog serves machines that have none of their own"
+            "Load the watchdog's kernel module, or softdog if the machine has no hardware watchdog"
         }
-        Errno::EBUSY => "Another process has it: systemd (RuntimeWatchdogSec=), a watchdog daemon, or sbd",
-        _ => "See what `wdctl` says of it",
+        Errno::EBUSY => "Another process is using it: systemd (RuntimeWatchdogSec=), a watchdog daemon, or sbd",
+        _ => "Inspect the device with `wdctl`",
     }
 }
 
@@ -278,7 +279,7 @@ mod tests {
     fn a_driver_that_bears_too_little_is_stopped_and_not_used() {
         let fake = Fake::new(1, None);
         let why = begin(&fake, 10_000).unwrap_err().to_string();
-        assert!(why.contains("bears 1s at most"), "{why}");
+        assert!(why.contains("maximum timeout is 1s"), "{why}");
         assert_eq!(*fake.written.borrow(), MAGIC_CLOSE);
     }
 
@@ -290,7 +291,7 @@ mod tests {
         let file = dir.path().join("file");
         std::fs::write(&file, "precious").unwrap();
         let wrong = Dog::open(&file, Millis(10_000)).unwrap_err().to_string();
-        assert!(wrong.contains("is no watchdog"), "{wrong}");
+        assert!(wrong.contains("is not a watchdog"), "{wrong}");
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "precious");
     }
 }

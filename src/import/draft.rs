@@ -104,7 +104,7 @@ impl Part {
         match device.filter(|device| !device.is_empty()) {
             Some(device) => part.with("device", device),
             None => {
-                part.with("device", "").remedy("device", "name the interface here, or import again with --device IF")
+                part.with("device", "").remedy("device", "set the interface here, or import again with --device IF")
             }
         }
     }
@@ -219,16 +219,16 @@ impl Imported {
 
     /// Two machines keep no majority when one of them is lost, whatever they ran before.
     pub(super) fn two_machines(&mut self, at: (&str, usize)) {
-        let why = "a cluster of two survives the loss of neither: add a third machine, which may be small and only vote \
-                   (`pkgctl cluster join TOKEN --witness` there)";
+        let why = "a two-node cluster loses quorum when either node fails: add a third machine, which can be a small \
+             witness (run `pkgctl cluster join TOKEN --witness` on it)";
         self.note(at, ImportOutcome::Differs, "two machines", why);
     }
 
     /// Notes a line that begins with a word that is not understood.
     pub(super) fn unknown(&mut self, at: (&str, usize), words: &[String], known: &[&str]) {
         let why = match words.first().and_then(|word| nearest(word, known)) {
-            Some(near) => format!("no such word: did you mean '{near}'? Correct it, and import it again"),
-            None => "pkgctl has nothing like it".to_owned(),
+            Some(near) => format!("unknown keyword: did you mean '{near}'? Correct it and import again"),
+            None => "pkgctl has no equivalent".to_owned(),
         };
         self.note(at, ImportOutcome::LeftOut, &words.join(" "), why);
     }

@@ -1,7 +1,7 @@
-//! What another failover manager was told, as package files: `pkgctl import`. Pure: texts in, texts out, and nothing is started.
+//! Translates keepalived, Pacemaker and Serviceguard configurations into package files for `pkgctl import`. Does no I/O.
 //!
-//! - `draft`: a package file in the making, and what was not carried over into it.
-//! - `keepalived`, `pacemaker`, `serviceguard`: what is read.
+//! - `draft`: the package file being built, and notes on settings that were not translated.
+//! - `keepalived`, `pacemaker`, `serviceguard`: one translator per source format.
 
 mod command;
 mod draft;
@@ -23,7 +23,7 @@ pub struct Source {
 
 /// What no file of another manager says.
 #[derive(Clone, Debug, Default)]
-pub struct Wishes {
+pub struct ImportOptions {
     /// What the nodes are called here: those of keepalived's files in their order, then further ones.
     pub nodes: Vec<NodeName>,
     /// The interface of addresses for which none is named.
@@ -43,12 +43,12 @@ enum Format {
 pub enum Unread {
     /// It is nobody's that is known.
     #[error(
-        "'{0}' is neither keepalived.conf, nor Pacemaker's CIB (cibadmin --query, or pcs cluster cib), nor a package file of \
-         Serviceguard's (cmgetconf -p); nothing was written"
+        "'{0}' is not a keepalived.conf, a Pacemaker CIB (cibadmin --query, or pcs cluster cib) or a Serviceguard \
+         package file (cmgetconf -p); nothing was written"
     )]
     Unknown(String),
     /// They are of several managers.
-    #[error("'{0}' and '{1}' are of different managers: import them one after the other. Nothing was written")]
+    #[error("'{0}' and '{1}' come from different cluster managers: import them separately. Nothing was written")]
     Mixed(String, String),
     /// It is broken.
     #[error("{file}:{line}: {what}; nothing was written")]
@@ -66,7 +66,7 @@ pub enum Unread {
 ///
 /// # Errors
 /// When a file is nobody's that is known, or broken.
-pub fn import(sources: &[Source], wishes: &Wishes) -> Result<Imported, Unread> {
+pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
     let mut first: Option<(&Source, Format)> = None;
     for source in sources {
         let format = format_of(&source.text).ok_or_else(|| Unread::Unknown(source.name.clone()))?;
@@ -103,3 +103,7 @@ fn format_of(text: &str) -> Option<Format> {
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated]
+pub use ImportOptions as Wishes;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::command::words;
 use super::draft::{Draft, ImportOutcome, Imported, Made, Part, name_of};
-use super::{Source, Wishes};
+use super::{ImportOptions, Source};
 use crate::package::Millis;
 use crate::package::kind::program::RESTARTS_MAX;
 use crate::package::parse::ALL_NODES;
@@ -44,7 +44,7 @@ const OURS: &[&str] = &[
     "vgchange_cmd",
 ];
 
-pub fn import(sources: &[Source], wishes: &Wishes) -> Imported {
+pub fn import(sources: &[Source], wishes: &ImportOptions) -> Imported {
     let mut imported = Imported::default();
     for source in sources {
         let mut package: Vec<Line> = Vec::new();
@@ -82,7 +82,7 @@ fn lines(text: &str) -> Vec<Line> {
     lines
 }
 
-fn read(file: &str, lines: &[Line], wishes: &Wishes, imported: &mut Imported) {
+fn read(file: &str, lines: &[Line], wishes: &ImportOptions, imported: &mut Imported) {
     let first = |name: &str| lines.iter().find(|line| line.name == name).map(|line| line.value.as_str());
     let mut made = Made { description: first("package_description").unwrap_or_default().to_owned(), ..Made::default() };
     made.nodes = nodes(lines, wishes);
@@ -116,7 +116,8 @@ fn read(file: &str, lines: &[Line], wishes: &Wishes, imported: &mut Imported) {
                 addresses.begin(line, address(file, line, subnet, wishes, imported));
             }
             ("external_script", _) => {
-                let why = "here it is also called with `status`, which Serviceguard never asks: let it end with 0 for up, 3 for down";
+                let why = "unlike Serviceguard, pkgctl also calls the script with `status`: make it exit with 0 for up and \
+                     3 for down";
                 imported.note(at, ImportOutcome::ToFillIn, &format!("external_script {value}"), why);
                 scripts.begin(line, Part::new("script", "script").with("script", value));
             }
@@ -182,7 +183,7 @@ fn dependency(lines: &[Line], condition: &Line) -> Option<(&'static str, String)
     Some((key, name_of(package.trim())))
 }
 
-fn nodes(lines: &[Line], wishes: &Wishes) -> Vec<String> {
+fn nodes(lines: &[Line], wishes: &ImportOptions) -> Vec<String> {
     if !wishes.nodes.is_empty() {
         return wishes.nodes.iter().map(ToString::to_string).collect();
     }
@@ -191,26 +192,31 @@ fn nodes(lines: &[Line], wishes: &Wishes) -> Vec<String> {
     if nodes.is_empty() { vec![ALL_NODES.to_owned()] } else { nodes }
 }
 
-fn address(file: &str, line: &Line, subnet: &str, wishes: &Wishes, imported: &mut Imported) -> Part {
+fn address(file: &str, line: &Line, subnet: &str, wishes: &ImportOptions, imported: &mut Imported) -> Part {
     let length = prefix(subnet, &line.value);
     if !subnet.contains('/') {
-        let why = format!("its subnet says no length: /{length} is a guess by its zeros, see `ip address`");
+        let why = format!(
+            "the subnet has no prefix length: /{length} was guessed from its trailing zeros; check it with `ip \
+             address`"
+        );
         imported.note((file, line.number), ImportOutcome::Differs, &format!("{} {}", line.name, line.value), why);
     }
     Part::ip("ip", format!("{}/{length}", line.value), wishes.device.clone())
 }
 
 /// A control script of packages from before there were modules.
-const CONTROL_SCRIPT: &str = "a control script calls Serviceguard's own commands (cmrunserv, cmmodnet), which are not here. Write what it \
-                              does as resources: VG as volume_group, LV and FS as filesystem, IP and SUBNET as ip, SERVICE_CMD as \
-                              program, and what customer_defined_run_cmds does as a script";
+const CONTROL_SCRIPT: &str = "a control script calls Serviceguard commands (cmrunserv, cmmodnet) that pkgctl does not provide. Rewrite it as \
+     resources: VG as volume_group, LV and FS as filesystem, IP and SUBNET as ip, SERVICE_CMD as program, and \
+     customer_defined_run_cmds as script";
 
 /// Whether it says what a service runs; else the control script does, and the service is told with what is known of it.
 fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Imported) -> bool {
     let has = part.keys.iter().any(|(key, _)| *key == "command");
     if !has {
         let times: String = part.keys.iter().map(|(key, value)| format!(", with {key} = {value}")).collect();
-        let why = format!("write a program of that name{times}: SERVICE_CMD of the control script says what it runs");
+        let why = format!(
+            "add a program resource of that name{times}: take its command from SERVICE_CMD in the control script"
+        );
         imported.note((file, line.number), ImportOutcome::ToFillIn, &format!("service_name {}", line.value), why);
     }
     has
@@ -221,13 +227,13 @@ fn whole_package(file: &str, line: &Line, key: &'static str, scripts: &mut [(&Li
     let (at, what) = ((file, line.number), format!("{} {}", line.name, line.value));
     match seconds(&line.value) {
         Some(_) if scripts.is_empty() => {
-            let why = format!("each resource has a time of its own here: give `{key}` to those that take long");
+            let why = format!("pkgctl has a timeout per resource: set `{key}` on slow resources");
             imported.note(at, ImportOutcome::LeftOut, &what, why);
         }
         Some(time) => scripts.iter_mut().for_each(|(_, script)| script.keys.push((key, time.as_str().into()))),
         None if scripts.is_empty() => {}
         None => {
-            let why = format!("a script that takes longer than 60 s is ended here: give it a longer `{key}` if it may");
+            let why = format!("pkgctl kills a script after 60 s: set a longer `{key}` if it needs more time");
             imported.note(at, ImportOutcome::Differs, &what, why);
         }
     }
@@ -260,7 +266,12 @@ impl<'l> Records<'l> {
     fn finished(self, file: &str, imported: &mut Imported) -> Vec<Part> {
         for (line, ..) in &self.early {
             let what = format!("{} {}", line.name, line.value);
-            imported.note((file, line.number), ImportOutcome::LeftOut, &what, "it belongs to nothing in this file");
+            imported.note(
+                (file, line.number),
+                ImportOutcome::LeftOut,
+                &what,
+                "no resource in this file uses this setting",
+            );
         }
         self.parts.into_iter().map(|(_, part)| part).collect()
     }
@@ -269,28 +280,39 @@ impl<'l> Records<'l> {
 fn why(name: &str) -> &'static str {
     match name {
         "service_fail_fast_enabled" | "node_fail_fast_enabled" => {
-            "no node is reset for a package: what fails is restarted, then the package moves, and what is left of it is killed"
+            "a package failure does not reset the node: pkgctl restarts the resource, then fails the package over \
+             and kills its remaining processes"
         }
-        "auto_run" => "a package that runs moves by itself, and starts with the cluster: `pkgctl halt` keeps it down",
+        "auto_run" => {
+            "a running package fails over automatically and starts with the cluster: `pkgctl halt` keeps it down"
+        }
         "monitored_subnet" => {
-            "only the interface of an address is watched: have a check ask what is behind this subnet"
+            "pkgctl monitors only the interface that carries the address: add a health check that probes a host on \
+             this subnet"
         }
         "ip_subnet_node" => {
-            "an address may be on every node of the package: leave out of `nodes` who has no such subnet"
+            "an address can run on any node of the package: remove nodes without this subnet from `nodes`"
         }
-        "fs_server" => "it is mounted from a server: a filesystem needs a block device. Mount it at boot on every node",
-        "failback_policy" => "with placement = \"fewest\" no node is home; `pkgctl move` moves it",
-        "failover_policy" => "`placement` says which node of the list gets it",
-        "package_type" => "a multi-node package is a resource with on = \"every-node\", or a service enabled at boot",
-        "external_pre_script" => "make it a script resource above what it is needed for",
-        "halt_script" => "a script resource stops by the script that starts it: let that one know `stop`",
-        "dependency_condition" => "`after`, `with` and `apart_from` say which packages go together here",
-        "priority" => "there the lower number comes first, here the higher: write it as `priority`, -1000 to 1000",
+        "fs_server" => {
+            "network mounts are not supported: a filesystem resource needs a block device. Mount it at boot on every \
+             node"
+        }
+        "failback_policy" => {
+            "with placement = \"fewest\" there is no preferred node to fail back to; use `pkgctl move`"
+        }
+        "failover_policy" => "use `placement` to control which of the listed nodes is chosen",
+        "package_type" => {
+            "replace a multi-node package by a resource with on = \"every-node\", or by a service enabled at boot"
+        }
+        "external_pre_script" => "add it as a script resource above the resources that need it",
+        "halt_script" => "a script resource uses one script to start and stop: make the start script handle `stop`",
+        "dependency_condition" => "use the placement constraints `after`, `with` and `apart_from`",
+        "priority" => "in Serviceguard the lower number wins, in pkgctl the higher: set `priority` (-1000 to 1000)",
         name if name.starts_with("vxvm") || name.starts_with("cvm") => {
-            "VxVM's groups are not known here: a script can import them"
+            "VxVM disk groups are not supported: import them in a script resource"
         }
-        name if name.starts_with("pev_") => "environment = { … } of a program has such values",
-        _ => "pkgctl has nothing like it",
+        name if name.starts_with("pev_") => "set these variables with environment = { … } in a program resource",
+        _ => "pkgctl has no equivalent",
     }
 }
 

@@ -1,16 +1,17 @@
-//! The keeper: a node's hands, small and dull. It renews the node's lease, answers as voter, runs programs, guards
-//! addresses and enforces deadlines; and the leash, one per resource that runs code.
+//! The keeper: the per-node process that enforces the lease. It renews this node's lease, votes on the leases of other
+//! nodes, and runs programs, floating addresses and storage on the agent's behalf. It arms deadlines in the kernel, so that
+//! programs are killed and addresses blocked before the lease expires, even if the keeper itself stalls.
 //!
-//! - [`core`]: every decision of the keeper, pure.
-//! - [`daemon`]: the process around it.
-//! - [`leash`]: what ends a program with its lease, whatever happens to this process.
-//! - [`fork_server`]: starts leashes, and holds the deadline that they share.
-//! - [`guard`]: the bookkeeping of lease elements in the kernel, pure.
-//! - [`ip`]: the address worker: takes floating addresses over, guards them, gives them up.
-//! - [`storage`]: takes LUNs and mounts filesystems, each in a process of its own.
-//! - [`unit`]: services of systemd under the lease.
-//! - [`link`]: the agent's end of its link to the keeper.
-//! - `protocol`: what agent and keeper say to each other on `<run>/keeper.sock`.
+//! - [`core`]: all keeper decisions, as a state machine without I/O.
+//! - [`daemon`]: the event loop and I/O around the core.
+//! - [`leash`]: the process, one per resource that runs code, that kills the resource when the lease expires.
+//! - [`fork_server`]: the leash launcher, which starts leashes and holds their shared deadline.
+//! - [`guard`]: computes the timeouts of the nftables elements that keep floating addresses reachable, without I/O.
+//! - [`ip`]: the worker that adds, guards and removes floating addresses.
+//! - [`storage`]: reserves LUNs, activates volume groups and mounts filesystems in helper processes.
+//! - [`mod@unit`]: binds systemd services to the lease.
+//!
+//! The messages exchanged with the agent are defined in `keeper_protocol`.
 
 pub mod core;
 pub mod daemon;
@@ -18,7 +19,9 @@ pub mod fork_server;
 pub mod guard;
 pub mod ip;
 pub mod leash;
-pub mod link;
-pub mod protocol;
 pub mod storage;
 pub mod unit;
+
+#[doc(hidden)]
+#[deprecated]
+pub use crate::keeper_protocol::{self as protocol, link};

@@ -78,12 +78,15 @@ impl Pen {
     /// Begins a life in the map at `path`.
     pub(super) fn begin(path: &Path, node: &str, token: u64) -> Result<Self> {
         if node.len() > MAX_NAME_BYTES {
-            return Err(Error::new(ErrorKind::InvalidInput, format!("a name of more than {MAX_NAME_BYTES} bytes")));
+            return Err(Error::new(
+                ErrorKind::InvalidInput,
+                format!("the node name is longer than {MAX_NAME_BYTES} bytes"),
+            ));
         }
         let map = Map::open(path)?;
         let index = usize::try_from(map.word(1).fetch_add(1, Ordering::AcqRel)).unwrap_or(MAX_LIVES);
         if index >= MAX_LIVES {
-            return Err(Error::other(format!("the map is full: it has recorded {MAX_LIVES} starts")));
+            return Err(Error::other(format!("the heartbeat map is full: it has recorded {MAX_LIVES} starts")));
         }
         let base = PAGE + index * LIFE;
         map.word(base + TOKEN).store(token, Ordering::Relaxed);
@@ -124,12 +127,12 @@ impl Map {
     fn open(path: &Path) -> Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         if file.metadata()?.len() != (WORDS * 8) as u64 {
-            return Err(Error::new(ErrorKind::InvalidData, "not a map of beats of this version"));
+            return Err(Error::new(ErrorKind::InvalidData, "not a heartbeat map of this version"));
         }
         let map = Self::of(&file)?;
         match map.word(0).load(Ordering::Acquire) {
             MAGIC => Ok(map),
-            _ => Err(Error::new(ErrorKind::InvalidData, "not a map of beats of this version")),
+            _ => Err(Error::new(ErrorKind::InvalidData, "not a heartbeat map of this version")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The switch of a lab: one bridge in the bed's network namespace, a port per node.
+//! The switch of a lab: one bridge in the testbed's network namespace, a port per node.
 
 use std::io::{Error, Result};
 

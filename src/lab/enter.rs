@@ -24,7 +24,7 @@ pub fn main(args: &[String]) -> ExitCode {
     match enter(pid).and_then(|()| run(program, arguments)) {
         Ok(code) => ExitCode::from(code),
         Err(e) => {
-            eprintln!("lab-enter: {program} was not run in the node of pid {pid}: {e}");
+            eprintln!("lab-enter: cannot run {program} in the node with pid {pid}: {e}");
             ExitCode::from(NOT_RUN)
         }
     }

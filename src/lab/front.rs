@@ -1,4 +1,4 @@
-//! [`Lab`]: the front of a lab, for tests and the demo. It orders; the bed, a process of its own, does.
+//! [`Lab`]: the front of a lab, for tests and the demo. It orders; the testbed, a process of its own, does.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -16,29 +16,29 @@ use tempfile::TempDir;
 use thiserror::Error;
 
 use super::moment::Moment;
-use super::order::{BedNode, BedResponse, BedSpec, Cable, Direction, Order, receive, send};
+use super::order::{Cable, Direction, Order, TestbedNode, TestbedResponse, TestbedSpec, receive, send};
 use super::process::Handle;
 use super::spec::{self, CLIENT, LabNode, LabSpec, MAX_NODES};
 use super::{beats, process};
 
 /// How long to wait for another lab on this machine to end.
 const LOCK_LIMIT: Duration = Duration::from_secs(1800);
-/// How long the bed may take for one order, or to end.
-const BED_LIMIT: Duration = Duration::from_secs(60);
+/// How long the testbed may take for one order, or to end.
+const TESTBED_LIMIT: Duration = Duration::from_secs(60);
 
 /// Why the lab did not do what was asked.
 #[derive(Debug, Error)]
 pub enum LabError {
     /// The machine does not allow a lab to this user: a reason to skip a test, not to fail it.
-    #[error("no lab can be built here: {reason}")]
+    #[error("cannot create a lab on this machine: {reason}")]
     NotPermitted { reason: String },
-    #[error("another lab has been on this machine for half an hour ({holder}); end it, then try again")]
+    #[error("another lab has been running on this machine for half an hour ({holder}); stop it, then try again")]
     Busy { holder: String },
     #[error("the lab has no running node {node}; power it on first")]
     NotRunning { node: String },
-    #[error("{reason}; the lab still stands")]
+    #[error("{reason}; the lab is still running")]
     Refused { reason: String },
-    #[error("in {node}, {what} had not ended after {limit:?} and was killed; it printed: {printed}")]
+    #[error("on {node}, {what} timed out after {limit:?} and was killed; it printed: {printed}")]
     TimedOut { node: String, what: String, limit: Duration, printed: String },
     #[error("the lab cannot {what}: {source}")]
     Io { what: &'static str, source: Error },
@@ -53,20 +53,20 @@ type CommandOf = Box<dyn Fn(&LabNode) -> Vec<String> + Send + Sync>;
 
 /// A cluster of nodes and a client in namespaces on this machine. Dropping it takes everything down and leaves nothing.
 ///
-/// All methods may be called from any thread; those that order something of the bed take turns.
+/// All methods may be called from any thread; those that order something of the testbed take turns.
 pub struct Lab {
-    bed: Mutex<Bed>,
+    testbed: Mutex<Testbed>,
     places: BTreeMap<String, LabNode>,
     command: CommandOf,
     inits: Mutex<BTreeMap<String, i32>>,
     privileged: bool,
     realtime: bool,
-    // Removed after the bed has ended, in this order of declaration.
+    // Removed after the testbed has ended, in this order of declaration.
     scratch: TempDir,
     shared: TempDir,
 }
 
-struct Bed {
+struct Testbed {
     process: Child,
     orders: Option<BufReader<UnixStream>>,
 }
@@ -79,13 +79,13 @@ impl Lab {
         let scratch = directory(&std::env::temp_dir())?;
         let shared = directory(Path::new("/dev/shm")).or_else(|_| directory(scratch.path()))?;
         let beats = shared.path().join("beats");
-        beats::create(&beats).map_err(io("make its map of beats"))?;
+        beats::create(&beats).map_err(io("create its heartbeat map"))?;
         let places = places(&spec, scratch.path(), &beats)?;
-        let bed_spec = bed_spec(&spec, &places, vec![scratch.path().into(), shared.path().into()]);
-        let mut bed = Bed::start(&spec.binary, &bed_spec)?;
-        let (privileged, realtime) = bed.ready()?;
+        let testbed_spec = testbed_spec(&spec, &places, vec![scratch.path().into(), shared.path().into()]);
+        let mut testbed = Testbed::start(&spec.binary, &testbed_spec)?;
+        let (privileged, realtime) = testbed.ready()?;
         let lab = Self {
-            bed: Mutex::new(bed),
+            testbed: Mutex::new(testbed),
             places,
             command: spec.command,
             inits: Mutex::default(),
@@ -135,7 +135,7 @@ impl Lab {
 
     /// The lives of all demo programs so far.
     pub fn lives(&self) -> Result<Vec<beats::Life>, LabError> {
-        beats::read_lives(&self.place(CLIENT).beats).map_err(io("read the map of beats"))
+        beats::read_lives(&self.place(CLIENT).beats).map_err(io("read the heartbeat map"))
     }
 
     /// Makes new namespaces over the node's disk and starts its command there.
@@ -154,7 +154,7 @@ impl Lab {
         let (at, _) = self.order(&Order::PowerOff { node: node.to_owned() })?;
         self.inits().remove(node);
         match std::fs::remove_dir_all(self.place(node).disk.join("run")) {
-            Err(e) if e.kind() != ErrorKind::NotFound => Err(io("empty a node's memory")(e)),
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(io("clear a node's runtime directory")(e)),
             Ok(()) | Err(_) => Ok(at),
         }
     }
@@ -177,7 +177,7 @@ impl Lab {
     /// Makes another map of beats, for programs whose lives are to be told apart from all others'.
     pub fn beats_for(&self, name: &str) -> Result<PathBuf, LabError> {
         let path = self.shared.path().join(format!("beats-{name}"));
-        beats::create(&path).map_err(io("make a map of beats"))?;
+        beats::create(&path).map_err(io("create a heartbeat map"))?;
         Ok(path)
     }
 
@@ -202,7 +202,7 @@ impl Lab {
     /// Runs a command inside the node to its end, at most for `limit`.
     pub fn run_in(&self, node: &str, argv: &[&str], limit: Duration) -> Result<Output, LabError> {
         // Files, not pipes: a daemon that the command leaves behind may hold its outputs open for ever.
-        let open = || tempfile::tempfile_in(self.scratch()).map_err(io("make a file for a command's output"));
+        let open = || tempfile::tempfile_in(self.scratch()).map_err(io("create a file for a command's output"));
         let (out, err) = (open()?, open()?);
         let mut command = self.command_in(node, argv)?;
         let clone = |file: &fs::File| file.try_clone().map_err(io("share a command's output"));
@@ -235,27 +235,29 @@ impl Lab {
     }
 
     fn order(&self, order: &Order) -> Result<(Moment, Option<i32>), LabError> {
-        let mut bed = self.bed.lock().unwrap_or_else(PoisonError::into_inner);
-        match bed.ask(order)? {
-            BedResponse::Done { at, pid } => Ok((at, pid)),
-            BedResponse::Failed { reason } | BedResponse::NotPermitted { reason } => Err(LabError::Refused { reason }),
-            answer @ (BedResponse::Waiting { .. } | BedResponse::Ready { .. }) => Err(out_of_turn(&answer)),
+        let mut testbed = self.testbed.lock().unwrap_or_else(PoisonError::into_inner);
+        match testbed.ask(order)? {
+            TestbedResponse::Done { at, pid } => Ok((at, pid)),
+            TestbedResponse::Failed { reason } | TestbedResponse::NotPermitted { reason } => {
+                Err(LabError::Refused { reason })
+            }
+            answer @ (TestbedResponse::Waiting { .. } | TestbedResponse::Ready { .. }) => Err(out_of_turn(&answer)),
         }
     }
 }
 
-impl Bed {
-    fn start(binary: &Path, spec: &BedSpec) -> Result<Self, LabError> {
-        let (ours, theirs) = UnixStream::pair().map_err(io("make a socket"))?;
+impl Testbed {
+    fn start(binary: &Path, spec: &TestbedSpec) -> Result<Self, LabError> {
+        let (ours, theirs) = UnixStream::pair().map_err(io("create a socket"))?;
         let process = Command::new(binary)
             .arg("lab-bed")
             .stdin(OwnedFd::from(theirs))
             .stdout(Stdio::null())
             .spawn()
             .map_err(io("start pkgctl lab-bed"))?;
-        let mut bed = Self { process, orders: Some(BufReader::new(ours)) };
-        send(bed.socket()?.get_mut(), spec).map_err(io("speak to its bed"))?;
-        Ok(bed)
+        let mut testbed = Self { process, orders: Some(BufReader::new(ours)) };
+        send(testbed.socket()?.get_mut(), spec).map_err(io("write to its testbed"))?;
+        Ok(testbed)
     }
 
     fn socket(&mut self) -> Result<&mut BufReader<UnixStream>, LabError> {
@@ -265,17 +267,17 @@ impl Bed {
     fn ready(&mut self) -> Result<(bool, bool), LabError> {
         let mut waiting = None;
         loop {
-            let limit = if waiting.is_some() { LOCK_LIMIT } else { BED_LIMIT };
+            let limit = if waiting.is_some() { LOCK_LIMIT } else { TESTBED_LIMIT };
             match self.next(limit) {
-                Ok(BedResponse::Ready { privileged, realtime }) => return Ok((privileged, realtime)),
-                Ok(BedResponse::NotPermitted { reason } | BedResponse::Failed { reason }) => {
+                Ok(TestbedResponse::Ready { privileged, realtime }) => return Ok((privileged, realtime)),
+                Ok(TestbedResponse::NotPermitted { reason } | TestbedResponse::Failed { reason }) => {
                     return Err(LabError::NotPermitted { reason });
                 }
-                Ok(BedResponse::Waiting { holder }) => {
-                    eprintln!("waiting for another lab on this machine to end ({holder})");
+                Ok(TestbedResponse::Waiting { holder }) => {
+                    eprintln!("waiting for another lab on this machine to finish ({holder})");
                     waiting = Some(holder);
                 }
-                Ok(answer @ BedResponse::Done { .. }) => return Err(out_of_turn(&answer)),
+                Ok(answer @ TestbedResponse::Done { .. }) => return Err(out_of_turn(&answer)),
                 Err(LabError::Io { source, .. }) if source.kind() == ErrorKind::WouldBlock && waiting.is_some() => {
                     // It hangs in the lock and would not see the end of the socket.
                     let _ = self.process.kill();
@@ -286,22 +288,23 @@ impl Bed {
         }
     }
 
-    fn ask(&mut self, order: &Order) -> Result<BedResponse, LabError> {
-        send(self.socket()?.get_mut(), order).map_err(io("speak to its bed"))?;
-        self.next(BED_LIMIT)
+    fn ask(&mut self, order: &Order) -> Result<TestbedResponse, LabError> {
+        send(self.socket()?.get_mut(), order).map_err(io("write to its testbed"))?;
+        self.next(TESTBED_LIMIT)
     }
 
-    fn next(&mut self, limit: Duration) -> Result<BedResponse, LabError> {
+    fn next(&mut self, limit: Duration) -> Result<TestbedResponse, LabError> {
         let socket = self.socket()?;
-        socket.get_mut().set_read_timeout(Some(limit)).map_err(io("speak to its bed"))?;
-        receive(socket).map_err(io("hear its bed"))?.ok_or_else(gone)
+        socket.get_mut().set_read_timeout(Some(limit)).map_err(io("write to its testbed"))?;
+        receive(socket).map_err(io("read from its testbed"))?.ok_or_else(gone)
     }
 }
 
-impl Drop for Bed {
+impl Drop for Testbed {
     fn drop(&mut self) {
         self.orders = None;
-        let ended = Handle::open(self.process.id().cast_signed()).and_then(|bed| bed.wait_for_end(BED_LIMIT));
+        let ended =
+            Handle::open(self.process.id().cast_signed()).and_then(|testbed| testbed.wait_for_end(TESTBED_LIMIT));
         if !matches!(ended, Ok(true)) {
             let _ = self.process.kill();
         }
@@ -310,11 +313,14 @@ impl Drop for Bed {
 }
 
 fn gone() -> LabError {
-    io("hear its bed")(Error::new(ErrorKind::UnexpectedEof, "its process has ended, and with it every node"))
+    io("read from its testbed")(Error::new(
+        ErrorKind::UnexpectedEof,
+        "the testbed process exited, which stopped every node",
+    ))
 }
 
-fn out_of_turn(answer: &BedResponse) -> LabError {
-    LabError::Refused { reason: format!("the bed answered out of turn ({answer:?})") }
+fn out_of_turn(answer: &TestbedResponse) -> LabError {
+    LabError::Refused { reason: format!("unexpected response from the testbed ({answer:?})") }
 }
 
 /// What a command in a node printed and how it ended.
@@ -345,7 +351,7 @@ fn directory(parent: &Path) -> Result<TempDir, LabError> {
         .prefix("pkgctl-lab-")
         .permissions(Permissions::from_mode(0o755))
         .tempdir_in(parent)
-        .map_err(io("make its scratch directory"))
+        .map_err(io("create its scratch directory"))
 }
 
 fn places(spec: &LabSpec, scratch: &Path, beats: &Path) -> Result<BTreeMap<String, LabNode>, LabError> {
@@ -355,7 +361,7 @@ fn places(spec: &LabSpec, scratch: &Path, beats: &Path) -> Result<BTreeMap<Strin
     let mut places = BTreeMap::new();
     for (name, address) in nodes.iter().cloned().chain([client]) {
         let disk: PathBuf = scratch.join(&name);
-        fs::create_dir(&disk).map_err(io("make a node's disk"))?;
+        fs::create_dir(&disk).map_err(io("create a node's disk"))?;
         let place = LabNode {
             address,
             disk,
@@ -370,14 +376,14 @@ fn places(spec: &LabSpec, scratch: &Path, beats: &Path) -> Result<BTreeMap<Strin
     Ok(places)
 }
 
-fn bed_spec(spec: &LabSpec, places: &BTreeMap<String, LabNode>, scratch: Vec<PathBuf>) -> BedSpec {
+fn testbed_spec(spec: &LabSpec, places: &BTreeMap<String, LabNode>, scratch: Vec<PathBuf>) -> TestbedSpec {
     let node = |place: &LabNode| {
         let aliases = spec.aliases.iter().filter(|(node, _)| *node == place.name).map(|(_, address)| *address);
         let far = spec.far.iter().find(|(node, _)| *node == place.name);
         let wiring =
             spec::wiring(place.address, aliases, far.map_or(Duration::ZERO, |(_, round_trip)| *round_trip / 2));
-        BedNode { name: place.name.clone(), wiring, console: place.console.clone() }
+        TestbedNode { name: place.name.clone(), wiring, console: place.console.clone() }
     };
     let small = spec.small.iter().map(|(name, below, bytes)| (places[name].disk.join(below), *bytes)).collect();
-    BedSpec { nodes: places.values().map(node).collect(), scratch, small, is_alone: spec.is_alone }
+    TestbedSpec { nodes: places.values().map(node).collect(), scratch, small, is_alone: spec.is_alone }
 }

@@ -27,7 +27,7 @@ use super::spec::Wiring;
 /// systemd's RestartSec default.
 const RESTART_DELAY: Duration = Duration::from_millis(100);
 
-/// What the bed tells a new init.
+/// What the testbed tells a new init.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct InitSpec {
     pub name: String,
@@ -48,7 +48,7 @@ pub fn main(_args: &[String]) -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            eprintln!("lab-init: {e}; it is started by the lab's bed only");
+            eprintln!("lab-init: {e}; this internal command is started only by the testbed");
             ExitCode::FAILURE
         }
     }
@@ -59,7 +59,7 @@ fn run() -> Result<()> {
     setsid()?;
     let socket = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     dup2_stdin(std::fs::File::open("/dev/null")?)?;
-    // The end of the socket before a word was said: the bed has died.
+    // The end of the socket before a word was said: the testbed has died.
     let Some(spec) = receive::<InitSpec>(BufReader::new(&socket))? else { return Ok(()) };
     let started = set_up(&spec).and_then(|()| Service::start(spec.command));
     match started {
@@ -134,7 +134,7 @@ impl Service {
             if due {
                 self.delay.unset()?;
                 if let Err(e) = self.spawn() {
-                    eprintln!("lab-init: {e}; trying again");
+                    eprintln!("lab-init: {e}; retrying");
                     self.start_again_later()?;
                 }
             }
@@ -161,7 +161,7 @@ impl Service {
                 Err(errno) => return Err(errno.into()),
             };
             if self.running.is_some() && status.pid() == self.running {
-                eprintln!("lab-init: the command ended ({status:?}); starting it again in {RESTART_DELAY:?}");
+                eprintln!("lab-init: the command exited ({status:?}); restarting it in {RESTART_DELAY:?}");
                 self.running = None;
                 self.start_again_later()?;
             }

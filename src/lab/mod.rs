@@ -1,26 +1,25 @@
 //! The lab: clusters of nodes and one client in Linux namespaces on this machine, for `pkgctl demo` and the tests.
 //!
 //! Built from Rust alone (clone, setns, mount, rtnetlink, nfnetlink): no `ip`, `nft` or shell is needed at run time.
-//! As root it makes no user namespace, because the kernel refuses SCHED_FIFO inside one; as another user it makes
+//! As root it creates no user namespace, because the kernel refuses SCHED_FIFO inside one; as another user it creates
 //! one, and everything works but real-time scheduling.
 //!
-//! Who is who:
-//! - [`Lab`] is the front: a value in the test or the demo. It changes no namespace of its own process.
-//! - `bed` is a process of its own (`pkgctl lab-bed`) that lives in the bridge's namespaces and does what [`Lab`]
-//!   orders. Everything dies with it, and it dies when the lab's owner lets go of the socket, by whatever death.
+//! Components:
+//! - [`Lab`] is the handle that a test or the demo holds. It changes no namespace of its own process.
+//! - `testbed` is a separate process (`pkgctl lab-bed`) that runs in the bridge's namespaces, controlled by [`Lab`].
+//!   It exits when the control socket closes for any reason, which stops all nodes.
 //! - `init` is pid 1 of every node (`pkgctl lab-init`): it starts the node's command and restarts it, as systemd would.
-//! - `line` (`pkgctl lab-line`) is the long line to a node that is far away.
+//! - `line` (`pkgctl lab-line`) simulates a high-latency link.
 //! - `enter` (`pkgctl lab-enter`) runs a command inside a node.
-//! - `program` (`pkgctl demo-program`) is what a package runs in the lab; it leaves its beats in a shared map.
+//! - `program` (`pkgctl demo-program`) is what a package runs in the lab; it records heartbeats in a shared map.
 //! - `probe` (`pkgctl lab-observe`) is the outside client; [`Observer`] drives it.
-//! - `unleased` (`pkgctl lab-unleased`) is a node whose leases end nothing, to show that the observer sees it.
-//! - [`demo`] (`pkgctl demo`) is a real cluster in the lab, faults, and a table.
-//! - [`Crowd`] is many packages at once. [`SharedDisk`] is storage that all nodes see.
-//! - [`Stalls`] measures how long the machine itself stood still.
-//! - [`verdict`] computes outages and double activity from probes and beats. Pure.
+//! - `unleased` (`pkgctl lab-unleased`) is a node that does not enforce leases, to test split-brain detection.
+//! - [`demo`] (`pkgctl demo`) injects faults into a real cluster and reports the downtime.
+//! - [`Crowd`] creates many packages. [`SharedDisk`] is storage that all nodes see.
+//! - [`Stalls`] measures how long the machine itself stalled.
+//! - [`verdict`] computes outages and split-brain time from probes and heartbeats, without I/O.
 
 mod beats;
-mod bed;
 mod bridge;
 mod crowd;
 mod cut;
@@ -43,12 +42,12 @@ mod process;
 mod program;
 mod spec;
 mod stalls;
+mod testbed;
 mod unleased;
 mod userns;
 pub mod verdict;
 
 pub use beats::{Life, read_lives};
-pub use bed::main as bed_main;
 pub use crowd::{Crowd, Roll};
 pub use disk::SharedDisk;
 pub use enter::main as enter_main;
@@ -63,4 +62,9 @@ pub use process::NodeProcess;
 pub use program::{DemoReply, main as program_main};
 pub use spec::{CLIENT, LabNode, LabSpec, floating_address};
 pub use stalls::Stalls;
+pub use testbed::main as testbed_main;
 pub use unleased::main as unleased_main;
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{DemoReply as Reply, LabNode as Place, NodeProcess as Process, testbed_main as bed_main};

@@ -1,4 +1,4 @@
-//! One node's power: its namespaces and its init, as the bed makes and unmakes them.
+//! One node's power: its namespaces and its init, as the testbed makes and unmakes them.
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
@@ -16,7 +16,7 @@ use super::bridge;
 use super::cut::Wrong;
 use super::init::{InitReport, InitSpec};
 use super::line::Line;
-use super::order::{BedNode, receive, send};
+use super::order::{TestbedNode, receive, send};
 use super::process::Handle;
 
 /// Namespaces, mounts and addresses take milliseconds; a node that is not up by then never will be.
@@ -43,7 +43,7 @@ impl Running {
 }
 
 /// Makes new namespaces, lays the cable, and returns when the node's init has set everything up and started `command`.
-pub(super) fn power_on(node: &BedNode, command: Vec<String>) -> Result<Running> {
+pub(super) fn power_on(node: &TestbedNode, command: Vec<String>) -> Result<Running> {
     let console = OpenOptions::new().create(true).append(true).open(&node.console)?;
     let (ours, theirs) = UnixStream::pair()?;
     ours.set_read_timeout(Some(UP_LIMIT))?;
@@ -55,7 +55,7 @@ pub(super) fn power_on(node: &BedNode, command: Vec<String>) -> Result<Running> 
         match receive::<InitReport>(BufReader::new(&ours))? {
             Some(InitReport::Up) => Ok(()),
             Some(InitReport::Failed { reason }) => Err(Error::other(reason)),
-            None => Err(Error::new(ErrorKind::UnexpectedEof, "its init ended; its console says why")),
+            None => Err(Error::new(ErrorKind::UnexpectedEof, "its init process exited; see its console log")),
         }
     });
     match up {
@@ -68,11 +68,11 @@ pub(super) fn power_on(node: &BedNode, command: Vec<String>) -> Result<Running> 
 }
 
 /// As when the power fails: first nothing leaves any more, then every process is gone, then the network itself.
-pub(super) fn power_off(node: &BedNode, running: Running, wrong: &Wrong) -> Result<()> {
+pub(super) fn power_off(node: &TestbedNode, running: Running, wrong: &Wrong) -> Result<()> {
     let dark = bridge::darken(&node.wiring);
     running.init.send(Signal::SIGKILL)?;
     if !running.init.wait_for_end(DOWN_LIMIT)? {
-        return Err(Error::new(ErrorKind::TimedOut, "a process of it does not die"));
+        return Err(Error::new(ErrorKind::TimedOut, "one of its processes cannot be killed"));
     }
     waitpid(Pid::from_raw(running.pid()), Some(WaitPidFlag::empty()))?;
     bridge::change(&node.wiring, wrong, &Wrong::default())?;
@@ -85,7 +85,7 @@ fn start_init(socket: OwnedFd, console: &File) -> Result<Handle> {
     // By this path, because it names the running binary even when the file has been replaced since.
     let path = CString::new("/proc/self/exe")?;
     let argv = [CString::new("pkgctl")?, CString::new("lab-init")?];
-    // SAFETY: the bed has one thread, so a fork by bare clone (no stack, no shared memory) leaves a consistent child.
+    // SAFETY: the testbed has one thread, so a fork by bare clone (no stack, no shared memory) leaves a consistent child.
     let pid = unsafe { libc::syscall(libc::SYS_clone, MACHINE | libc::SIGCHLD, 0, 0, 0, 0) };
     match i32::try_from(pid) {
         Ok(0) => {

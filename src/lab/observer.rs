@@ -142,7 +142,7 @@ fn collect(output: ChildStdout, sink: &Seen) {
     for line in BufReader::new(output).lines() {
         let Ok(line) = line else { return };
         let Ok(probe) = serde_json::from_str(&line) else {
-            eprintln!("the observer printed something else than a probe: {line}");
+            eprintln!("unexpected output from the observer: {line}");
             continue;
         };
         let mut probes = sink.probes();

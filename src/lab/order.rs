@@ -1,4 +1,4 @@
-//! What the front of a lab and its bed say to each other: JSON, a line each, over one socket.
+//! What the front of a lab and its testbed say to each other: JSON, a line each, over one socket.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Error, ErrorKind, Result, Write};
@@ -32,21 +32,21 @@ pub struct Cable {
     pub apart_from: BTreeSet<String>,
 }
 
-/// The first line to the bed: what it is to look after.
+/// The first line to the testbed: what it is to look after.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct BedSpec {
-    pub nodes: Vec<BedNode>,
-    /// Directories that the bed removes when it ends.
+pub(super) struct TestbedSpec {
+    pub nodes: Vec<TestbedNode>,
+    /// Directories that the testbed removes when it ends.
     pub scratch: Vec<PathBuf>,
-    /// Directories that hold only so many bytes, until the bed ends.
+    /// Directories that hold only so many bytes, until the testbed ends.
     pub small: Vec<(PathBuf, u64)>,
     /// Whether it has the machine for itself.
     pub is_alone: bool,
 }
 
-/// One node, as far as the bed needs to know it.
+/// One node, as far as the testbed needs to know it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct BedNode {
+pub(super) struct TestbedNode {
     pub name: String,
     pub wiring: Wiring,
     pub console: PathBuf,
@@ -69,9 +69,9 @@ pub(super) enum Order {
     },
 }
 
-/// What the bed says. `Waiting`, `Ready` and `NotPermitted` answer the [`BedSpec`], the others an [`Order`].
+/// What the testbed says. `Waiting`, `Ready` and `NotPermitted` answer the [`TestbedSpec`], the others an [`Order`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum BedResponse {
+pub(super) enum TestbedResponse {
     /// Another lab is on this machine; this one waits for it. `Ready` follows.
     Waiting {
         holder: String,

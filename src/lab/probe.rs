@@ -46,7 +46,7 @@ pub enum ProbeResult {
 #[derive(Parser)]
 #[command(name = "pkgctl lab-observe")]
 struct Arguments {
-    /// Whom to ask.
+    /// Address and port to probe.
     #[arg(long)]
     target: SocketAddr,
     /// Milliseconds between two probes.
@@ -136,7 +136,7 @@ async fn ask(target: SocketAddr) -> Result<DemoReply> {
 }
 
 fn parse(answer: &[u8]) -> Result<DemoReply> {
-    let bad = || Error::new(ErrorKind::InvalidData, "an answer that is not the demo program's");
+    let bad = || Error::new(ErrorKind::InvalidData, "the response is not from the demo program");
     let text = std::str::from_utf8(answer).map_err(|_| bad())?;
     let (head, body) = text.split_once("\r\n\r\n").ok_or_else(bad)?;
     if !head.starts_with("HTTP/1.1 200 ") {

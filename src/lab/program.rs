@@ -32,7 +32,7 @@ struct Arguments {
     /// Address and port to answer on.
     #[arg(long)]
     listen: SocketAddr,
-    /// The lab's map of beats.
+    /// Path of the lab's heartbeat map.
     #[arg(long)]
     beats: Option<PathBuf>,
     /// The node's name; otherwise PKG_NODE of the environment, otherwise the host name.

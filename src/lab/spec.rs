@@ -34,7 +34,7 @@ pub struct LabSpec {
 }
 
 impl LabSpec {
-    /// A lab of these nodes; `binary` is pkgctl itself, which serves as bed, init, program and observer. The nodes run
+    /// A lab of these nodes; `binary` is pkgctl itself, which serves as testbed, init, program and observer. The nodes run
     /// nothing until [`LabSpec::command`] says what.
     pub fn new(binary: impl Into<PathBuf>, nodes: &[&str]) -> Self {
         Self {

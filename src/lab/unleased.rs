@@ -27,7 +27,7 @@ pub fn main(args: &[String]) -> ExitCode {
         return ExitCode::from(REFUSED);
     };
     if !on_a_lab_node() {
-        eprintln!("lab-unleased: leases are switched off on the nodes of a lab only; nothing was started");
+        eprintln!("lab-unleased: leases can be disabled only on lab nodes; nothing was started");
         return ExitCode::from(REFUSED);
     }
     let mut start = Command::new(agent);
@@ -44,7 +44,7 @@ pub fn main(args: &[String]) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    eprintln!("lab-unleased: leases end nothing on this node; its agent is process {}", agent.id());
+    eprintln!("lab-unleased: leases are not enforced on this node; its agent is process {}", agent.id());
     let options = Options {
         inherited: None,
         places: Places::under(Some(Path::new(root))),

@@ -1,4 +1,4 @@
-//! The bed's own namespaces: with privilege a network and a mount namespace, without it a user namespace around them.
+//! The testbed's own namespaces: with privilege a network and a mount namespace, without it a user namespace around them.
 
 use std::fs;
 
@@ -27,7 +27,7 @@ fn unprivileged() -> Result<(), String> {
     unshare(CloneFlags::CLONE_NEWUSER).map_err(refused)?;
     let map = |file: &str, text: String| {
         fs::write(format!("/proc/self/{file}"), text)
-            .map_err(|e| format!("the kernel refuses the user namespace's {file} ({e}); run as root instead"))
+            .map_err(|e| format!("cannot write the user namespace's {file} ({e}); run as root instead"))
     };
     map("setgroups", "deny".to_owned())?;
     map("uid_map", format!("0 {uid} 1"))?;
@@ -37,7 +37,7 @@ fn unprivileged() -> Result<(), String> {
 
 fn refused(errno: Errno) -> String {
     let knobs = ["kernel/unprivileged_userns_clone", "user/max_user_namespaces", "user/max_net_namespaces"];
-    let mut reason = format!("the kernel refuses namespaces to this user ({errno})");
+    let mut reason = format!("this user is not permitted to create namespaces ({errno})");
     for knob in knobs {
         if fs::read_to_string(format!("/proc/sys/{knob}")).is_ok_and(|value| value.trim() == "0") {
             reason.push_str(&format!("; {} is 0", knob.replace('/', ".")));

@@ -214,3 +214,7 @@ fn overlaps(actors: &[Activity]) -> Vec<Span> {
 #[cfg(test)]
 #[path = "verdict_tests.rs"]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated]
+pub use FaultWindow as Fault;

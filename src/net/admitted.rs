@@ -39,7 +39,7 @@ fn while_admitted(body: Body, admits: Admits, subject: Subject) -> Body {
     }
     let checked = body.into_data_stream().map(move |part| {
         let part = part.map_err(|e| e.to_string())?;
-        if admits(&subject) == Standing::Known { Ok(part) } else { Err(format!("{subject} is admitted no more")) }
+        if admits(&subject) == Standing::Known { Ok(part) } else { Err(format!("{subject} is no longer authorized")) }
     });
     Body::from_stream(checked)
 }
@@ -47,8 +47,8 @@ fn while_admitted(body: Body, admits: Admits, subject: Subject) -> Body {
 /// What a bearer of this cluster's certificate is told whom the replicated state does not know.
 pub(super) fn not_admitted(subject: &Subject) -> Response {
     let message = format!(
-        "{subject} is not admitted by this cluster: removed, revoked, or not known on this member yet; nothing was \
-         changed"
+        "{subject} is not authorized in this cluster: it was removed or revoked, or this member does not know it \
+         yet; nothing was changed"
     );
     let body = serde_json::json!({"code": "not_admitted", "message": message});
     (StatusCode::FORBIDDEN, axum::Json(body)).into_response()

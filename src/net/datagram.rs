@@ -80,19 +80,19 @@ pub enum Dropped {
     #[error("larger than {MAX_BYTES} bytes")]
     Long,
     /// Of a newer format.
-    #[error("of an unknown version")]
+    #[error("unknown protocol version")]
     Version,
     /// Another cluster's.
-    #[error("of another cluster")]
+    #[error("from another cluster")]
     Cluster,
     /// For another node.
     #[error("for another node")]
     Receiver,
     /// Sealed with a key that this node does not have (yet, or any more).
-    #[error("sealed with an unknown key")]
+    #[error("signed with an unknown key")]
     Key,
     /// Altered, or sealed by somebody without the key.
-    #[error("not authentic")]
+    #[error("authentication failed")]
     Mac,
     /// Authentic, but not a message that this program knows.
     #[error("not a known message")]

@@ -13,7 +13,7 @@ const FIRST_BYTES: usize = 16 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// Its sender announces more than is accepted; nothing of it was read.
-    #[error("a frame of kind {kind} with {bytes} bytes is larger than the {limit} that are accepted")]
+    #[error("a frame of kind {kind} has {bytes} bytes, which exceeds the limit of {limit}")]
     TooLarge {
         /// Its kind.
         kind: u8,
@@ -23,7 +23,7 @@ pub enum FrameError {
         limit: usize,
     },
     /// The stream ended in the middle of it.
-    #[error("the connection ended in the middle of a frame")]
+    #[error("the connection closed in the middle of a frame")]
     CutOff,
     /// The stream failed.
     #[error("{}", super::tls::explain(.0))]

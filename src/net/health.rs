@@ -31,19 +31,19 @@ pub async fn tcp(address: SocketAddr, within: Duration) -> Result<(), String> {
 pub async fn http(page: &Page, within: Duration) -> Result<(), String> {
     let get = async {
         let stream = connect(page.address, within).await?;
-        let broke_off = |error: hyper::Error| format!("{page} gives no answer that is HTTP: {error}");
+        let broke_off = |error: hyper::Error| format!("{page} did not return a valid HTTP response: {error}");
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broke_off)?;
         let request = Request::get(page.path.as_str())
             .header(HOST, page.address.to_string())
             .header(USER_AGENT, "pkgctl")
             .header(CONNECTION, "close")
             .body(Empty::<Bytes>::new())
-            .map_err(|error| format!("{page} cannot be asked for: {error}"))?;
+            .map_err(|error| format!("cannot request {page}: {error}"))?;
         let answer = async {
             let answer = sender.send_request(request).await.map_err(broke_off)?;
             match answer.status().as_u16() {
                 status if status == page.status => Ok(()),
-                other => Err(format!("{page} is answered with {other} instead of {}", page.status)),
+                other => Err(format!("{page} returned {other} instead of {}", page.status)),
             }
         };
         let mut answer = pin!(answer);
@@ -54,20 +54,22 @@ pub async fn http(page: &Page, within: Duration) -> Result<(), String> {
             _ = connection => answer.await,
         }
     };
-    let late = || format!("{page} is not answered within {}", Millis::from(within));
+    let late = || format!("{page} did not respond within {}", Millis::from(within));
     timeout(within, get).await.unwrap_or_else(|_| Err(late()))
 }
 
 async fn connect(address: SocketAddr, within: Duration) -> Result<TcpStream, String> {
     match timeout(within, TcpStream::connect(address)).await {
         // Where nobody listens at a port that the kernel may choose for clients, a connection can meet itself.
-        Ok(Ok(stream)) if stream.local_addr().ok() == Some(address) => Err(format!("nothing listens at {address}")),
+        Ok(Ok(stream)) if stream.local_addr().ok() == Some(address) => {
+            Err(format!("nothing is listening on {address}"))
+        }
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            Err(format!("nothing listens at {address}"))
+            Err(format!("nothing is listening on {address}"))
         }
         Ok(Err(error)) => Err(format!("{address} cannot be reached: {error}")),
-        Err(_) => Err(format!("{address} does not answer within {}", Millis::from(within))),
+        Err(_) => Err(format!("{address} did not respond within {}", Millis::from(within))),
     }
 }
 
@@ -105,11 +107,11 @@ mod tests {
         let ok = Some("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok");
         assert_eq!(served(ok, 200, SOON).await, Ok(()));
         let other = served(ok, 204, SOON).await.unwrap_err();
-        assert!(other.contains("answered with 200 instead of 204"), "{other}");
+        assert!(other.contains("returned 200 instead of 204"), "{other}");
         let garbled = served(Some("220 mail ready\r\n"), 200, SOON).await.unwrap_err();
-        assert!(garbled.contains("no answer that is HTTP"), "{garbled}");
+        assert!(garbled.contains("did not return a valid HTTP response"), "{garbled}");
         let silent = served(None, 200, Duration::from_millis(50)).await.unwrap_err();
-        assert!(silent.contains("not answered within 50ms"), "{silent}");
+        assert!(silent.contains("did not respond within 50ms"), "{silent}");
     }
 
     #[tokio::test]
@@ -118,6 +120,6 @@ mod tests {
         let address = listener.local_addr().unwrap();
         assert_eq!(tcp(address, SOON).await, Ok(()));
         drop(listener);
-        assert!(tcp(address, SOON).await.unwrap_err().contains("nothing listens at 127.0.0.1"));
+        assert!(tcp(address, SOON).await.unwrap_err().contains("nothing is listening on 127.0.0.1"));
     }
 }

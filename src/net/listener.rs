@@ -48,8 +48,8 @@ const BACKLOG: u32 = 256;
 /// Why the port cannot be listened on.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot listen on tcp {address}: {source}. The agent needs this address and port for itself; `ss -ltnp 'sport = :{}'` \
-     shows who has it",
+    "cannot listen on tcp {address}: {source}. The agent needs exclusive use of this address and port; `ss -ltnp \
+     'sport = :{}'` shows which process is using it",
     .address.port()
 )]
 pub struct ListenError {
@@ -77,7 +77,7 @@ pub enum Standing {
 pub type Admits = Arc<dyn Fn(&Subject) -> Standing + Send + Sync>;
 
 /// What lies behind the port.
-pub struct Doors<P, J> {
+pub struct PortServices<P, J> {
     /// Asked anew at every connection and every request.
     pub admits: Admits,
     /// Serves calls between members.
@@ -88,7 +88,7 @@ pub struct Doors<P, J> {
     pub router: axum::Router,
 }
 
-impl<P, J> Clone for Doors<P, J> {
+impl<P, J> Clone for PortServices<P, J> {
     fn clone(&self) -> Self {
         Self {
             admits: self.admits.clone(),
@@ -99,7 +99,7 @@ impl<P, J> Clone for Doors<P, J> {
     }
 }
 
-impl<P, J> fmt::Debug for Doors<P, J> {
+impl<P, J> fmt::Debug for PortServices<P, J> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Doors")
     }
@@ -139,10 +139,10 @@ impl Listener {
     }
 
     /// Serves until the future is dropped, which ends every connection.
-    pub async fn serve<P: PeerService, J: JoinService + Tokens>(self, tls: ServerTls, doors: Doors<P, J>) {
+    pub async fn serve<P: PeerService, J: JoinService + Tokens>(self, tls: ServerTls, services: PortServices<P, J>) {
         let (entrance, refusals, removed) =
             (Crowd::new(HANDSHAKES_PER_SOURCE), Refusals::default(), Refusals::default());
-        let port = Port { tls, doors, entrance, refusals, removed, joins: Places::default() };
+        let port = Port { tls, services, entrance, refusals, removed, joins: Places::default() };
         let mut tell = interval(TELL_EVERY);
         tell.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut tell_removed = interval(TELL_REMOVED_EVERY);
@@ -153,7 +153,7 @@ impl Listener {
                 accepted = self.connections.accept() => match accepted {
                     Ok((stream, there)) => {
                         let Some(pass) = port.entrance.enter(there.ip()) else {
-                            port.refusals.add(there, "dropped, too many handshakes under way");
+                            port.refusals.add(there, "dropped, too many handshakes in progress");
                             continue;
                         };
                         if open.len() >= CONNECTIONS_MAX {
@@ -163,7 +163,7 @@ impl Listener {
                         open.spawn(port.clone().take_in(stream, there, pass));
                     }
                     Err(e) => {
-                        tracing::warn!("cannot accept a connection: {e}; trying again");
+                        tracing::warn!("cannot accept a connection: {e}; retrying");
                         sleep(ACCEPT_PAUSE).await;
                     }
                 },
@@ -178,7 +178,7 @@ impl Listener {
 
 struct Port<P, J> {
     tls: ServerTls,
-    doors: Doors<P, J>,
+    services: PortServices<P, J>,
     /// Handshakes under way, by address.
     entrance: Crowd,
     refusals: Refusals,
@@ -218,7 +218,7 @@ impl<P, J> Clone for Port<P, J> {
     fn clone(&self) -> Self {
         Self {
             tls: self.tls.clone(),
-            doors: self.doors.clone(),
+            services: self.services.clone(),
             entrance: self.entrance.clone(),
             refusals: self.refusals.clone(),
             removed: self.removed.clone(),
@@ -231,7 +231,7 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
     async fn take_in(self, stream: TcpStream, there: SocketAddr, pass: Seat) {
         let here = match (sockets::tune(&stream), stream.local_addr()) {
             (Ok(()), Ok(here)) => here,
-            (Err(e), _) | (_, Err(e)) => return tracing::debug!(%there, "connection was gone at once: {e}"),
+            (Err(e), _) | (_, Err(e)) => return tracing::debug!(%there, "connection closed immediately: {e}"),
         };
         let accepted = timeout(HANDSHAKE_TIME_MAX, self.tls.accept(stream)).await;
         match accepted {
@@ -258,8 +258,8 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
             (Service::Join, _) => self.join(stream, here, (there, pass)).await,
             (Service::Introduction, _) => self.introduce(stream, (there, pass)).await,
             (Service::Peer, Some(subject)) => self.peer(stream, subject, there).await,
-            (Service::Http, Some(subject)) if (self.doors.admits)(&subject) == Standing::Known => {
-                let router = still_admitted(self.doors.router, self.doors.admits, subject.clone());
+            (Service::Http, Some(subject)) if (self.services.admits)(&subject) == Standing::Known => {
+                let router = still_admitted(self.services.router, self.services.admits, subject.clone());
                 http::serve_stream(router, stream, Caller::Remote(subject)).await;
             }
             (Service::Http, Some(subject)) => {
@@ -278,13 +278,16 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
     }
 
     async fn peer(self, mut stream: ServerStream, subject: Subject, there: SocketAddr) {
-        let ended = match (&subject, (self.doors.admits)(&subject)) {
+        let ended = match (&subject, (self.services.admits)(&subject)) {
             (Subject::Node(from), Standing::Known) => {
-                let standing = || (self.doors.admits)(&subject);
-                peers::serve(&mut stream, *from, &*self.doors.peers, standing).await
+                let standing = || (self.services.admits)(&subject);
+                peers::serve(&mut stream, *from, &*self.services.peers, standing).await
             }
             (_, Standing::Removed(removed)) => {
-                self.removed.add(there, &format!("{subject} was told that entry {} removed it", removed.index));
+                self.removed.add(
+                    there,
+                    &format!("{subject} was notified of its removal from the cluster (log entry {})", removed.index),
+                );
                 peers::turn_away(&mut stream, removed).await
             }
             (_, Standing::TooOld(why)) => {
@@ -297,13 +300,13 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
             }
         };
         if let Err(e) = ended {
-            tracing::debug!(%there, "connection of {subject} ended: {e}");
+            tracing::debug!(%there, "connection from {subject} closed: {e}");
         }
     }
 
     async fn join(self, mut stream: ServerStream, here: SocketAddr, (there, pass): (SocketAddr, Option<Seat>)) {
         let Some(place) = self.joins.take(there.ip()) else {
-            self.refusals.add(there, "a join was put off: too many are under way");
+            self.refusals.add(there, "a join was deferred: too many are in progress");
             let _ = join::put_off(&mut stream).await;
             return;
         };
@@ -311,14 +314,14 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         // Held a while even when it is short: the bound on how fast secrets can be tried.
         let refusals = self.refusals.clone();
         let work = async move {
-            let ended = join::serve(&mut stream, here, there, &*self.doors.join).await;
+            let ended = join::serve(&mut stream, here, there, &*self.services.join).await;
             // The stream ends here, not with the place: the joiner has its answer.
             drop(stream);
             ended
         };
         let (ended, ()) = tokio::join!(work, sleep(JOIN_TIME_MIN));
         if let Err(e) = ended {
-            refusals.add(there, &format!("a join broke off: {e}"));
+            refusals.add(there, &format!("a join was interrupted: {e}"));
         }
         drop(place);
     }
@@ -326,10 +329,10 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
     /// Somebody asks for a token by the shared secret. What it tries, it tries few at a time, and slowly.
     async fn introduce(self, mut stream: ServerStream, (there, pass): (SocketAddr, Option<Seat>)) {
         // Without a secret there is nothing to try: it is refused at its first word, and takes nobody's place.
-        let tries = matches!(self.doors.join.secret(), Ok(Some(_)));
+        let tries = matches!(self.services.join.secret(), Ok(Some(_)));
         let place = if tries { self.joins.take(there.ip()) } else { None };
         if tries && place.is_none() {
-            self.refusals.add(there, "an introduction was put off: too many are under way");
+            self.refusals.add(there, "a shared-secret join was deferred: too many are in progress");
             let _ = introduction::put_off(&mut stream).await;
             return;
         }
@@ -338,14 +341,18 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         let refusals = self.refusals.clone();
         let work = async move {
             let Ok(channel) = introduction::channel(stream.get_ref().1) else { return Ok(None) };
-            introduction::serve_asker(&mut stream, channel, there, &*self.doors.join).await
+            introduction::serve_asker(&mut stream, channel, there, &*self.services.join).await
         };
         let (ended, ()) = tokio::join!(work, sleep(least));
         match ended {
             Ok(None) => {}
-            Ok(Some(why)) => refusals.add(there, &format!("an introduction was refused: {why}")),
-            Err(e) => refusals.add(there, &format!("an introduction broke off: {e}")),
+            Ok(Some(why)) => refusals.add(there, &format!("a shared-secret join was refused: {why}")),
+            Err(e) => refusals.add(there, &format!("a shared-secret join was interrupted: {e}")),
         }
         drop(place);
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use PortServices as Doors;

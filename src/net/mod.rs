@@ -1,22 +1,19 @@
-//! Identity and TLS, authenticated datagrams, framed calls.
+//! Networking: certificates, TLS, RPC between nodes, HTTP transport and authenticated datagrams.
 //!
-//! A node has one port number: tcp for everything behind TLS, udp for the keepers' datagrams.
+//! A node uses one port number: TCP for all TLS services, and UDP for datagrams between keepers.
 //!
-//! - `identity`: who somebody is, as a certificate of the cluster's authority says it.
-//! - `token`: what an operator carries from a member to a node that joins.
-//! - `tls`: who is at the other end of a connection, and which service is wanted.
-//! - `frame`: length-prefixed frames. `sockets`: options of our tcp sockets.
-//! - `socket_path`: the name of a Unix socket, and whether a live process has it.
-//! - `peers`: calls between members.
-//! - `listener`: the one tcp port. `admitted`: whether a caller of the API still may. `http`: plumbing for the API on both sides.
-//! - `join`: how a node asks to be let in. `introduction`: how it comes by a token where a secret is shared.
-//! - `datagram`: authenticates and frames what keepers say to each other. No I/O.
-//! - `port`: where connections and datagrams come from, where a node shares its port too.
-//! - `vacant`: whether the node's ports can be had. `only_here`: whether other nodes can reach them at all.
-//! - `refusals`: what is said of strangers, in a bounded way.
-//! - `health`: whether a service answers as it should.
-//! - `crowd`: how many connections one address may have.
-//! - `random`: numbers that nobody can guess.
+//! - `identity`: the cluster CA, and node and client certificates.
+//! - `tls`: peer authentication and service selection.
+//! - `frame`: length-prefixed frames. `peers`: RPC between members.
+//! - `sockets`: TCP socket options. `socket_path`: Unix socket paths and detection of stale sockets.
+//! - `listener`: the TCP listener. `admitted`: checks that an API caller is still authorized. `http`: client and server.
+//! - `token`: join tokens. `join`: the join protocol. `introduction`: obtains a join token with a shared secret.
+//! - `datagram`: encodes and authenticates keeper messages, without I/O.
+//! - `port`: the source of connections and datagrams, which may be a port shared between witnesses.
+//! - `vacant`: checks that the node's ports are free. `only_here`: detects addresses that other nodes cannot reach.
+//! - `refusals`: rate-limited logging of rejected connections. `crowd`: connection limits per address.
+//! - `health`: TCP and HTTP health checks.
+//! - `random`: cryptographically secure random numbers.
 
 mod admitted;
 mod crowd;

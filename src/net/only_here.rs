@@ -11,8 +11,9 @@ const DEBIANS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 pub enum OnlyHere {
     /// By a name.
     #[error(
-        "'{name}' is {ip} on this machine, where other nodes cannot reach it: /etc/hosts says so, as Debian's installer leaves \
-         it. Write the node's address on the network there in place of {ip}, or give that address itself"
+        "'{name}' resolves to the loopback address {ip}, which other nodes cannot reach (Debian's installer puts \
+         such an entry in /etc/hosts). Replace {ip} there with the node's network address, or specify that address \
+         directly"
     )]
     Name {
         /// Which.
@@ -21,7 +22,7 @@ pub enum OnlyHere {
         ip: IpAddr,
     },
     /// By an address.
-    #[error("{ip} is this machine to itself, and other nodes cannot reach it there: give its address on the network")]
+    #[error("{ip} is a loopback address, which other nodes cannot reach: specify this machine's network address")]
     Address {
         /// Which.
         ip: IpAddr,
@@ -122,6 +123,6 @@ mod tests {
     #[test]
     fn debians_own_address_is_refused_written_out_too() {
         let refused = of("127.0.1.1:7420", &["127.0.1.1"]).unwrap_err();
-        assert!(refused.starts_with("127.0.1.1 is this machine to itself"), "{refused}");
+        assert!(refused.starts_with("127.0.1.1 is a loopback address"), "{refused}");
     }
 }

@@ -78,5 +78,5 @@ impl Datagrams {
 }
 
 fn over() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "whoever holds this node's port for it has ended")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "the witness process that holds this node's port has exited")
 }

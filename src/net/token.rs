@@ -30,12 +30,12 @@ pub struct Secret([u8; 16]);
 impl Secret {
     /// The secret as it is sent to a member, in hex.
     pub fn hex(&self) -> String {
-        hex(&self.0)
+        hex::encode(self.0)
     }
 
     /// What is stored: the SHA-256 of a secret in hex form, in hex (`Command::IssueToken`, `Command::AddNode`).
     pub fn digest_of(secret_hex: &str) -> String {
-        hex(digest(&SHA256, secret_hex.as_bytes()).as_ref())
+        hex::encode(digest(&SHA256, secret_hex.as_bytes()).as_ref())
     }
 }
 
@@ -43,10 +43,6 @@ impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(..)")
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 /// A join token.
@@ -69,13 +65,16 @@ pub enum BadToken {
     )]
     NotAToken,
     /// A character that cannot be in one.
-    #[error("the join token has the character '{character}' in it, which no token has: copy it again, whole")]
+    #[error("the join token contains the invalid character '{character}': copy the complete token again")]
     Character {
         /// Which.
         character: char,
     },
     /// Too short, or bytes are missing or altered.
-    #[error("the join token is cut off or altered: copy it again, whole, from `pkgctl cluster token` on a member")]
+    #[error(
+        "the join token is truncated or altered: copy the complete token again from `pkgctl cluster token` on a \
+         member"
+    )]
     Damaged,
 }
 

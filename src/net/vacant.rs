@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 /// Why one of them cannot.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{protocol} {address} cannot be had: {source}. This node needs it for itself; `{}` shows who has it. Nothing was made: end \
-     that program, or give this node another address or port",
+    "cannot listen on {protocol} {address}: {source}. This node needs exclusive use of the port; `{}` shows which \
+     process is using it. Nothing was created: stop that process, or give this node another address or port",
     who(.protocol, .address.port())
 )]
 pub struct Taken {

@@ -15,18 +15,18 @@ use super::problem::quoted;
 
 /// Its keys.
 pub static FIELDS: &[Field] = &[
-    Field::new("tcp", "text `ADDRESS:PORT`", "one of three", "a connection is taken there"),
-    Field::new("http", "text `http://ADDRESS:PORT/PATH`", "one of three", "a GET is answered with `status`"),
+    Field::new("tcp", "string `ADDRESS:PORT`", "none", "passes if the address accepts a connection"),
+    Field::new("http", "string `http://ADDRESS:PORT/PATH`", "none", "passes if a GET request returns `status`"),
     Field::new(
         "command",
-        "list of texts",
-        "one of three",
-        "it ends with exit code 0; it runs beside the program, as its user and in its environment",
+        "list of strings",
+        "none",
+        "passes on exit code 0; runs alongside the program, with its user and environment",
     ),
-    Field::new("status", "100 to 599", "`200`", "the answer to `http` that means well"),
-    Field::new("every", "duration, 100 ms to 1 day", "`\"10s\"`", "from the end of one check to the next"),
-    Field::new("timeout", "duration, 10 ms to 1 h", "`\"5s\"`", "a check that takes longer has failed"),
-    Field::new("failures", "1 to 100", "`3`", "checks that fail in a row before the resource counts as ill"),
+    Field::new("status", "100 to 599", "`200`", "expected HTTP status code"),
+    Field::new("every", "duration, 100 ms to 1 day", "`\"10s\"`", "pause between checks"),
+    Field::new("timeout", "duration, 10 ms to 1 h", "`\"5s\"`", "time limit for one check"),
+    Field::new("failures", "1 to 100", "`3`", "consecutive failures that make the resource unhealthy"),
 ];
 
 const EXAMPLE: &str = "check = { tcp = \"127.0.0.1:5432\" }";
@@ -142,15 +142,23 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
         return Some(Question::Own);
     }
     let [only] = asked[..] else {
-        let what = if asked.is_empty() { "the check asks nothing" } else { "the check asks more than one thing" };
-        report.add(keys.header.clone(), what, format!("write one of tcp, http and command, for example {EXAMPLE}"));
+        let what = if asked.is_empty() {
+            "the health check has no method"
+        } else {
+            "the health check has more than one method"
+        };
+        report.add(
+            keys.header.clone(),
+            what,
+            format!("set exactly one of tcp, http and command, for example {EXAMPLE}"),
+        );
         return None;
     };
     if let Some(value) = keys.get("status").filter(|_| only != "http") {
         report.add(
             value.span(),
-            format!("'status' is an answer to http, and this check asks by {only}"),
-            "take it out",
+            format!("'status' applies only to http checks, but this check uses {only}"),
+            "remove it",
         );
     }
     match only {
@@ -162,8 +170,12 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
         }
         _ if !schema.has_processes => {
             let value = keys.get("command")?;
-            let what = "a command runs beside the processes of its resource, and this one has none";
-            report.add(value.span(), what, "ask by tcp or http, or give the check to a program of this package");
+            let what = "a command check requires a resource that runs processes";
+            report.add(
+                value.span(),
+                what,
+                "use a tcp or http check, or move the check to a program resource of this package",
+            );
             None
         }
         _ => program::command(keys, report).map(Question::Command),
@@ -174,8 +186,12 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
 fn address(given: &At<&str>, report: &mut Diagnostics) -> Option<SocketAddr> {
     let found = socket_address(given.get_ref());
     if found.is_none() {
-        let what = format!("{} is not an address with a port", quoted(given.get_ref()));
-        report.add(given.span(), what, format!("write for example {TCP}, or \"[::1]:5432\"; no host name"));
+        let what = format!("{} is not an IP address with a port", quoted(given.get_ref()));
+        report.add(
+            given.span(),
+            what,
+            format!("write for example {TCP}, or \"[::1]:5432\"; host names are not supported"),
+        );
     }
     found
 }
@@ -199,11 +215,16 @@ fn page(given: &At<&str>, status: u16, report: &mut Diagnostics) -> Option<Page>
     let (what, remedy) = match socket_address(&with_port) {
         Some(address) if plain => return Some(Page { address, path: path.to_owned(), status }),
         _ if url.starts_with("https://") => (
-            "is asked by https, which needs certificates",
-            "ask by command, for example [\"/usr/bin/curl\", \"--fail\", …]".to_owned(),
+            "uses HTTPS, which http checks do not support",
+            "use a command check, for example [\"/usr/bin/curl\", \"--fail\", …]".to_owned(),
         ),
-        Some(_) => ("has a path that cannot be asked for as it stands", "write blanks and the like as %20".to_owned()),
-        None => ("is not a page of an address", format!("write for example {HTTP}; no host name")),
+        Some(_) => {
+            ("has invalid characters in its path", "percent-encode them, for example %20 for a space".to_owned())
+        }
+        None => (
+            "must be an HTTP URL with an IP address",
+            format!("write for example {HTTP}; host names are not supported"),
+        ),
     };
     report.add(given.span(), format!("{} {what}", quoted(url)), remedy);
     None
@@ -247,13 +268,13 @@ mod tests {
     fn a_bad_check_is_told_with_the_right_one() {
         for (check, words) in [
             ("\"tcp\"", "must be a table"),
-            ("{ every = \"1s\" }", "asks nothing"),
-            ("{ tcp = \"127.0.0.1:1\", command = [\"/x\"] }", "more than one thing"),
-            ("{ tcp = \"db.example:5432\" }", "no host name"),
+            ("{ every = \"1s\" }", "has no method"),
+            ("{ tcp = \"127.0.0.1:1\", command = [\"/x\"] }", "more than one method"),
+            ("{ tcp = \"db.example:5432\" }", "host names are not supported"),
             ("{ tcp = \"127.0.0.1\" }", "127.0.0.1:5432"),
-            ("{ tcp = \"127.0.0.1:1\", status = 200 }", "'status' is an answer to http"),
+            ("{ tcp = \"127.0.0.1:1\", status = 200 }", "'status' applies only to http"),
             ("{ http = \"https://127.0.0.1/\" }", "curl"),
-            ("{ http = \"http://web/\" }", "no host name"),
+            ("{ http = \"http://web/\" }", "host names are not supported"),
             ("{ http = \"http://127.0.0.1/a b\" }", "%20"),
             ("{ command = \"/x -f\" }", "must be a list"),
             ("{ tcp = \"127.0.0.1:1\", evry = \"1s\" }", "did you mean 'every'?"),
@@ -266,6 +287,6 @@ mod tests {
             "kind = \"program\"\ncommand = [\"/x\"]\n",
             "kind = \"ip\"\naddress = \"10.0.0.7/24\"\ndevice = \"eth0\"\n",
         );
-        assert!(parse("p", &address).unwrap_err().to_string().contains("give the check to a program"));
+        assert!(parse("p", &address).unwrap_err().to_string().contains("move the check to a program"));
     }
 }

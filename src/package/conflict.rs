@@ -72,8 +72,8 @@ impl fmt::Display for Claim {
 /// answers, and a filesystem mounted twice.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{claim} of resource '{resource}' {} '{other_resource}' in package '{other}' already: \
-     give one of them another {}, or delete the package that has it", self.relation(), self.remedy()
+    "{claim} of resource '{resource}' {} '{other_resource}' in package '{other}': give one of them a different {}, \
+     or delete the other package", self.relation(), self.remedy()
 )]
 pub struct Conflict {
     /// What is claimed twice.
@@ -95,8 +95,8 @@ impl Conflict {
         Finding {
             resource: resource.clone(),
             key: claim.key().to_owned(),
-            what: format!("{claim} {} '{other_resource}' in package '{other}' already", self.relation()),
-            remedy: format!("give one of them another {}, or delete the package that has it", self.remedy()),
+            what: format!("{claim} {} '{other_resource}' in package '{other}'", self.relation()),
+            remedy: format!("give one of them a different {}, or delete the other package", self.remedy()),
             wrong: true,
             prevents_start: true,
         }
@@ -105,19 +105,17 @@ impl Conflict {
     fn relation(&self) -> String {
         let (claim, taken, word) = (&self.claim, &self.taken, self.claim.word());
         if !self.is_nested() {
-            return format!("is the {word} of");
+            return format!("is already the {word} of");
         }
         let side = if claim.to_string().len() > taken.to_string().len() { "below" } else { "above" };
-        format!(
-            "lies {side} {taken}, so that one would hide the other or keep it from being unmounted: that is the {word} of"
-        )
+        format!("is {side} {taken}, so one mount would hide the other or block its unmount; {taken} is the {word} of")
     }
 
     fn remedy(&self) -> String {
         let word = self.claim.word();
         match self.is_nested() {
             false => word.to_owned(),
-            true => format!("{word}, neither above nor below, for example mount = \"/srv/{}-data\"", self.other),
+            true => format!("{word} that is not nested, for example mount = \"/srv/{}-data\"", self.other),
         }
     }
 
@@ -180,7 +178,10 @@ mod tests {
         let found = conflicts(&a, [&b]);
         assert_eq!(found.len(), 1);
         let text = found[0].to_string();
-        assert!(text.starts_with("10.0.0.2 of resource 'ip-2' is the address of 'ip-2' in package 'b'"), "{text}");
+        assert!(
+            text.starts_with("10.0.0.2 of resource 'ip-2' is already the address of 'ip-2' in package 'b'"),
+            "{text}"
+        );
     }
 
     #[test]
@@ -209,7 +210,7 @@ mod tests {
         let told: Vec<String> = conflicts(&a, [&b]).iter().map(ToString::to_string).collect();
         assert_eq!(told.len(), 1);
         assert!(
-            told[0].starts_with("/srv/x of resource 'filesystem' is the mount point of 'filesystem'"),
+            told[0].starts_with("/srv/x of resource 'filesystem' is already the mount point of 'filesystem'"),
             "{}",
             told[0]
         );
@@ -228,7 +229,7 @@ mod tests {
                 conflicts(&stored("b", "/dev/disk/by-id/y", mount), [&a]).iter().map(ToString::to_string).collect();
             assert_eq!(told.len(), 1);
             let begins =
-                format!("{mount} of resource 'filesystem' lies {side} /srv/a, so that one would hide the other");
+                format!("{mount} of resource 'filesystem' is {side} /srv/a, so one mount would hide the other");
             assert!(told[0].starts_with(&begins) && told[0].contains("mount = \"/srv/a-data\""), "{}", told[0]);
         }
         assert_eq!(conflicts(&stored("c", "/dev/disk/by-id/y", "/srv/ab"), [&a]), []);

@@ -2,9 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use super::Kind;
 use super::check::Question;
 use super::kind::{Guarantee, mask_arguments};
-use super::{Check, Kind, Millis, NodeName, PackageName, ResourceName, Wishes};
+use super::{Check, Constraints, Millis, NodeName, PackageName, ResourceName};
 
 /// An ordered list of resources that runs on one node at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +20,7 @@ pub struct Package {
     pub nodes: Vec<NodeName>,
     /// What it wishes of its place.
     #[serde(flatten)]
-    pub wishes: Wishes,
+    pub wishes: Constraints,
     /// Started in this order, stopped in reverse.
     pub resources: Vec<Resource>,
 }
@@ -133,3 +135,7 @@ impl Package {
         Self { name, description, nodes, wishes: self.wishes.clone(), resources }
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use super::{IpResource, ProgramResource};

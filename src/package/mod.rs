@@ -1,9 +1,11 @@
-//! What a package is: its definition, how a file becomes one, and what is wrong with a file that does not.
+//! Package definitions: the data model, the TOML parser, validation and diagnostics.
 //!
-//! Pure: no clock, no I/O. Names follow the field: a package is an ordered list of resources with one owner.
+//! A package is an ordered list of resources that one node owns at a time. This module does no I/O and reads no clock.
 
 pub mod check;
+mod compat;
 pub mod conflict;
+pub mod constraints;
 pub mod definition;
 pub mod file;
 pub mod kind;
@@ -15,10 +17,10 @@ pub mod problem;
 pub mod storage;
 pub mod text;
 pub mod units;
-pub mod wishes;
 
 pub use check::{Check, Page, Question};
 pub use conflict::{Claim, Conflict, addresses, conflicts};
+pub use constraints::{Constraints, Failback, Preference};
 pub use definition::{On, Package, Resource};
 pub use kind::filesystem::is_systems_own;
 pub use kind::volume_group::group_of;
@@ -32,4 +34,11 @@ pub use parse::parse;
 pub use problem::{Problem, Problems};
 pub use text::{check, diff, restart_needed, to_toml};
 pub use units::Millis;
-pub use wishes::{Failback, Preference, Wishes};
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{Constraints as Wishes, constraints as wishes};
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use compat::is_fenced;

@@ -9,7 +9,7 @@ pub const NAME_MAX_BYTES: usize = 63;
 
 /// Why a name was refused; the text says what to write instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{given}' is not a name: {}", BadName::RULE)]
+#[error("'{given}' is not a valid name: {}", BadName::RULE)]
 pub struct BadName {
     /// What was written, cut where it gets long.
     pub given: String,
@@ -17,7 +17,7 @@ pub struct BadName {
 
 impl BadName {
     /// What a name may be.
-    pub const RULE: &str = "use 1 to 63 of a-z A-Z 0-9 . _ - and begin with a letter or digit";
+    pub const RULE: &str = "use 1 to 63 characters from a-z A-Z 0-9 . _ - and begin with a letter or digit";
 }
 
 fn check(given: &str) -> Result<(), BadName> {

@@ -121,10 +121,10 @@ pub fn word(text: &str) -> String {
 pub fn odd(text: &str) -> Option<&'static str> {
     let begins_with_dash = text.starts_with(['‐', '‑', '‒', '–', '—', '−']);
     text.chars().find_map(|c| match c {
-        '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("a blank that does not break"),
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => Some("a letter that cannot be seen"),
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("a non-breaking space"),
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => Some("an invisible character"),
         '“' | '”' | '„' | '‘' | '’' | '‚' => Some("a typographic quote"),
-        _ => begins_with_dash.then_some("a typographic dash where an option begins"),
+        _ => begins_with_dash.then_some("a typographic dash at the start of an option"),
     })
 }
 
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn an_argument_that_no_program_understands_is_pointed_at() {
-        assert!(odd("daemon\u{a0}off;").is_some_and(|what| what.contains("blank")));
+        assert!(odd("daemon\u{a0}off;").is_some_and(|what| what.contains("space")));
         assert!(odd("–f").is_some_and(|what| what.contains("dash")));
         assert!(odd("“a”").is_some_and(|what| what.contains("quote")));
         for plain in ["-f", "/srv/Grüße", "a – b", ""] {

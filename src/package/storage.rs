@@ -22,6 +22,14 @@ pub fn overlap(one: &str, other: &str) -> bool {
     lies_on(one, other) || lies_on(other, one)
 }
 
+#[doc(hidden)]
+#[deprecated]
+pub use super::{FilesystemResource, LunResource};
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use super::compat::{fencing, is_fenced};
+
 #[cfg(test)]
 mod tests {
     use super::*;

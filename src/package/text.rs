@@ -25,7 +25,7 @@ pub fn to_toml(package: &Package) -> String {
 pub fn check(package: &Package) -> Vec<String> {
     match parse_definition(&to_toml(package)) {
         Ok(read) if read == package.clone().as_written() => Vec::new(),
-        Ok(_) => vec!["the definition does not read back as it was given".to_owned()],
+        Ok(_) => vec!["the definition changes when it is written as TOML and parsed again".to_owned()],
         Err(problems) => {
             let shown = problems.problems.iter();
             shown.map(|p| format!("{}: {} ({})", p.excerpt, p.what, p.remedy)).collect()
@@ -68,7 +68,7 @@ pub fn restart_needed(old: &Package, new: &Package) -> Vec<String> {
     let mut reasons = Vec::new();
     for was in &old.resources {
         match new.resources.iter().find(|r| r.name == was.name) {
-            None => reasons.push(format!("resource '{}' is taken out", was.name)),
+            None => reasons.push(format!("resource '{}' is removed", was.name)),
             Some(is) if was.on != is.on || !was.kind.runs_alike(&is.kind) => {
                 reasons.push(format!("resource '{}' is changed", was.name))
             }
@@ -86,6 +86,10 @@ pub fn restart_needed(old: &Package, new: &Package) -> Vec<String> {
 fn same_order(old: &Package, new: &Package) -> bool {
     old.resources.iter().map(|r| &r.name).eq(new.resources.iter().map(|r| &r.name))
 }
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use super::compat::runs_alike;
 
 #[cfg(test)]
 mod tests {

@@ -90,7 +90,7 @@ impl Arrivals {
         let name = Name { vote: part.vote, last: part.last, total: part.total };
         let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
         let incoming = match std::mem::replace(&mut *under_way, UnderWay::Busy) {
-            UnderWay::Busy => return Err(io::Error::other("the part before is still being written")),
+            UnderWay::Busy => return Err(io::Error::other("the previous snapshot chunk is still being written")),
             UnderWay::Some(found, incoming) if found == name => Some(incoming),
             other @ (UnderWay::Nothing | UnderWay::Some(..)) if part.at > 0 => {
                 *under_way = other;

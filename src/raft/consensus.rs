@@ -80,7 +80,7 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] OpenError),
     /// The rest failed.
-    #[error("Raft does not start on the store in {}: {why}", .dir.display())]
+    #[error("cannot start Raft with the store in {}: {why}", .dir.display())]
     Raft {
         /// The state directory.
         dir: PathBuf,
@@ -173,7 +173,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         if let Some(cluster) = newest.as_ref().and_then(|snapshot| snapshot.state.cluster.as_ref())
             && cluster.id != identity.cluster
         {
-            let what = format!("its snapshot is of cluster {}, node.json of {}", cluster.id, identity.cluster);
+            let what = format!(
+                "its snapshot belongs to cluster {}, but node.json names cluster {}",
+                cluster.id, identity.cluster
+            );
             return Err(OpenError::Damaged { dir, what }.into());
         }
         match disk_time {
@@ -310,14 +313,14 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// Ends in good order: Raft stops, everything queued is written, the store's files and lock are free.
     pub async fn shutdown(&self) {
         if let Err(e) = self.inner.raft.shutdown().await {
-            tracing::warn!("Raft had stopped already: {e}");
+            tracing::warn!("Raft had already stopped: {e}");
         }
         let closed = durable(|done| {
             self.inner.log.close(done);
             Ok(())
         });
         if let Err(e) = closed.await {
-            tracing::warn!("closing the store: {e}");
+            tracing::warn!("cannot close the store: {e}");
         }
         self.inner.bell.close();
         self.inner.shared.feed.close();

@@ -24,10 +24,10 @@ pub enum Unfit {
         why: String,
     },
     /// The disk does not answer.
-    #[error("the disk has not answered for {0:?}")]
+    #[error("the disk has been unresponsive for {0:?}")]
     Stalled(Duration),
     /// Entries that are committed are not applied here.
-    #[error("entry {applied} of {committed} committed ones is applied here")]
+    #[error("this node has applied only {applied} of {committed} committed log entries")]
     Behind {
         /// How far.
         applied: LogIndex,

@@ -23,28 +23,28 @@ pub const PROMOTE_LAG: u64 = 64;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
     /// This node does not lead.
-    #[error("this node does not lead; ask the leader")]
+    #[error("this node is not the leader; send the request to the leader")]
     NotLeader {
         /// Who does, if known.
         leader: Option<(NodeId, SocketAddr)>,
     },
     /// Another change is under way.
-    #[error("another change of members is under way; wait for it to end")]
+    #[error("another membership change is in progress; wait for it to finish")]
     Busy,
     /// It is not a member.
-    #[error("node {node} is not a member of Raft")]
+    #[error("node {node} is not a Raft member")]
     NotMember {
         /// Which one.
         node: NodeId,
     },
     /// It is not a voter.
-    #[error("node {node} has no vote and cannot lead")]
+    #[error("node {node} is not a voter and cannot become the leader")]
     NotVoter {
         /// Which one.
         node: NodeId,
     },
     /// It has not caught up, or was not heard of lately.
-    #[error("node {node} is at entry {matched} of {last}; wait until it has caught up")]
+    #[error("node {node} has replicated {matched} of {last} log entries; wait until it has caught up")]
     Behind {
         /// Which one.
         node: NodeId,
@@ -58,21 +58,21 @@ pub enum MembersError {
     LastVoter,
     /// Voters are there, and nobody could take over.
     #[error(
-        "no other voter takes over now ({nodes}): leadership cannot be handed over, and this node leads on as long as a majority \
-         hears it; nothing was changed. `pkgctl raft status` shows when each was heard last"
+        "cannot transfer leadership: no other voter can take over now ({nodes}). This node remains the leader while \
+         it has quorum; nothing was changed. `pkgctl raft status` shows the last contact with each voter"
     )]
     Unheard {
         /// The other voters, each with when it was heard.
         nodes: String,
     },
     /// The target did not take over in time; a new election was brought about.
-    #[error("node {to} did not take over; the voters elect anew")]
+    #[error("node {to} did not take over; the voters are holding a new election")]
     NotTaken {
         /// Who was to lead.
         to: NodeId,
     },
     /// It may or may not have changed.
-    #[error("whether the members changed is not known: {why}")]
+    #[error("the outcome of the membership change is unknown: {why}")]
     Unknown {
         /// What happened.
         why: String,
@@ -123,6 +123,8 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     ///
     /// # Errors
     /// When no voter would be left, this node does not lead, or another change is under way.
+    #[doc(hidden)]
+    #[deprecated(note = "pkgctl does not use this")]
     pub async fn demote(&self, node: NodeId) -> Result<LogIndex, MembersError> {
         let status = self.leading()?;
         if status.voters == BTreeSet::from([node]) {
@@ -303,8 +305,8 @@ fn all_silent(status: &RaftStatus, beyond: Duration) -> bool {
 fn others_heard(status: &RaftStatus, name: impl Fn(NodeId) -> String) -> String {
     let others = status.voters.iter().filter(|id| **id != status.node);
     let each = others.map(|id| match status.peers.get(id).and_then(|peer| peer.heard) {
-        Some(ago) => format!("{} was heard {ago} ago", name(*id)),
-        None => format!("{} was not heard yet", name(*id)),
+        Some(ago) => format!("{} last responded {ago} ago", name(*id)),
+        None => format!("{} has not responded yet", name(*id)),
     });
     each.collect::<Vec<_>>().join(", ")
 }
@@ -331,8 +333,8 @@ mod tests {
             assert_eq!(all_silent(&leads(heard), beyond), silent, "{heard:?}");
         }
         let nodes = others_heard(&leads(&[Some(9000), None]), |id| format!("n{id}"));
-        assert_eq!(nodes, "n2 was heard 9s ago, n3 was not heard yet");
+        assert_eq!(nodes, "n2 last responded 9s ago, n3 has not responded yet");
         let said = MembersError::Unheard { nodes }.to_string();
-        assert!(said.contains("n2 was heard") && said.contains("nothing was changed"), "{said}");
+        assert!(said.contains("n2 last responded") && said.contains("nothing was changed"), "{said}");
     }
 }

@@ -1,17 +1,17 @@
-//! Openraft's side of the wall: the durable store, the state machine, the network adapter, membership.
+//! Raft consensus, built on openraft: the durable store, state machine, network adapter and membership.
 //!
-//! No openraft type leaves this folder; generic over its `AsyncRuntime`, so that the simulator can run it.
+//! No openraft type leaves this module. The code is generic over `AsyncRuntime` so that the simulator can run it.
 //!
-//! - [`consensus`]: the public face: start, read, follow, end. [`propose`]: commands and linearizable reads.
-//!   [`members`]: membership and leadership. `service`: calls from other nodes. `arrival`: a leader's snapshot.
-//!   [`compact`]: when snapshots are made and what the log then drops. [`status`] and [`fit`]: how it is.
-//!   [`standalone`]: the log of a node that goes on alone, and the store of the cluster that it makes.
-//! - [`peers`]: the port through which consensus talks to other nodes.
-//! - `bind`: openraft's own ports, on our parts; the only place that names its types.
-//! - [`applied`] and [`feed`]: the state the log adds up to, and its changes in log order.
-//! - `commit_mark`: has it written how far the log is committed.
-//! - [`watched`]: what was changed of the key/value tree lately, for watchers.
-//! - [`record`]: Raft's own facts as they go on disk and wire. [`wire`]: what calls between nodes carry.
+//! - [`consensus`]: the entry point, to start Raft, read and follow the state, and shut down.
+//! - [`propose`]: commands and linearizable reads. [`members`]: membership and leadership.
+//! - [`peers`]: the interface for outgoing RPC. `service`: incoming RPC. `arrival`: receives snapshots.
+//! - [`compact`]: snapshots and log compaction. [`status`] and [`fit`]: status and health.
+//! - [`standalone`]: builds the store of a one-node cluster from the log of a node that is forced standalone.
+//! - `bind`: implementations of openraft's traits.
+//! - [`applied`] and [`feed`]: the replicated state, and its changes in log order.
+//! - `commit_mark`: persists the commit index.
+//! - [`watched`]: recent key/value changes, for watchers.
+//! - [`record`]: Raft records as stored and sent. [`wire`]: RPC messages.
 //! - [`store`]: the durable store.
 
 pub mod applied;
@@ -44,3 +44,7 @@ pub use status::{LeadershipWatch, PeerProgress, RaftStatus, Role};
 pub use store::identity::Identity;
 pub use store::load::OpenError;
 pub use watched::{KvChange, Watch, WatchEnd};
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{create_standalone as create_alone, standalone as alone};

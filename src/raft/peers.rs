@@ -72,7 +72,7 @@ pub enum PeerError {
         within: Duration,
     },
     /// The connection broke after the request was sent.
-    #[error("connection to node {node} broke: {why}")]
+    #[error("lost the connection to node {node}: {why}")]
     Broken {
         /// Whom.
         node: NodeId,

@@ -28,9 +28,9 @@ use crate::package::Millis;
 pub const ENTRY_MAX_BYTES: usize = 256 << 10;
 
 /// Why nobody can be asked: whoever was asked had stopped leading.
-const LEADS_NO_MORE: &str = "the node that led leads no more, and the next leader is not known yet";
+const LEADS_NO_MORE: &str = "the leader has stepped down and no new leader is known yet";
 /// Why a leader cannot answer.
-const UNFOLLOWED: &str = "the leader hears no majority of voters";
+const UNFOLLOWED: &str = "the leader cannot reach a majority of voters";
 
 /// A command that is in the log for good, and what came of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,37 +46,38 @@ pub struct Committed {
 #[serde(rename_all = "snake_case")]
 pub enum ProposeError {
     /// This node does not lead. The command was not taken.
-    #[error("this node does not lead; the command was not taken (leader: {})", leader_name(*.leader))]
+    #[error("this node is not the leader; the command was not applied (leader: {})", leader_name(*.leader))]
     NotLeader {
         /// Who leads, if known.
         leader: Option<(NodeId, SocketAddr)>,
     },
     /// Nobody took it in time. The command was not taken.
     #[error(
-        "no leader took the command within {0:?}; it was not taken. Without a majority of voters nothing can be \
-         changed, and packages run on only while a majority of keepers is there. `pkgctl status` shows who is missing", .within.duration()
+        "no leader accepted the command within {0:?}; it was not applied. Changes need a majority of voters, and \
+         packages keep running only while a majority of keepers is reachable. `pkgctl status` shows which nodes are \
+         down", .within.duration()
     )]
     NoLeader {
         /// How long it was tried.
         within: Millis,
     },
     /// The command was not taken.
-    #[error("the command is {bytes} bytes long; at most {ENTRY_MAX_BYTES} are taken. Nothing was changed")]
+    #[error("the command is {bytes} bytes long; the maximum is {ENTRY_MAX_BYTES}. Nothing was changed")]
     TooLarge {
         /// Its length.
         bytes: usize,
     },
     /// A member could not read it. The command was not taken.
     #[error(
-        "this needs {} or later on every member, and `pkgctl cluster status` shows who runs an older one; nothing was \
-         changed", .needs.release()
+        "this needs {} or later on every member (`pkgctl cluster status` shows which nodes run an older release); \
+         nothing was changed", .needs.release()
     )]
     LevelTooLow {
         /// The cluster's level from which on it is taken.
         needs: Level,
     },
     /// It may be in the log now or later, or never.
-    #[error("whether the command was taken is not known: {why}. Look with `pkgctl status` before you repeat it")]
+    #[error("the command may or may not have been applied: {why}. Check `pkgctl status` before you retry")]
     Unknown {
         /// What happened.
         why: String,
@@ -95,7 +96,7 @@ fn fits(entry: &Entry) -> Result<(), ProposeError> {
 }
 
 fn leader_name(leader: Option<(NodeId, SocketAddr)>) -> String {
-    leader.map_or("none known".to_owned(), |(id, address)| format!("node {id} at {address}"))
+    leader.map_or("unknown".to_owned(), |(id, address)| format!("node {id} at {address}"))
 }
 
 /// `PeerCall::Propose`.
@@ -111,7 +112,7 @@ pub(super) struct Forwarded {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No leader confirmed itself in time, or this node did not catch up with it.
-    #[error("no up-to-date answer within {within:?}: {why}; `pkgctl status` shows who is missing")]
+    #[error("no up-to-date answer within {within:?}: {why}; `pkgctl status` shows which nodes are down")]
     Late {
         /// How long it was tried.
         within: Duration,
@@ -213,7 +214,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let answer = match Rt::select2(asking, self.superseded(to)).await {
             Select2::First(answer) => answer,
             Select2::Second(()) => {
-                return Err(ProposeError::Unknown { why: format!("node {to} was replaced as leader meanwhile") });
+                return Err(ProposeError::Unknown { why: format!("node {to} lost leadership during the request") });
             }
         };
         let bytes = match answer {
@@ -228,7 +229,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             // The other node is out of it, not this one.
             Ok(Err(ProposeError::Fatal { why })) => Err(ProposeError::Unknown { why }),
             Ok(answer) => answer,
-            Err(e) => Err(ProposeError::Unknown { why: format!("node {to}'s answer: {e}") }),
+            Err(e) => Err(ProposeError::Unknown { why: format!("invalid response from node {to}: {e}") }),
         }
     }
 
@@ -318,7 +319,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         match last.filter(|last| status.is_leader() && last.term == status.term) {
             Some(_) if !status.leads_within(self.profile().election().1) => Err(UNFOLLOWED.to_owned()),
             Some(last) => Ok(LogIndex(last.index)),
-            None if status.is_leader() => Err("the leader has only begun to lead".to_owned()),
+            None if status.is_leader() => Err("the leader was just elected and is not ready yet".to_owned()),
             None => Err(LEADS_NO_MORE.to_owned()),
         }
     }
@@ -344,7 +345,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             Ok(metrics) => Ok(LogIndex(metrics.last_applied.map_or(0, |id| id.index))),
             Err(WaitError::Timeout(..)) => {
                 let applied = self.read(|state| state.applied);
-                Err(ReadError::Late { within, why: format!("entry {applied} of {index} is applied here") })
+                Err(ReadError::Late {
+                    within,
+                    why: format!("this node has applied only {applied} of {index} log entries"),
+                })
             }
             Err(WaitError::ShuttingDown) => {
                 let why = self.inner.health.fault().map_or("Raft has stopped".to_owned(), |fault| fault.to_string());

@@ -39,7 +39,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             PeerCall::Propose => encode(&self.forwarded(&body, now).await),
             PeerCall::ReadIndex => answer(self.read_for(&body).await),
             PeerCall::LedIndex => answer(self.led_index()),
-            PeerCall::Ask => answer::<()>(Err("this question is for the agent, not for Raft".to_owned())),
+            PeerCall::Ask => answer::<()>(Err("this request is for the agent, not for Raft".to_owned())),
         }
     }
 
@@ -94,7 +94,8 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         if known.term > leader.term {
             return Ok(SnapshotTaken::Done(known));
         }
-        let arrived = self.inner.arrivals.take::<Rt>(part).await.map_err(|e| format!("the snapshot: {e}"))?;
+        let arrived =
+            self.inner.arrivals.take::<Rt>(part).await.map_err(|e| format!("cannot receive the snapshot: {e}"))?;
         let whole = match arrived {
             Arrived::UpTo(at) => return Ok(SnapshotTaken::Next(at)),
             Arrived::Whole(whole) => whole,
@@ -103,7 +104,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         if let Some(cluster) = &state.cluster
             && cluster.id != self.identity().cluster
         {
-            return Err(format!("the snapshot is of cluster {}", cluster.id));
+            return Err(format!("the snapshot belongs to cluster {}", cluster.id));
         }
         drop(state);
         let done = self.inner.raft.install_full_snapshot(vote_of(leader), described(whole)?).await;
@@ -126,7 +127,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     async fn forwarded(&self, body: &[u8], now: WallMillis) -> Result<super::propose::Committed, ProposeError> {
         match decode::<Forwarded>(body) {
             Ok(Forwarded { within, entry }) => self.propose(Entry { wall: now, ..entry }, within.duration()).await,
-            Err(e) => Err(ProposeError::Fatal { why: format!("the leader did not understand the command: {e}") }),
+            Err(e) => Err(ProposeError::Fatal { why: format!("the leader cannot decode the command: {e}") }),
         }
     }
 
@@ -166,5 +167,5 @@ fn readable(record: &LogRecord) -> Result<(), String> {
 }
 
 fn speaks_for(from: NodeId, vote: Vote) -> Result<(), String> {
-    if vote.node == from { Ok(()) } else { Err(format!("node {from} speaks for node {}", vote.node)) }
+    if vote.node == from { Ok(()) } else { Err(format!("node {from} sent a request on behalf of node {}", vote.node)) }
 }

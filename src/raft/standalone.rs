@@ -80,3 +80,7 @@ pub fn create_standalone(
     let vote = Vote { term, node: identity.node, committed: false };
     create_with::<Chosen>(dir, identity, disk, Some((Snapshot { head, state }, vote)))
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use create_standalone as create_alone;

@@ -40,15 +40,15 @@ impl KvChange {
 pub enum WatchEnd {
     /// Changes after the entry asked for are kept no more.
     #[error(
-        "changes up to entry {kept_after} are kept no more: read the keys again, then watch from the entry that answer \
-         names"
+        "changes up to entry {kept_after} are no longer available: read the keys again, then watch from the index in \
+         that response"
     )]
     Behind {
         /// All changes after this entry are kept.
         kept_after: LogIndex,
     },
     /// This node's agent ends.
-    #[error("this node's agent ends: watch on another node, from the last entry you heard of")]
+    #[error("this node's agent is stopping: resume the watch on another node from the last index you received")]
     Closed,
 }
 

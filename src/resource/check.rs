@@ -52,8 +52,8 @@ pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<()
     };
     match ran {
         Ok(ran) if ran.code == Some(0) => Ok(()),
-        Ok(ran) if ran.said.is_empty() => Err(format!("{name} ended with {}", ran.how).into()),
-        Ok(ran) => Err(format!("{name} ended with {}: {}", ran.how, ran.said).into()),
+        Ok(ran) if ran.said.is_empty() => Err(format!("{name} failed with {}", ran.how).into()),
+        Ok(ran) => Err(format!("{name} failed with {}: {}", ran.how, ran.said).into()),
         Err(Trouble::Failed(why) | Trouble::Refused(why)) => Err(format!("{name}: {why}").into()),
     }
 }

@@ -179,8 +179,8 @@ impl Instance {
     pub fn risks(&self) -> Vec<String> {
         let no_process = (self.evidence.has_processes == Some(false)).then(|| {
             format!(
-                "the resource has no process that the lease could end, so its effects can outlast a failover. If it starts a \
-                 service elsewhere, define that service as a systemd or program resource, {ACCEPT}"
+                "the resource has no process to kill when the lease expires, so its effects can outlast a failover. \
+                 If it starts a service elsewhere, define that service as a systemd or program resource, {ACCEPT}"
             )
         });
         let network = self.evidence.network_mounts.iter().map(|mount| {

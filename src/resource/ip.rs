@@ -9,7 +9,7 @@ use crate::package::IpResource;
 /// The device is missing, or a rule refused it.
 pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
     host.ip_set(target.place(), ip.clone(), target.vacated).await?;
-    Ok(format!("{}/{} on {}: asking whether it is in use", ip.address, ip.prefix, ip.device))
+    Ok(format!("{}/{} on {}: checking for an address conflict", ip.address, ip.prefix, ip.device))
 }
 
 /// Opens it, once nobody else has claimed it.

@@ -1,12 +1,14 @@
-//! How one resource goes up and down, by what there is to hold for it ([`Hold`]): plain async code over a narrow port to
-//! the host, which knows no kinds.
+//! Starts, stops and checks a single resource according to its [`Hold`]. This is async code over a narrow host interface
+//! that is independent of resource kinds.
 //!
-//! - [`port`]: what may be asked of the host.
-//! - `ip`, `program`, `verbs`, `unit`, `storage`: what is held. [`check`]: how it is.
-//! - `instance`, `launch`, `inspector`: whether the lease ends all processes of a running resource.
-//! - [`reservation`]: how a LUN is taken from an older ownership, and what a device is asked for it.
+//! - [`port`]: the host interface.
+//! - `ip`, `program`, `verbs`, `unit`, `storage`: start and stop for each type of hold.
+//! - [`check`]: health checks.
+//! - `instance`, `launch`, `inspector`: detection of processes that would survive lease expiry.
+//! - [`reservation`]: the persistent reservation protocol that takes over a LUN from its previous owner.
 
 pub mod check;
+mod compat;
 pub(crate) mod inspector;
 pub(crate) mod instance;
 pub mod ip;
@@ -95,3 +97,7 @@ pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble>
         Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => storage::stop(host, target).await,
     }
 }
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use compat::{filesystem, guarantee, lun};

@@ -35,7 +35,7 @@ fn a_package_leaves_an_interface_that_lost_its_link_for_one_that_has_it_and_stay
     assert_eq!(bench.owner(), "n1");
     let runs_on = |node: &str| bench.package()["view"]["state"] == "running" && bench.owner() == node;
     let is_unreached =
-        || bench.ctl("n3", &["status", "testpkg1"]).contains("clients get no answer on n2: its eth1 has no carrier");
+        || bench.ctl("n3", &["status", "testpkg1"]).contains("n2 cannot serve clients: its eth1 has no carrier");
 
     on(&bench, "n1", "ip link set wire down");
     bench.until("it runs where clients reach it", || runs_on("n2"));
@@ -61,7 +61,7 @@ fn a_switch_that_dies_for_all_stops_nothing_and_who_has_no_link_takes_over_when_
     let (token, pid) = (bench.token(), bench.program_pid());
     ["n1", "n2"].iter().for_each(|node| on(&bench, node, "ip link set wire down"));
     bench.until("status says that nobody reaches it", || {
-        bench.ctl("n3", &["status", "testpkg1"]).contains("clients get no answer on n1: its eth1 has no carrier")
+        bench.ctl("n3", &["status", "testpkg1"]).contains("n1 cannot serve clients: its eth1 has no carrier")
     });
     assert_eq!((bench.owner().as_str(), bench.token(), bench.program_pid()), ("n1", token, pid), "it stays as it is");
 
@@ -93,7 +93,7 @@ fn a_name_that_leads_to_its_own_machine_alone_is_refused_wherever_it_is_given() 
     let refused = |node: &str, words: &[&str], codes: i32| {
         let (code, said) = bench.try_ctl(node, words);
         assert!(
-            code == codes && said.contains("127.0.1.1") && said.contains("other nodes cannot reach it"),
+            code == codes && said.contains("127.0.1.1") && said.contains("which other nodes cannot reach"),
             "{code} {said}"
         );
         assert!(said.contains("nothing was"), "{said}");

@@ -41,7 +41,10 @@ fn a_service_runs_once_it_answers_and_is_restarted_in_place_when_it_hangs() {
     });
     assert_eq!((bench.owner().as_str(), bench.token()), ("n1", token));
     let said = bench.ctl("n1", &["logs", "testpkg1"]);
-    assert!(said.contains("is ill, as 2 checks in a row have found") && said.contains("not answered within"), "{said}");
+    assert!(
+        said.contains("is unhealthy: 2 consecutive checks failed") && said.contains("did not respond within"),
+        "{said}"
+    );
 }
 
 #[lab]
@@ -63,7 +66,7 @@ fn a_service_that_its_own_command_finds_ill_moves_with_the_reason_that_it_gave()
     std::fs::write(&flag, "").unwrap();
     bench.until("it runs on n2", || bench.owner() == "n2" && bench.package()["view"]["state"] == "running");
     let said = bench.ctl("n1", &["logs", "testpkg1"]);
-    assert!(said.contains("is ill") && said.contains("exit code 4: ‹replication is broken›"), "{said}");
+    assert!(said.contains("is unhealthy") && said.contains("exit code 4: ‹replication is broken›"), "{said}");
 }
 
 #[lab]

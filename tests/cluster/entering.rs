@@ -55,15 +55,15 @@ fn no_second_cluster_is_made_beside_a_member_that_is_frozen_or_cut_off() {
     let frozen = bench.freeze_role("n1", "agent");
     let served = Served::start(&bench, "n2", &["--patient", "--init", "--unless-known-by", &other]);
     bench.until("it says why it waits", || served.said().contains("no handshake within"));
-    assert!(served.said().contains("no cluster is made while another one may be there"), "{}", served.said());
+    assert!(served.said().contains("not creating a cluster because one may already exist"), "{}", served.said());
     assert!(served.said().contains("cluster init --profile default"), "{}", served.said());
     bench.lab.cut("n1", Direction::Both).unwrap();
     frozen.iter().for_each(|process| assert!(process.send(nix::sys::signal::Signal::SIGCONT).unwrap()));
-    bench.until("it cannot be reached either", || served.said().contains("nobody answers at"));
+    bench.until("it cannot be reached either", || served.said().contains(&format!("cannot reach {other}")));
     assert!(bench.ctl("n2", &["raft-status"]).contains("unconfigured"));
     bench.lab.heal("n1").unwrap();
     bench.until("it joins", || served.said().contains("this node has joined"));
-    assert!(served.said().contains("is in a cluster already: joining that"), "{}", served.said());
+    assert!(served.said().contains("is already in a cluster: joining it"), "{}", served.said());
     bench.whole();
 }
 
@@ -79,7 +79,7 @@ fn who_waits_for_a_silent_node_goes_on_once_a_cluster_is_made_by_hand() {
     bench.lab.heal("n1").unwrap();
     bench.ctl("n2", &["kv", "set", "a", "1"]);
     assert!(served.child.try_wait().unwrap().is_none(), "{}", served.said());
-    assert!(!served.said().contains("joining that"), "{}", served.said());
+    assert!(!served.said().contains("joining it"), "{}", served.said());
 }
 
 #[lab]
@@ -111,14 +111,17 @@ fn a_node_whose_port_is_taken_makes_nothing() {
     bench.until("the port is held", is_held);
     let (code, said) = bench.try_ctl("n1", &["cluster", "init"]);
     assert!(
-        code == 4 && said.contains(&held) && said.contains("shows who has it") && said.contains("Nothing was made"),
+        code == 4
+            && said.contains(&held)
+            && said.contains("shows which process is using it")
+            && said.contains("Nothing was created"),
         "{said}"
     );
     assert!(!said.contains("systemctl"), "{said}");
     let other = bench.lab.scratch().join("other");
     let argv = [PKGCTL, "serve", "--init", "--id", "n9", "--raft-addr", &address, other.to_str().unwrap()];
     let served = bench.lab.run_in("n1", &argv, PATIENCE).unwrap();
-    assert!(served.code == Some(4) && served.stderr.contains("Nothing was made"), "{served:?}");
+    assert!(served.code == Some(4) && served.stderr.contains("Nothing was created"), "{served:?}");
     for left in ["etc/pkgctl/agent.toml", "etc/pkgctl/secret", "var/lib/pkgctl"] {
         assert!(!other.join(left).exists(), "{left} is left behind");
     }

@@ -114,12 +114,12 @@ fn a_service_that_is_ill_everywhere_keeps_its_address_says_so_and_outlives_its_a
     std::fs::write(flag("n2"), "").unwrap();
     bench.until("it is ill on n2", || !is_well_on(&bench, "n2"));
     let (code, said) = bench.try_ctl("n3", &["move", "testpkg1", "--to", "n2"]);
-    assert!(code != 0 && said.contains("n2 would give clients no answer"), "{code}: {said}");
+    assert!(code != 0 && said.contains("n2 cannot serve clients"), "{code}: {said}");
     let token = bench.token();
     std::fs::write(flag("n1"), "").unwrap();
     bench.until("status says what clients meet", || {
         let said = bench.ctl("n3", &["status", "testpkg1"]);
-        said.contains("clients get no answer on n1") && said.contains("no backend")
+        said.contains("n1 cannot serve clients") && said.contains("no backend")
     });
     assert_eq!((bench.owner().as_str(), bench.token()), ("n1", token), "nobody is better off");
     std::fs::remove_file(flag("n2")).unwrap();

@@ -77,7 +77,9 @@ fn a_filesystem_that_somebody_unmounts_is_mounted_again_with_its_program_and_sta
 
     assert_eq!(mounted.run("n1", &format!("mount -t tmpfs other {point}")).code, Some(0));
     let says = |words: &str| bench.ctl("n2", &["status", "testpkg1"]).contains(words);
-    bench.until("a status that names what hides it", || says("other is mounted over it") && state() == "starting");
+    bench.until("a status that names what hides it", || {
+        says("other is mounted over this filesystem") && state() == "starting"
+    });
     assert_eq!(mounted.run("n1", &format!("umount {point}")).code, Some(0));
     bench.until("it runs", || state() == "running");
     assert_eq!(mounted.run("n1", &format!("grep -c {device} /proc/self/mountinfo")).stdout, "1\n");
@@ -107,11 +109,11 @@ fn a_mount_of_the_operators_own_is_told_of_beforehand_and_stays_until_he_ends_it
     let Some(mounted) = Mounted::make() else { return };
     let (bench, device, point) = (&mounted.bench, mounted.device.device(), &mounted.point);
     let (code, said) = bench.try_ctl("n3", &["check", "testpkg1"]);
-    assert!(!said.contains("is mounted at"), "its own mount is none that is in the way: {code} {said}");
+    assert!(!said.contains("is already mounted at"), "its own mount is none that is in the way: {code} {said}");
     bench.ctl("n3", &["stop", "testpkg1", "--everywhere"]);
     assert_eq!(mounted.run("n1", &format!("mount {device} {point}")).code, Some(0));
     let (code, said) = bench.try_ctl("n3", &["check", "testpkg1"]);
-    assert!(code != 0 && said.contains(&format!("{device} is mounted at {point} already")), "{code} {said}");
+    assert!(code != 0 && said.contains(&format!("{device} is already mounted at {point}")), "{code} {said}");
 
     let (code, said) = bench.try_ctl("n3", &["run", "testpkg1"]);
     assert!(code != 0 && said.contains("in use on this node"), "{code} {said}");

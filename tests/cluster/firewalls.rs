@@ -73,8 +73,8 @@ fn a_leading_owner_that_hears_no_keeper_any_more_gives_up_both_and_says_why() {
     assert_ne!(bench.answered_elsewhere(&watch, at, &owner), owner);
     assert_ne!(leader(), owner);
     let said = bench.ctl(&owner, &["status"]);
-    assert!(said.contains("hears no majority of voters, though the cluster works"), "{said}");
-    assert!(said.contains("udp port 7420") && !said.contains("No majority is left"), "{said}");
+    assert!(said.contains("cannot reach a majority of voters, although the cluster has quorum"), "{said}");
+    assert!(said.contains("UDP port 7420") && !said.contains("Quorum is lost"), "{said}");
     bench.no_double_activity(watch);
 }
 
@@ -87,7 +87,8 @@ fn a_node_that_no_keeper_hears_is_given_nothing_is_named_and_fills_no_log() {
     if !drops_datagrams(&bench, deaf, "output") {
         return;
     }
-    let names_it = |said: &str| said.contains(deaf) && said.contains("a firewall drops udp port 7420");
+    let names_it =
+        |said: &str| said.contains(deaf) && said.contains("a firewall at either end is blocking UDP port 7420");
     bench.until("the others name it", || names_it(&bench.ctl(&owner, &["status"])));
     // Its sessions come ever more slowly: a second of each in ten at most.
     let refused = || bench.try_ctl(&owner, &["move", "testpkg1", "--to", deaf]);

@@ -95,7 +95,7 @@ fn a_flood_of_forged_datagrams_costs_no_lease_and_one_line_per_interval() {
     assert!(sent.success(), "{}{}", sent.stdout, sent.stderr);
     bench.still_answering(&watch, 100);
     let log = || std::fs::read_to_string(disk.join("var/log/pkgctl/keeper.log")).unwrap();
-    bench.until("the keeper says what it dropped", || log().contains("not authentic"));
+    bench.until("the keeper says what it dropped", || log().contains("authentication failed"));
     let dropped = log().lines().filter(|line| line.contains("datagrams were dropped")).count();
     assert!(dropped <= 10, "{dropped} lines");
     let ticks = cpu_ticks(keeper) - before;

@@ -146,12 +146,12 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
     assert_eq!(both.keys.keys().copied().collect::<Vec<_>>(), [1, 2]);
     for (node, other) in [("n1", "n2"), ("n2", "n3"), ("n3", "n1")] {
         let log = || fs::read_to_string(disk(node).join("var/log/pkgctl/keeper.log")).unwrap();
-        assert!(!log().contains("sealed with an unknown key"), "it heard all others all the time: {}", log());
+        assert!(!log().contains("signed with an unknown key"), "it heard all others all the time: {}", log());
         let to = ids[node];
         let forged = [0, ids[other], ids["n4"]].map(|from| both.ping(from, to, 1, 6));
         let answers = both.answers(node, &[&forged[..], &[both.ping(0, to, 2, 7)]].concat());
         assert!(!answers.is_empty() && answers.iter().all(|nonce| *nonce == 7), "{answers:?}");
-        bench.until("it says what it did not take", || log().contains("(3 sealed with an unknown key)"));
+        bench.until("it says what it did not take", || log().contains("(3 signed with an unknown key)"));
     }
     // It finds its way back to them, is told that it was removed, and is not sent the new one.
     bench.lab.heal("n4").unwrap();
@@ -160,7 +160,7 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
     });
     assert_eq!(keys_on(&disk("n4")), thief.keys);
     for (node, said) in ["n1", "n2", "n3"].map(|node| (node, bench.ctl(node, &["cluster", "status"]))) {
-        assert!(!said.contains("is being replaced"), "{node}: {said}");
+        assert!(!said.contains("key rotation is in progress"), "{node}: {said}");
     }
 }
 
@@ -174,13 +174,13 @@ fn a_keeper_that_cannot_learn_a_new_key_is_waited_for_and_loses_no_lease() {
     // The owner's keeper hears nothing from its agent, for less than what makes it give up.
     let frozen = bench.freeze_role("n3", "agent");
     bench.ctl("n1", &["cluster", "rotate-key"]);
-    let waits = "once the keepers of n3 have said that they know it";
+    let waits = "waiting for the keepers of n3 to confirm the key";
     bench.until("it is waited for", || {
         bench.cluster()["cluster"]["change_waits"].as_str().is_some_and(|why| why.contains(waits))
     });
     let keys = bench.cluster()["cluster"]["datagram_keys"].clone();
     assert_eq!(keys, serde_json::json!({"accepted": [1, 2], "used": 1, "wanted": false}));
-    assert!(bench.ctl("n2", &["cluster", "status"]).contains("1 is used, 1 and 2 accepted"));
+    assert!(bench.ctl("n2", &["cluster", "status"]).contains("sending with 1, accepting 1 and 2"));
     bench.still_answering(&watch, 100);
     frozen.iter().for_each(|process| assert!(process.send(Signal::SIGCONT).unwrap()));
     only_key_becomes(&bench, 2);

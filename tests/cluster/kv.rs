@@ -240,7 +240,7 @@ fn a_stale_read_shows_the_past_and_a_consistent_one_is_refused_where_a_majority_
     // No majority has answered it for longer than an election takes, so its own word is worth nothing.
     assert_eq!(value(&leader, "default").0, 503);
     let (_, said) = bench.try_ctl(&leader, &["raft", "status"]);
-    assert!(said.contains(&format!("no majority has answered {leader} for")), "{said}");
+    assert!(said.contains(&format!("{leader} has had no response from a quorum for")), "{said}");
     assert_eq!(value(others[0], "consistent"), is("newest"));
     bench.lab.heal(&leader).unwrap();
     bench.until("the old leader has caught up", || value(&leader, "default") == is("newest"));

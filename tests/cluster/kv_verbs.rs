@@ -17,19 +17,19 @@ fn every_outcome_has_its_exit_code_on_every_node() {
         ("n1", "set app/n 9", 0, "is set"),
         ("n2", "get app/n", 0, "9"),
         ("n3", "get app/none", 10, "has no value"),
-        ("n3", "set app/n 1 --new", 11, "it is '9'"),
+        ("n3", "set app/n 1 --new", 11, "the current value is '9'"),
         ("n2", "set app/new 1 --new", 0, "is set"),
         ("n2", "set app/n 1 --revision 3", 12, "nothing was changed"),
         ("n2", "set app/none 1 --revision 3", 10, "has no value"),
         ("n3", "if app/n < 10 set 10", 0, "is set"),
-        ("n3", "if app/n lt 10 set 11", 12, "it is '10'"),
+        ("n3", "if app/n lt 10 set 11", 12, "the current value is '10'"),
         ("n1", "if app/none = x set y", 10, "nothing was changed"),
         ("n1", "if app/n ge -1 unset", 0, "is unset"),
         ("n1", "unset app/n", 10, "nothing was changed"),
         ("n2", "unset app --below", 0, "1 key below 'app'"),
         ("n2", "unset app --below", 0, "0 keys below 'app'"),
-        ("n2", "set a//b x", 2, "is not a key"),
-        ("n2", "set app x --package testpkg1 --token 1", 4, "its ownership has moved on"),
+        ("n2", "set a//b x", 2, "is not a valid key"),
+        ("n2", "set app x --package testpkg1 --token 1", 4, "its ownership has changed"),
     ] {
         let words: Vec<&str> = ["kv"].into_iter().chain(words.split(' ')).collect();
         let (is, said) = bench.try_ctl(node, &words);
@@ -63,12 +63,15 @@ fn lists_and_transactions_are_read_as_they_are_written() {
     assert_eq!(bench.ctl("n1", &["kv", "list", "d", "--depth", "1"]), "d/b c\nd/e/\n");
     assert_eq!(
         bench.ctl("n1", &["kv", "list", "--from", "b", "--limit", "1"]),
-        "d/b c\n(there are more; --limit 1 was asked for)\n"
+        "d/b c\n(more keys exist; output stopped at --limit 1)\n"
     );
     let json = bench.ctl("n1", &["kv", "get", "d/e/f", "--json"]);
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["base64"], "/w==");
     let (code, said) = bench.try_ctl("n1", &txn);
-    assert!(code == 12 && said.contains("else: 1 change") && said.contains("'a': it is '1'"), "{code} {said}");
+    assert!(
+        code == 12 && said.contains("else: 1 change") && said.contains("'a': the current value is '1'"),
+        "{code} {said}"
+    );
     assert_eq!(bench.ctl("n1", &["kv", "list"]), "");
 }
 
@@ -90,7 +93,8 @@ fn a_backup_brings_back_what_was_and_shows_what_it_takes_away() {
     bench.ctl("n1", &["kv", "set", "app/more", "x"]);
     bench.ctl("n1", &["kv", "set", "b", "y"]);
     let said = bench.ctl("n2", &["kv", "load", &part, "--replace", "--check"]);
-    for line in ["new: app/001", "overwritten: app/000", "deleted: app/more", "1 new, 1 overwritten, 1 deleted, 198 as"]
+    for line in
+        ["new: app/001", "overwritten: app/000", "deleted: app/more", "1 new, 1 overwritten, 1 deleted, 198 unchanged"]
     {
         assert!(said.contains(line), "{said}");
     }

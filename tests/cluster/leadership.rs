@@ -20,7 +20,7 @@ fn leadership_goes_where_an_operator_wants_it_and_no_request_of_the_packages_fai
     bench.ctl(others[1], &["raft", "step-down", "--to", &first]);
     assert_eq!(bench.leader(), first);
     let said = bench.ctl(others[1], &["raft", "start-election"]);
-    assert!(said.contains(&format!("{} leads now", others[1])), "{said}");
+    assert!(said.contains(&format!("{} is now the leader", others[1])), "{said}");
     assert_eq!(bench.leader(), others[1]);
     bench.ctl(others[1], &["raft", "start-election"]);
     assert_eq!(bench.leader(), others[1], "who leads already has nothing to win");
@@ -52,7 +52,7 @@ fn without_a_majority_nobody_is_elected_and_the_node_says_why() {
     let (code, said) = bench.try_ctl("n3", &["raft", "start-election"]);
     assert!(code == 4 && said.contains("did not win"), "{code}: {said}");
     let shown = bench.ctl("n3", &["raft", "status"]);
-    assert!(shown.contains("no leader answers"), "{shown}");
+    assert!(shown.contains("cannot reach a leader: the replication progress"), "{shown}");
     bench.lab.power_on("n1").unwrap();
     bench.lab.power_on("n2").unwrap();
     bench.whole();

@@ -63,11 +63,11 @@ fn where_all_nodes_lose_the_first_network_nothing_stops() {
         return;
     }
     let says = |node: &str, words: &str| bench.try_ctl(node, &["status"]).1.contains(words);
-    bench.until("status says what is cut", || says(&owner, "heard over `links` alone"));
+    bench.until("status says what is cut", || says(&owner, "reachable only over `links`"));
     let since = Moment::now();
     bench.until("six leases have passed", || Moment::now().since(since) >= TTL * 6);
     for node in NODES {
-        assert!(!bench.lab.console(node).contains("retiring"), "{node} gave up what nobody could take");
+        assert!(!bench.lab.console(node).contains("out of service"), "{node} gave up what nobody could take");
     }
     NODES.iter().for_each(|node| heal(&bench, node));
     bench.whole();

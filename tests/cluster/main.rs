@@ -247,7 +247,7 @@ fn without_leases_the_observer_sees_two_nodes_acting() {
 #[lab]
 fn small_clusters_work_and_say_what_they_cannot_survive() {
     let Some(bench) = Bench::new(&["n1", "n2"]) else { return };
-    assert!(bench.ctl("n2", &["status"]).contains("two voters: it survives no failure"));
+    assert!(bench.ctl("n2", &["status"]).contains("two voters: the cluster cannot tolerate a failure"));
     bench.ctl("n1", &["move", "testpkg1", "--to", "n2"]);
     assert_eq!(bench.owner(), "n2");
 }
@@ -255,7 +255,7 @@ fn small_clusters_work_and_say_what_they_cannot_survive() {
 #[lab]
 fn bad_input_is_refused_with_every_problem_and_changes_nothing() {
     let Some(bench) = Bench::new(&["n1"]) else { return };
-    assert!(bench.ctl("n1", &["status"]).contains("one voter: it survives no failure"));
+    assert!(bench.ctl("n1", &["status"]).contains("one voter: the cluster cannot tolerate a failure"));
     let before = bench.package();
     let file = bench.lab.scratch().join("bad.toml");
     std::fs::write(&file, "name = \"testpkg1\"\nnodes = []\ncolour = 1\n[[resource]]\nkind = \"drbd\"\n").unwrap();

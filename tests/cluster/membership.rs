@@ -13,11 +13,11 @@ use super::keys::only_key_becomes;
 fn growing_from_one_node_to_three_disturbs_nothing() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     bench.run_package(&["n1"]);
-    assert!(bench.ctl("n1", &["status"]).contains("one voter: it survives no failure"));
+    assert!(bench.ctl("n1", &["status"]).contains("one voter: the cluster cannot tolerate a failure"));
     let (token, pid) = (bench.token(), bench.program_pid());
     let watch = bench.watch();
     bench.join("n2");
-    assert!(bench.ctl("n2", &["status"]).contains("two voters: it survives no failure"));
+    assert!(bench.ctl("n2", &["status"]).contains("two voters: the cluster cannot tolerate a failure"));
     bench.join("n3");
     bench.whole();
     assert!(bench.ctl("n3", &["status"]).contains("survives 1 failure"));
@@ -45,7 +45,7 @@ fn one_of_two_lost_nodes_is_given_up_without_the_other_and_what_a_removal_waits_
     // Of the four that stay, three must be ready, and one of these is frozen.
     let frozen = bench.freeze_role("n3", "keeper");
     bench.ctl("n1", &["cluster", "remove", "n5", "--no-wait"]);
-    let told = "of its members 2 are ready to promise leases, and 3 must be: bring at least 1 of n3, n4 back";
+    let told = "only 2 of the required 3 voters can grant leases; bring at least 1 of n3, n4 back";
     for node in ["n1", "n2", "n3"] {
         bench.until("every node says what is waited for", || bench.ctl(node, &["cluster", "status"]).contains(told));
     }
@@ -107,7 +107,8 @@ fn a_node_that_was_cut_off_while_it_was_removed_is_told_and_comes_back_as_a_new_
         assert!(code == 4 && said.contains("was removed from cluster test"), "{code}: {said}");
         // That its keeper has let its port go is shown by the join below, which binds it.
     }
-    let noise: usize = ["n1", "n2"].iter().map(|node| bench.lab.console(node).matches("removed it").count()).sum();
+    let noise: usize =
+        ["n1", "n2"].iter().map(|node| bench.lab.console(node).matches("notified of its removal").count()).sum();
     assert!((1..=4).contains(&noise), "{noise} lines about two removed nodes");
 
     // It is known after a restart too, a wrong token changes nothing of that, and a good one brings it back.
@@ -176,7 +177,7 @@ fn a_join_token_lets_one_node_in_and_no_other_under_its_name() {
     assert!(code == 2 || code == 4, "{code}: {said}");
     let status = bench.cluster();
     assert_eq!(status["cluster"]["nodes"].as_array().unwrap().len(), 2, "{status}");
-    assert!(bench.ctl("n3", &["status"]).contains("in no cluster"), "it stays where it was");
+    assert!(bench.ctl("n3", &["status"]).contains("not in a cluster"), "it stays where it was");
     bench.ctl("n3", &["cluster", "join", &bench.join_token()]);
 }
 

@@ -39,7 +39,7 @@ fn each_event_is_told_once_though_the_leader_dies_before_anybody_was_reached() {
     bench.until("the test does not arrive", begun);
     std::fs::write(shared.join("open"), "").unwrap();
     let tested = bench.ctl("n1", &["notify", "test"]);
-    assert!(tested.contains("pager: it was taken"), "{tested}");
+    assert!(tested.contains("pager: delivered"), "{tested}");
     assert_eq!(told().pop().unwrap()["events"], serde_json::json!(["test"]));
     // Nobody wants to be told of what was before: it begins with the first entry after this node has led for a moment.
     bench.until("a move is told", || {

@@ -109,7 +109,7 @@ fn a_failover_is_watched_a_package_moved_an_act_refused_and_a_loss_foreseen_in_a
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let address = served(&bench, "n3");
     let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
-    browser.shows("#headline", "The only package is served, and any one node may fail");
+    browser.shows("#headline", "The only package is running; the cluster tolerates one node failure");
     // Whatever the first line says from now on, in its order.
     browser.run(
         "window.said = []; new MutationObserver(() => said.push(document.querySelector('#headline').innerText))\
@@ -118,28 +118,28 @@ fn a_failover_is_watched_a_package_moved_an_act_refused_and_a_loss_foreseen_in_a
 
     browser.run("location.hash = '#package/testpkg1'");
     browser.press("Move here");
-    browser.shows("#act", "testpkg1 goes from n1 to n2");
-    browser.press("Move it");
+    browser.shows("#act", "testpkg1 moves from n1 to n2");
+    browser.press("Move package");
     browser.shows("#act", "done: testpkg1 is running on n2");
     assert_eq!(bench.owner(), "n2");
     browser.press("Close");
 
     browser.run("location.hash = '#node/n2'");
-    browser.shows("#panel", "If n2 were lost now");
-    browser.shows("#panel", "testpkg1 goes from n2 to n1");
+    browser.shows("#panel", "If n2 failed now");
+    browser.shows("#panel", "testpkg1 moves from n2 to n1");
     let watch = bench.watch();
     let lost = Moment::now();
     bench.lab.power_off("n2").unwrap();
     bench.answered_by(&watch, lost, "n1");
     browser.shows("#packages tbody tr", "running");
-    browser.shows("#headline", "The only package is served; one thing needs a look");
+    browser.shows("#headline", "The only package is running; 1 warning");
     browser.shows("#warnings", "voters down: n2");
     let said = browser.run("return window.said.join('|')").to_string();
-    assert!(said.contains("Not served: testpkg1"), "{said}");
+    assert!(said.contains("Unavailable: testpkg1"), "{said}");
 
     browser.run("location.hash = '#package/testpkg1'");
     browser.press("Move here");
-    browser.shows("#act", "It cannot be done now: package 'testpkg1' stays on n1: n2");
+    browser.shows("#act", "Not possible now: package 'testpkg1' stays on n1: n2");
     assert_eq!(
         browser.run("return [...document.querySelectorAll('#act button')].map((one) => one.innerText).join()"),
         "Close"
@@ -161,11 +161,11 @@ fn the_page_is_for_whoever_opened_it_and_what_users_wrote_stays_text() {
         bench.lab.run_in("n1", &argv, PATIENCE).unwrap().stdout
     };
     let Some(browser) = Browser::open(&bench, "n1", &address) else { return };
-    browser.shows("#headline", "The only package is served");
+    browser.shows("#headline", "The only package is running");
     assert_eq!(status(&[]), "403");
     assert_eq!(status(&["host: evil.example"]), "421");
     let again = bench.lab.run_in("n1", &["curl", "-s", &address], PATIENCE).unwrap().stdout;
-    assert!(again.contains("was opened before"), "{again}");
+    assert!(again.contains("has already been used"), "{again}");
     let cookie = browser.ask("GET", "/cookie", &Value::Null);
     let cookie = format!("cookie: {}={}", cookie[0]["name"].as_str().unwrap(), cookie[0]["value"].as_str().unwrap());
     assert_eq!(status(&[&cookie]), "200");
@@ -199,7 +199,7 @@ fn a_viewer_sees_everything_that_is_for_viewers_and_can_do_nothing() {
     assert_eq!(ctl(&["status"]).0, 0);
     for words in [&["stop", "testpkg1"][..], &["logs", "testpkg1"], &["kv", "get", "a"], &["cluster", "token"]] {
         let (code, said) = ctl(words);
-        assert!(code == 4 && said.contains("operator noc may not do that"), "{words:?}: {code}, {said}");
+        assert!(code == 4 && said.contains("permission denied for operator noc"), "{words:?}: {code}, {said}");
     }
     // Its certificate is the same; what it may do is asked at every request.
     bench.ctl("n1", &["cluster", "role", "noc", "operator", "--packages", "testpkg1"]);
@@ -208,7 +208,7 @@ fn a_viewer_sees_everything_that_is_for_viewers_and_can_do_nothing() {
     let (code, said) = ctl(&["check", "testpkg1", "-f", &file]);
     assert!(code == 4 && said.contains("Nothing was run"), "{code}: {said}");
     let (code, said) = ctl(&["run", "another"]);
-    assert!(code == 4 && said.contains("another package than yours"), "{code}: {said}");
+    assert!(code == 4 && said.contains("does not cover this package"), "{code}: {said}");
     let clients = bench.ctl("n1", &["cluster", "clients"]);
     assert!(clients.contains("operator of testpkg1"), "{clients}");
 }
@@ -229,8 +229,8 @@ fn the_page_for_looking_only_is_there_for_everybody_and_shows_no_secrets() {
     }
     assert!(bench.ctl("n1", &["status", "p", "--json"]).contains("hunter2"), "root sees what it wrote");
     let Some(browser) = Browser::open(&bench, "n1", &url) else { return };
-    browser.shows("#headline", "The only package is served");
+    browser.shows("#headline", "The only package is running");
     browser.run("location.hash = '#package/p'");
-    browser.shows("#panel", "What belongs to it");
+    browser.shows("#panel", "Resources");
     assert_eq!(browser.run("return document.querySelectorAll('button').length"), 0);
 }

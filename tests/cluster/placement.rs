@@ -1,4 +1,4 @@
-//! Wishes of packages and what operators say of nodes, on real ones: what `plan` foresees is what then happens.
+//! Constraints of packages and what operators say of nodes, on real ones: what `plan` foresees is what then happens.
 
 use std::fmt::Write;
 
@@ -66,7 +66,7 @@ fn a_drained_node_has_what_was_foreseen_and_gets_nothing_until_it_takes_part_aga
     bench.ctl("n1", &["node", "leave"]);
     assert_eq!(owner(&bench, "web"), "n2");
     let said = bench.ctl("n2", &["node", "undrain", "n1"]);
-    assert!(said.contains("n1 is given packages again"), "{said}");
+    assert!(said.contains("n1 accepts packages again"), "{said}");
     bench.ctl("n3", &["move", "web", "--to", "n1"]);
     assert_eq!(owner(&bench, "web"), "n1");
 }
@@ -86,7 +86,7 @@ fn where_not_all_fit_the_important_ones_run_and_the_others_come_back_by_themselv
     bench.ctl("n1", &["run", "bank"]);
     bench.until("the least important one waits and says for what", || {
         let said = bench.ctl("n3", &["status", "test"]);
-        said.contains("has no room: it needs memory = 10, and 6 is left")
+        said.contains("lacks capacity: the package needs memory = 10, with only 6 free")
     });
     assert!(["shop", "bank"].iter().all(|name| owner(&bench, name) != "-"), "{:?}", owners(&bench));
     // One that has never run is told for what, too, on every node.
@@ -94,7 +94,7 @@ fn where_not_all_fit_the_important_ones_run_and_the_others_come_back_by_themselv
     bench.ctl("n1", &["run", "new", "--no-wait"]);
     for node in ["n1", "n2", "n3"] {
         bench.until("it says what it has no room for", || {
-            bench.ctl(node, &["status", "new"]).contains("has no room: it needs memory = 16")
+            bench.ctl(node, &["status", "new"]).contains("lacks capacity: the package needs memory = 16")
         });
     }
     bench.ctl("n1", &["node", "set", "n2", "memory=none"]);
@@ -123,16 +123,16 @@ fn what_needs_a_package_follows_it_and_stops_before_it() {
     store(&bench, "app", &["n3"], "after = [\"db\"]");
     let same = bench.lab.scratch().join("exporter.toml");
     let said = bench.ctl("n2", &["init", "exporter", "-f", same.to_str().unwrap()]);
-    assert!(said.contains("with the same content"), "{said}");
+    assert!(said.contains("with the same definition"), "{said}");
     let file = bench.lab.scratch().join("db.toml");
     let circle = std::fs::read_to_string(&file).unwrap().replace("[[resource]]", "after = [\"app\"]\n[[resource]]");
     std::fs::write(&file, circle).unwrap();
     let (code, refused) = bench.try_ctl("n1", &["init", "db", "--update", "-f", file.to_str().unwrap()]);
-    assert!(code != 0 && refused.contains("'db' could never start") && refused.contains("'app'"), "{refused}");
+    assert!(code != 0 && refused.contains("dependency cycle: package 'db'") && refused.contains("'app'"), "{refused}");
 
     bench.ctl("n1", &["run", "app", "--no-wait"]);
     bench.until("it says what it waits for", || {
-        bench.ctl("n3", &["status", "app"]).contains("it needs 'db', which is halted")
+        bench.ctl("n3", &["status", "app"]).contains("it depends on 'db', which is halted")
     });
     bench.ctl("n1", &["run", "exporter", "--no-wait"]);
     bench.ctl("n1", &["run", "db"]);
@@ -142,7 +142,7 @@ fn what_needs_a_package_follows_it_and_stops_before_it() {
     bench.ctl("n1", &["move", "db", "--to", "n2"]);
     bench.until("the exporter has followed, and the application is back", || all(["n2", "n2", "n3"]));
     let (code, refused) = bench.try_ctl("n1", &["move", "exporter", "--to", "n1"]);
-    assert!(code != 0 && refused.contains("does not have 'db', with which it runs"), "{refused}");
+    assert!(code != 0 && refused.contains("does not run 'db', which must be on the same node"), "{refused}");
 
     let foreseen = bench.ctl("n1", &["plan", "--lose", "n2"]);
     assert!(["app", "db", "exporter"].iter().all(|name| foreseen.contains(name)), "{foreseen}");
@@ -152,7 +152,10 @@ fn what_needs_a_package_follows_it_and_stops_before_it() {
     bench.ctl("n1", &["halt", "db"]);
     assert!(all(["-", "-", "-"]), "what needs it has stopped before it: {:?}", owners(&bench));
     let (code, refused) = bench.try_ctl("n1", &["delete", "db"]);
-    assert!(code != 0 && refused.contains("needs package 'db'"), "{refused}");
+    assert!(
+        code != 0 && refused.contains("cannot delete package 'db'") && refused.contains("depends on it"),
+        "{refused}"
+    );
 }
 
 #[lab]
@@ -172,14 +175,14 @@ fn what_somebody_works_on_is_left_alone_through_restarts_and_ends_by_itself() {
     bench.until("its end is told", is_down);
     for words in [&["halt", "web"][..], &["move", "web"], &["stop", "web"]] {
         let (code, refused) = bench.try_ctl("n1", words);
-        assert!(code != 0 && refused.contains("is in maintenance by"), "{refused}");
+        assert!(code != 0 && refused.contains("was put in maintenance by"), "{refused}");
     }
     bench.kill_role("n1", "agent");
     bench.agent_up("n1");
     bench.ctl("n1", &["raft", "step-down"]);
     bench.whole();
     let status = bench.ctl("n3", &["status"]);
-    assert!(status.contains("'web' is in maintenance by") && owner(&bench, "web") == "n1", "{status}");
+    assert!(status.contains("'web' is in maintenance, set by") && owner(&bench, "web") == "n1", "{status}");
     std::fs::write(&flag, "").unwrap();
     assert!(is_down(), "nobody starts it but who works on it");
     // Said again, it counts from then.

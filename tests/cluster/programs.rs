@@ -22,9 +22,9 @@ fn a_program_that_does_not_stay_is_never_said_to_run_and_must_stay_in_the_foregr
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     for (script, what) in [
-        ("exit 0", "ended with exit code 0 and may not be restarted"),
-        ("sleep 1000 & exit 0", "left others running in the background"),
-        ("sleep 0.3; sleep 1000 & exit 0", "left others running in the background"),
+        ("exit 0", "terminated with exit code 0 and has reached its restart limit"),
+        ("sleep 1000 & exit 0", "left processes running in the background"),
+        ("sleep 0.3; sleep 1000 & exit 0", "left processes running in the background"),
     ] {
         let (code, said) = bench.store(&program(&["n1", "n2"], &["/bin/sh", "-c", script]), &["--update"]);
         assert_eq!(code, 0, "{said}");
@@ -50,7 +50,7 @@ fn a_move_and_an_update_that_restarts_say_that_it_runs_only_if_it_stays() {
     assert_eq!(bench.owner(), "n1");
     let (code, said) = bench.try_ctl("n1", &["move", "testpkg1", "--to", "n2"]);
     assert_ne!(code, 0, "{said}");
-    assert!(said.contains("did not come up on n2"), "{said}");
+    assert!(said.contains("did not start on n2"), "{said}");
     assert_eq!(bench.owner(), "n1");
 
     let restart = ["--update", "--restart"];
@@ -77,7 +77,7 @@ fn nothing_waits_until_a_program_is_known_to_stay_but_the_word() {
         let event = newest.find(|event| event["what"] == what && event["why"].as_str().unwrap().contains(words));
         event.and_then(|event| event["after"].as_u64()).unwrap_or_else(|| panic!("no {what}: {events}"))
     };
-    let (up, runs) = (after("report", "everything is up"), after("running", ""));
+    let (up, runs) = (after("report", "all resources are up"), after("running", ""));
     assert!(up < 500 && runs >= 1000, "{up} ms and {runs} ms");
 }
 

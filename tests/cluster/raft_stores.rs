@@ -203,7 +203,7 @@ fn raftds_document_can_be_followed_line_by_line_and_its_nodes_restart_from_their
     let home = desk.home("localhost1");
     desk.at.insert("localhost1".to_owned(), home.join("raftd.2"));
     let here = desk.named("A");
-    desk.type_on(&here, &row("raftd", 4, "served already"));
+    desk.type_on(&here, &row("raftd", 4, "already in use by process"));
     desk.type_on(&here, &row("pkgctl --root . node stop", 0, "stopped"));
     desk.begin("localhost1", &row("raftd", 0, "node localhost-4002"));
     desk.type_on(
@@ -259,7 +259,7 @@ fn lite_rafts_document_can_be_followed_line_by_line() {
     });
     let (here, there) = (desk.named("1"), desk.named("2"));
     desk.type_on(&here, &row("./lite-raft first-boot", 0, "has booted before"));
-    desk.type_on(&here, &row("./lite-raft start", 0, "it runs already"));
+    desk.type_on(&here, &row("./lite-raft start", 0, "the node is already running"));
     desk.type_on(&here, &row("pkgctl --root . kv list", 0, "key"));
     // What was removed is told so, and is added again as a new node.
     let told = "for i in $(seq 150); do pkgctl --root . status | grep 'was removed' && exit; sleep 0.2; done; exit 1";
@@ -268,5 +268,5 @@ fn lite_rafts_document_can_be_followed_line_by_line() {
     // A copy of a directory that has a life in it does not begin that life again.
     let copied = "cp -a . ../copy && cd ../copy && sed -i s/^listen.*// etc/pkgctl/agent.toml && \
                   echo 'listen = \"10.77.0.250:7420\"' >> etc/pkgctl/agent.toml && pkgctl serve .";
-    desk.type_on(&here, &row(copied, 4, "A node must live once"));
+    desk.type_on(&here, &row(copied, 4, "a node must never run twice"));
 }

@@ -49,9 +49,10 @@ fn an_address_that_another_package_or_a_node_has_is_found_by_a_check_as_init_ref
     let own = format!(
         "name = \"third\"\nnodes = [\"n1\"]\n\n[[resource]]\nkind = \"ip\"\naddress = \"{node}/24\"\ndevice = \"eth0\"\n"
     );
-    for (name, text, told) in
-        [("second", taken, "in package 'testpkg1' already"), ("third", own, "is the address of node n1 itself")]
-    {
+    for (name, text, told) in [
+        ("second", taken, "is already the address of 'ip' in package 'testpkg1'"),
+        ("third", own, "is the address of node n1 itself"),
+    ] {
         let file = bench.lab.scratch().join(format!("{name}.toml"));
         std::fs::write(&file, text).unwrap();
         let file = file.to_str().unwrap();

@@ -234,7 +234,7 @@ fn rolling_upgrade(release: &str, old_level: u64, newer: &[Setting]) {
     bench.until("the others say who is too old", || {
         let said = bench.ctl("n1", &["status"]);
         said.contains(&format!("n3 runs pkgctl {release}"))
-            || said.contains("n3 is silent")
+            || said.contains("n3 is unresponsive")
             || said.contains("voters down: n3")
     });
     bench.ctl("n1", &["kv", "set", "c", "goes on"]);

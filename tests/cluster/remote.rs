@@ -46,21 +46,21 @@ fn an_operator_elsewhere_does_what_a_member_can_until_revoked() {
     // The first member of the list is off.
     bench.lab.power_off("n1").unwrap();
     bench.new_leader_than("n3", "n1");
-    assert!(must(&["status"]).contains("n1 is silent") || must(&["status"]).contains("testpkg1"));
+    assert!(must(&["status"]).contains("n1 is unresponsive") || must(&["status"]).contains("testpkg1"));
     assert!(must(&["halt", "testpkg1"]).contains("in the whole cluster"));
 
     let said = bench.ctl("n2", &["cluster", "revoke", "alice"]);
     assert!(said.contains("is revoked"), "{said}");
     bench.until("every member has heard of it", || {
         let (code, said) = remote(&bench, &alice, &["status"]);
-        code == 4 && said.contains("operator alice is not admitted")
+        code == 4 && said.contains("operator alice is not authorized")
     });
     let below_a_file = bench.lab.scratch().join("testpkg1.toml/alice").display().to_string();
     let (code, said) = bench.try_ctl("n2", &["cluster", "client", "alice", "--out", &below_a_file]);
     assert!(code == 2, "{said}");
     let again = bench.lab.scratch().join("again").display().to_string();
     let (code, said) = bench.try_ctl("n2", &["cluster", "client", "alice", "--out", &again]);
-    assert!(code == 4 && said.contains("never given again"), "{code} {said}");
+    assert!(code == 4 && said.contains("names cannot be reused"), "{code} {said}");
 }
 
 #[lab]

@@ -186,14 +186,14 @@ fn a_removal_that_cannot_go_on_has_taken_no_vote_away_says_what_it_waits_for_and
     let before = member(&bench, "n1", "n3");
     bench.ctl("n1", &["cluster", "remove", "n3", "--no-wait"]);
     bench.until("it is told what is waited for", || {
-        bench.ctl("n2", &["cluster", "status"]).contains("stubborn moves away from n3")
+        bench.ctl("n2", &["cluster", "status"]).contains("stubborn is moving off n3")
     });
     let now = member(&bench, "n1", "n3");
     assert_eq!((&now["leaving"], &now["voter"], &now["lease_voter"]), (&true.into(), &true.into(), &true.into()));
     let (code, said) = bench.try_ctl("n1", &["move", "stubborn", "--to", "n3"]);
     assert!(code == 4, "{code}: {said}");
 
-    assert!(bench.ctl("n2", &["cluster", "remove", "n3", "--undo"]).contains("n3 stays"));
+    assert!(bench.ctl("n2", &["cluster", "remove", "n3", "--undo"]).contains("removal of n3 is cancelled"));
     assert_eq!(member(&bench, "n1", "n3"), before);
     assert!(bench.ctl("n2", &["cluster", "remove", "n3", "--undo"]).contains("nothing was changed"));
     let (code, said) = bench.try_ctl("n1", &["cluster", "remove", "n9", "--undo"]);

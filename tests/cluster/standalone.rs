@@ -58,21 +58,21 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
     }
     let alone = ["raft", "force-standalone", "--yes-i-know", "test"];
     let (code, said) = bench.try_ctl("n1", &alone);
-    assert!(code == 4 && said.contains("a majority of the 3 voters is there"), "{code}: {said}");
+    assert!(code == 4 && said.contains("a majority of the 3 voters is reachable"), "{code}: {said}");
 
     let watch = bench.watch();
     bench.lab.cut("n1", Direction::Both).unwrap();
     bench.until("it knows that it is alone", || {
         let (code, said) = bench.try_ctl("n1", &["raft", "force-standalone", "--dry-run"]);
-        code == 0 && said.contains("may go on as the old cluster") && said.contains("n2") && said.contains("n3")
+        code == 0 && said.contains("may continue as the old cluster") && said.contains("n2") && said.contains("n3")
     });
     let (code, said) = bench.try_ctl("n1", &["raft", "force-standalone", "--yes-i-know", "tset"]);
     assert!(code == 4 && said.contains("not 'tset'"), "{code}: {said}");
     let (code, said) = bench.try_ctl("n1", &["raft", "force-standalone"]);
     assert!(code == 2 && said.contains("--yes-i-know test"), "{code}: {said}");
     let said = bench.ctl("n1", &alone);
-    assert!(said.contains("is a cluster of one now") && said.contains(&format!("removed/{old}-n1")), "{said}");
-    assert!(!said.contains("No majority is left"), "{said}");
+    assert!(said.contains("is now the single-node cluster") && said.contains(&format!("removed/{old}-n1")), "{said}");
+    assert!(!said.contains("Quorum is lost"), "{said}");
     let new = cluster_id(&bench, "n1");
     assert!(new != old && !new.is_empty());
 
@@ -97,7 +97,7 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
     let was = token_at(&bench, "n2");
     off(&bench);
     let (code, said) = bench.try_ctl("n1", &["fence", "confirm", "n2"]);
-    assert!(code == 2 && said.contains("--yes-i-know n2") && said.contains("two nodes then write"), "{code}: {said}");
+    assert!(code == 2 && said.contains("--yes-i-know n2") && said.contains("two nodes would write"), "{code}: {said}");
     let (code, said) = bench.try_ctl("n1", &["fence", "confirm", "n2", "--yes-i-know", "n3"]);
     assert!(code == 4 && said.contains("called 'n2', not 'n3'"), "{code}: {said}");
     for node in ["n2", "n3"] {
@@ -108,11 +108,11 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
     let shown = bench.ctl("n1", &["cluster", "status"]);
     assert!(shown.contains("root has confirmed that n3 is off") && shown.contains("others"), "{shown}");
     let (code, said) = bench.try_ctl("n1", &["fence", "confirm", "--unlisted"]);
-    assert!(code == 2 && said.contains("--yes-i-know test") && said.contains("beside n2, n3"), "{code}: {said}");
+    assert!(code == 2 && said.contains("--yes-i-know test") && said.contains("apart from n2, n3"), "{code}: {said}");
     let at = Moment::now();
     bench.ctl("n1", &["fence", "confirm", "--unlisted", "--yes-i-know", "test"]);
     bench.answered_by(&watch, at, "n1");
-    assert!(bench.ctl("n1", &["status"]).contains("stay off or have left it"));
+    assert!(bench.ctl("n1", &["status"]).contains("stay powered off or have left it"));
 
     // Back into the old cluster: what was written alone is written down, and nothing runs here any more.
     let export = bench.lab.scratch().join("export");
@@ -159,7 +159,7 @@ fn a_member_of_the_old_cluster_joins_the_one_that_went_on_once_it_has_left_that(
     bench.ctl("n1", &["raft", "force-standalone", "--yes-i-know", "test", "--fence"]);
     let awaits =
         || told(&bench, "n1", &["status", "testpkg1"])["view"]["reason"].as_str().unwrap_or_default().to_owned();
-    let n3_is_off = || awaits().contains("old cluster on n2:");
+    let n3_is_off = || awaits().contains("old cluster may still run packages on n2:");
     bench.until("its device has switched n3 off", n3_is_off);
     // It is so after a restart, too.
     bench.kill_role("n1", "agent");
@@ -183,7 +183,7 @@ fn a_member_of_the_old_cluster_joins_the_one_that_went_on_once_it_has_left_that(
     bench.until("it runs", || state_of(&bench, "n2") == "running");
     bench.ctl("n1", &["raft", "whole", "--yes-i-know", "test"]);
     let log = bench.lab.console("n1");
-    assert!(log.lines().any(|line| line.contains("root") && line.contains("never coming back")), "{log}");
+    assert!(log.lines().any(|line| line.contains("root") && line.contains("will never return")), "{log}");
     assert!(told(&bench, "n2", &["status"])["cluster"]["fallback"].is_null());
     assert_eq!(kept(&bench, "n2").len(), 1);
     bench.no_double_activity(watch);

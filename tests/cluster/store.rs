@@ -65,7 +65,7 @@ fn a_damaged_store_is_refused_with_what_to_do_and_a_lost_one_comes_back_as_a_new
     assert!(console.contains("cluster join"), "it says what to do: {console}");
     assert!(!console.contains("panicked"), "{console}");
     bench.until("its absence is told", || {
-        bench.ctl("n1", &["status"]).contains("voters down: n3. The loss of one more stops")
+        bench.ctl("n1", &["status"]).contains("voters down: n3. One more failure will stop")
     });
 
     // What it says to do: the state directory is moved away, the node given up and taken in again.

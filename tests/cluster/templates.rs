@@ -116,9 +116,9 @@ fn every_template_runs_as_it_stands_and_is_taken_over_by_the_standby() {
         NODES.iter().for_each(|node| on(&bench, node, prepare));
         let file = format!("{}/pkg-templates/{name}.toml", env!("CARGO_MANIFEST_DIR"));
         let said = bench.ctl("n3", &["init", name, "-f", &file]);
-        assert!(!said.contains("cannot run there"), "{said}");
+        assert!(!said.contains("cannot run on"), "{said}");
         assert_eq!(said.contains("script: start_timeout = \"120s\""), *name == "script", "{said}");
-        assert!(bench.ctl("n3", &["init", name, "-f", &file]).contains("stored already"), "{name}");
+        assert!(bench.ctl("n3", &["init", name, "-f", &file]).contains("already stored"), "{name}");
 
         bench.ctl("n3", &["run", name]);
         on(&bench, "n1", is_answered);

@@ -54,7 +54,7 @@ fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_nothing_is_dist
 fn what_the_machines_bear_is_measured_and_a_failover_rehearsed() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let told = bench.ctl("n1", &["tune", "--seconds", "1"]);
-    for words in ["STOOD STILL", "n3", "fast", "wan      10s"] {
+    for words in ["STALL", "n3", "fast", "wan      10s"] {
         assert!(told.contains(words), "{told}");
     }
     let (code, said) = bench.try_ctl("n1", &["drill", "testpkg1"]);
@@ -62,20 +62,20 @@ fn what_the_machines_bear_is_measured_and_a_failover_rehearsed() {
     let report = bench.lab.scratch().join("report").display().to_string();
     let words = ["drill", "testpkg1", "--yes-i-know", "testpkg1", "--target", "60s", "--report", &report];
     let said = bench.ctl("n3", &words);
-    assert!(said.contains("n1 to n2: away for") && said.contains("n2 to n1: away for"), "{said}");
+    assert!(said.contains("n1 to n2: down for") && said.contains("n2 to n1: down for"), "{said}");
     assert!(std::fs::read_to_string(&report).unwrap().contains("within the target of 60s"), "{said}");
     assert_eq!(bench.owner(), "n1");
     let token = bench.token();
     // What cannot be kept or measured moves nothing.
-    assert!(bench.try_ctl("n3", &words).1.contains("Nothing was changed"));
+    assert!(bench.try_ctl("n3", &words).1.contains("nothing was changed"));
     let nowhere = ["drill", "testpkg1", "--yes-i-know", "testpkg1", "--probe", "127.0.0.1:9"];
     let (code, said) = bench.try_ctl("n3", &nowhere);
-    assert!(code == 4 && said.contains("nothing answers at 127.0.0.1:9"), "{code}: {said}");
+    assert!(code == 4 && said.contains("cannot reach the probe address 127.0.0.1:9"), "{code}: {said}");
     assert_eq!(bench.token(), token);
     let (code, said) = bench.try_ctl("n3", &["drill", "testpkg1", "--yes-i-know", "testpkg1", "--target", "1ms"]);
     assert!(code == 1 && said.contains("NOT within"), "{code}: {said}");
     // Longer leases are given to machines that were never asked for so much.
     let said = bench.ctl("n1", &["tune", "--seconds", "1", "--apply", "vm"]);
-    assert!(said.contains("leases are 4s long on every node"), "{said}");
+    assert!(said.contains("the lease duration is now 4s on every node"), "{said}");
     assert_eq!(leases(&bench), [4000; 3]);
 }

@@ -56,7 +56,9 @@ fn a_control_script_runs_unchanged_is_restarted_when_it_says_that_it_is_down_and
     bench.ctl("n2", &["move", "testpkg1", "--to", "n2"]);
     assert!(on_n1().is_none() && service(&bench, "n2", "424242")().is_some());
     let said = bench.ctl("n1", &["logs", "testpkg1"]);
-    for line in [&format!("started on n1 under {token}"), "writes on after its start", "it is down", "stopped on n1"] {
+    for line in
+        [&format!("started on n1 under {token}"), "writes on after its start", "the service is down", "stopped on n1"]
+    {
         assert!(said.contains(line), "{line}: {said}");
     }
 

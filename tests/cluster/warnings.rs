@@ -33,7 +33,7 @@ fn a_package_that_nobody_could_take_over_is_told_until_a_node_may() {
     };
     store(&["n1", "n2"]);
     assert!(warnings(&bench, "n3").contains("no standby"));
-    assert!(store(&["n1", "n2", "n3"]).contains("n3 may run it too"));
+    assert!(store(&["n1", "n2", "n3"]).contains("n3 is now enabled for the package"));
     assert!(!warnings(&bench, "n3").contains("no standby"), "{}", warnings(&bench, "n3"));
 }
 
@@ -47,10 +47,10 @@ fn an_address_that_another_machine_has_too_is_told_by_every_node_until_it_has_go
     let claim =
         "sysctl -qw net.ipv4.conf.all.arp_notify=1 && ip link set eth0 address $(cat /sys/class/net/eth0/address)";
     shell(&bench, "n3", &format!("ip addr add {address} dev eth0 && {claim}"));
-    bench.until("n2 tells of it", || warnings(&bench, "n2").contains("has it too"));
-    assert!(bench.ctl("n2", &["status", "testpkg1"]).contains("has it too"), "it is in the package's events");
+    bench.until("n2 tells of it", || warnings(&bench, "n2").contains("address conflict"));
+    assert!(bench.ctl("n2", &["status", "testpkg1"]).contains("address conflict"), "it is in the package's events");
     shell(&bench, "n3", &format!("ip addr del {address} dev eth0"));
-    bench.until("it is over", || !warnings(&bench, "n2").contains("has it too"));
+    bench.until("it is over", || !warnings(&bench, "n2").contains("address conflict"));
 }
 
 #[lab]
@@ -62,10 +62,10 @@ fn a_move_to_a_node_that_cannot_start_it_stops_nothing() {
     let address = format!("{}/24", floating_address(0));
     shell(&bench, "n2", &format!("ip addr add {address} dev eth0"));
     let (code, said) = bench.try_ctl("n1", &["move", "testpkg1", "--to", "n2"]);
-    assert!(code != 0 && said.contains("n2 could not start it") && said.contains("is on eth0 already"), "{said}");
+    assert!(code != 0 && said.contains("n2 cannot start the package") && said.contains("is already on eth0"), "{said}");
     assert_eq!((bench.owner().as_str(), bench.token()), ("n1", token));
     let (_, said) = bench.try_ctl("n1", &["check", "testpkg1"]);
-    assert!(said.contains("n1: has what") && said.contains("n2: lacks 1"), "{said}");
+    assert!(said.contains("n1: meets the requirements") && said.contains("n2: fails 1"), "{said}");
     // Whoever names no node wants one that works.
     bench.ctl("n1", &["move", "testpkg1"]);
     assert_eq!(bench.owner(), "n3");

@@ -15,7 +15,7 @@ fn with_a_watchdog(place: &LabNode) -> Vec<String> {
 #[lab(alone)]
 fn a_watchdog_that_is_configured_and_not_there_stops_nothing_and_is_shown() {
     let Some(bench) = Bench::founded_with(&["n1"], "default", with_a_watchdog) else { return };
-    bench.until("the log says so", || bench.ctl("n1", &["status"]).contains("n1 goes without its watchdog"));
+    bench.until("the log says so", || bench.ctl("n1", &["status"]).contains("n1 cannot use its watchdog"));
     let shown = bench.ctl("n1", &["cluster", "status"]);
     assert!(shown.contains("WATCHDOG") && shown.contains("not in use") && shown.contains("softdog"), "{shown}");
     bench.until("it has a lease", || bench.cluster()["local"]["lease"]["left"].as_u64() > Some(0));

@@ -116,7 +116,7 @@ fn a_witness_is_given_no_package_and_hands_leadership_back() {
     let text = "name = \"web\"\nnodes = [\"n1\", \"w1\"]\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \"9\"]\n";
     std::fs::write(&file, text).unwrap();
     let (code, said) = bench.try_ctl("n1", &["init", "web", "-f", file.to_str().unwrap()]);
-    assert!(code != 0 && said.contains("w1, a witness, which only votes"), "{said}");
+    assert!(code != 0 && said.contains("w1, a witness, which cannot run packages"), "{said}");
     let members = bench.ctl("w1", &["cluster", "status"]);
     assert!(members.lines().any(|line| line.starts_with("w1") && line.contains("witness")), "{members}");
     let term = || bench.raft()["term"].as_u64().unwrap_or_default();
@@ -199,7 +199,7 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
     votes_in(&bench, &["other", "test"]);
 
     let (code, said) = bench.try_ctl("w1", &["witness"]);
-    assert!(code == 4 && said.contains("is served already"), "{code}: {said}");
+    assert!(code == 4 && said.contains("is already in use by process"), "{code}: {said}");
     // Removed, and joined again at once: under another name, then under its own.
     bench.ctl("m2", &["cluster", "remove", "w1"]);
     bench.ctl("w1", &["witness", "--id", "w2", "--join", &token_of("m2", &[])]);

@@ -141,7 +141,7 @@ fn as_a_package(facts: &Facts, ways: &[Way], other: &Path) {
     bench.ctl("n1", &["init", "testpkg1", "-f", file.to_str().unwrap()]);
     bench.ctl("n1", &["run", "testpkg1", "--no-wait"]);
     bench.until("status says what is waited for", || {
-        bench.ctl("n1", &["status", "testpkg1"]).contains(&format!("waiting for {DEVICE}, which is not there yet"))
+        bench.ctl("n1", &["status", "testpkg1"]).contains(&format!("waiting for {DEVICE} to appear"))
     });
     facts.noted("waits");
     let map = Map::over("mine", ways);
@@ -168,7 +168,7 @@ fn as_a_package(facts: &Facts, ways: &[Way], other: &Path) {
     facts
         .shown("the path comes back, is registered and used; with all others dead the program writes on over it alone");
     facts.noted(
-        bench.ctl("n1", &["logs", "testpkg1"]).lines().find(|line| line.contains("is back")).unwrap_or_default(),
+        bench.ctl("n1", &["logs", "testpkg1"]).lines().find(|line| line.contains("recover")).unwrap_or_default(),
     );
     ways[1..].iter().for_each(|way| way.cut(false));
     // What multipathd does once they answer.

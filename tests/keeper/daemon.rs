@@ -105,21 +105,21 @@ fn a_keeper_whose_socket_is_removed_keeps_its_agent_and_is_found_by_the_next() {
         let path = b.keeper.places.keeper_socket();
         std::fs::remove_file(&path).unwrap();
         let noted = |frame: &FromKeeper| match frame {
-            FromKeeper::Note { text, .. } if text.contains("was taken away") => Some(text.clone()),
+            FromKeeper::Note { text, .. } if text.contains("recreated") => Some(text.clone()),
             _ => None,
         };
         let text = b.agent.hear(noted);
-        assert!(text.contains("it is there again"), "{text}");
+        assert!(text.contains("which had been removed"), "{text}");
         assert!(path.exists());
 
         // What a live process has is left to it.
         std::fs::remove_file(&path).unwrap();
         let other = UnixListener::bind(&path).unwrap();
         let text = b.agent.hear(noted);
-        assert!(text.contains("another process listens there"), "{text}");
+        assert!(text.contains("another process is listening on the socket"), "{text}");
         drop(other);
         let text = b.agent.hear(noted);
-        assert!(text.contains("it is there again"), "{text}");
+        assert!(text.contains("which had been removed"), "{text}");
         assert!(matches!(b.agent.ask(Op::Announce), OperationOutcome::Ok), "the agent stays attached");
         let next = Agent::attach(&mut b.keeper);
         assert_eq!(next.welcome.nonce, b.agent.welcome.nonce, "the same keeper");
@@ -285,7 +285,7 @@ fn two_keepers_do_not_run_on_one_root() {
         let second =
             std::process::Command::new(crate::bench::EXE).arg("keeper").arg("--root").arg(dir.path()).output().unwrap();
         let text = String::from_utf8_lossy(&second.stderr);
-        assert!(!second.status.success() && text.contains("another keeper runs"), "{text}");
+        assert!(!second.status.success() && text.contains("another keeper is already running"), "{text}");
         assert!(text.contains(&first.pid().to_string()), "{text}");
         Agent::attach(&mut first);
     });

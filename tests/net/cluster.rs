@@ -11,7 +11,7 @@ use pkgctl::net::http::Caller;
 use pkgctl::net::identity::{Authority, ClientName, Credentials, PrivateKey, Subject};
 use pkgctl::net::introduction::{SharedSecret, Tokens};
 use pkgctl::net::join::{JoinRequest, JoinService, KeeperPort, Welcome};
-use pkgctl::net::listener::{Doors, Listener, Standing};
+use pkgctl::net::listener::{Listener, PortServices, Standing};
 use pkgctl::net::peers::{Patience, TlsPeers};
 use pkgctl::net::removed::Removed;
 use pkgctl::net::tls::ServerTls;
@@ -203,7 +203,7 @@ impl Served {
                 Subject::Node(_) | Subject::Client(_) => Standing::Unknown,
             }
         });
-        let doors = Doors { admits, peers: echo.clone(), join, router };
+        let doors = PortServices { admits, peers: echo.clone(), join, router };
         let listener = Listener::bind(at.parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let tls = ServerTls::new(&credentials).unwrap();

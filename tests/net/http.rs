@@ -7,7 +7,7 @@ use axum::body::{Body, Bytes};
 use axum::routing::{get, post};
 use futures::StreamExt;
 use pkgctl::engine::NodeId;
-use pkgctl::net::http::{Call, Endpoint, HttpError, Method, UnixDoor, serve_unix};
+use pkgctl::net::http::{ApiSocket, Call, Endpoint, HttpError, Method, serve_unix};
 use pkgctl::net::tls::{Expect, Service};
 use rustls::version::TLS13;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -31,7 +31,7 @@ impl Drop for Local {
 fn local(router: axum::Router) -> Local {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("api.sock");
-    let door = UnixDoor::bind(&path).unwrap();
+    let door = ApiSocket::bind(&path).unwrap();
     Local { endpoint: Endpoint::Unix(path), task: tokio::spawn(serve_unix(door, router)), _dir: dir }
 }
 
@@ -137,7 +137,7 @@ async fn over_tls_the_router_learns_who_asks() {
     assert_eq!(node.body, b"node 3");
     let mallory = ask(cluster.operator("mallory"), member).await.unwrap();
     let said = String::from_utf8(mallory.body).unwrap();
-    assert!(mallory.status == 403 && said.contains("operator mallory is not admitted"), "{said}");
+    assert!(mallory.status == 403 && said.contains("operator mallory is not authorized"), "{said}");
     let wrong = ask(cluster.node(3), Expect::Node(CLUSTER, NodeId(4))).await.unwrap_err();
     assert!(wrong.to_string().contains("not node 4"), "{wrong}");
     let stranger = ask(Cluster::new().operator("alice"), member).await.unwrap_err();
@@ -207,7 +207,7 @@ async fn over_tls_whoever_is_admitted_no_more_hears_nothing_of_answers_under_way
     );
     let (question, change, other) = (question.unwrap(), change.unwrap(), other.unwrap());
     let said = String::from_utf8(question.body).unwrap();
-    assert!(question.status == 403 && said.contains("node 1 is not admitted"), "{said}");
+    assert!(question.status == 403 && said.contains("node 1 is not authorized"), "{said}");
     assert_eq!((change.status, change.body.as_slice()), (200, &b"waited"[..]), "it was carried out before");
     assert_eq!((other.status, other.body.as_slice()), (200, &b"waited"[..]));
 }

@@ -193,7 +193,7 @@ async fn an_answer_with_another_authority_than_the_tokens_is_not_taken() {
     *scene.desk.shown.lock().unwrap() = Cluster::new().authority.certificate_pem().to_owned();
     let csr = PrivateKey::generate().request();
     let refused = joiner(&scene.token, free_address().await, csr).join().await.unwrap_err();
-    assert!(matches!(&refused, JoinError::Answer(why) if why.contains("authority")), "{refused}");
+    assert!(matches!(&refused, JoinError::Answer(why) if why.contains("its CA does not match")), "{refused}");
 }
 
 #[tokio::test]
@@ -219,11 +219,11 @@ async fn a_port_of_the_joiner_that_is_taken_is_named() {
     let address = free_address().await;
     let tcp = TcpListener::bind(address).await.unwrap();
     let refused = joiner(&scene.token, address, String::new()).join().await.unwrap_err().to_string();
-    assert!(refused.contains(&format!("tcp {address} of this node cannot be used")), "{refused}");
+    assert!(refused.contains(&format!("cannot listen on tcp {address}")), "{refused}");
     drop(tcp);
     let _udp = UdpSocket::bind(address).await.unwrap();
     let refused = joiner(&scene.token, address, String::new()).join().await.unwrap_err().to_string();
-    assert!(refused.contains(&format!("udp {address} of this node cannot be used")), "{refused}");
+    assert!(refused.contains(&format!("cannot listen on udp {address}")), "{refused}");
 }
 
 #[tokio::test]
@@ -231,5 +231,5 @@ async fn nobody_at_the_tokens_address_is_told_with_what_to_look_at() {
     let scene = scene().await;
     let token = JoinToken { address: free_address().await, ..scene.token.clone() };
     let refused = joiner(&token, free_address().await, String::new()).join().await.unwrap_err().to_string();
-    assert!(refused.contains("pkgctl-agent runs there"), "{refused}");
+    assert!(refused.contains("pkgctl-agent is running there"), "{refused}");
 }

@@ -92,7 +92,7 @@ async fn another_node_at_the_address_is_found_out() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let refused = why(ask(&peers(cluster.node(1)), &served, 9, b"x").await);
-    assert!(refused.contains("it proved to be node 2, not node 9"), "{refused}");
+    assert!(refused.contains("the peer authenticated as node 2, not node 9"), "{refused}");
     assert_eq!(served.connections(), 0);
 }
 
@@ -101,7 +101,7 @@ async fn a_server_of_another_authority_is_found_out() {
     let (ours, theirs) = (Cluster::new(), Cluster::new());
     let served = Served::node(&theirs, 2);
     let refused = why(ask(&peers(ours.node(1)), &served, 2, b"x").await);
-    assert!(refused.contains("not signed by this cluster's authority"), "{refused}");
+    assert!(refused.contains("not signed by this cluster's CA"), "{refused}");
 }
 
 #[tokio::test]
@@ -128,7 +128,7 @@ async fn an_expired_certificate_is_refused_on_either_side() {
     let served =
         Served::with(cluster.expired_node(2), "127.0.0.1:0", std::sync::Arc::new(super::cluster::NoJoin::default()));
     let refused = why(ask(&peers(cluster.node(1)), &served, 2, b"x").await);
-    assert!(refused.contains("its certificate has expired"), "{refused}");
+    assert!(refused.contains("the peer's certificate has expired"), "{refused}");
     let served = Served::node(&cluster, 2);
     let refused = why(ask(&peers(cluster.expired_node(1)), &served, 2, b"x").await);
     assert!(refused.contains("our certificate has expired"), "{refused}");
@@ -152,7 +152,7 @@ async fn a_node_that_is_removed_loses_the_connections_that_it_has() {
     ask(&other, &served, 2, b"x").await.unwrap();
     served.removed.store(1, Ordering::SeqCst);
     let refused = ask(&removed, &served, 2, b"y").await.unwrap_err().to_string();
-    assert!(refused.contains("this node was removed from the cluster by entry 1000"), "{refused}");
+    assert!(refused.contains("this node was removed from the cluster (log entry 1000)"), "{refused}");
     assert_eq!(served.echo.calls.load(Ordering::SeqCst), 2, "the call reached nobody");
     ask(&other, &served, 2, b"y").await.unwrap();
 }
@@ -359,15 +359,17 @@ async fn a_call_may_be_as_large_as_it_is_accepted_and_no_larger() {
     assert!(answer[2..] == large);
     large.extend([7; 3]);
     let refused = why(peers.call(NodeId(2), served.address, PeerCall::Snapshot, large, LONG).await);
-    assert!(refused.contains("are accepted"), "{refused}");
+    assert!(refused.contains("bytes; the maximum is"), "{refused}");
 }
 
 #[tokio::test]
 async fn frames_that_no_client_of_ours_sends_are_refused_in_words() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
-    let frames: [(&[u8], &str); 2] =
-        [(&[0xff, 0xff, 0xff, 0xff, 1], "is larger than"), (&[0, 0, 0, 1, 99, 0], "it made call 99")];
+    let frames: [(&[u8], &str); 2] = [
+        (&[0xff, 0xff, 0xff, 0xff, 1], "exceeds the limit of"),
+        (&[0, 0, 0, 1, 99, 0], "the peer sent request type 99"),
+    ];
     for (frame, expected) in frames {
         let stream = raw::connect(served.address, &[Service::Peer.alpn()], Some(&cluster.node(1)), &TLS13).await;
         let mut stream = stream.unwrap();

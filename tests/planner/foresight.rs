@@ -15,7 +15,7 @@ use pkgctl::engine::supervisor::{Duty, duty};
 use pkgctl::engine::{
     ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis,
 };
-use pkgctl::package::{Millis, NodeName, Package, PackageName, Preference, Wishes, parse};
+use pkgctl::package::{Constraints, Millis, NodeName, Package, PackageName, Preference, parse};
 use test_support::Random;
 
 const SEED_VARIABLE: &str = "PKGCTL_FORESIGHT_SEED";
@@ -212,14 +212,14 @@ impl World {
             is_any.then(|| name(others[chance.index(others.len())])).into_iter().collect()
         };
         let (after, with, apart_from) = (some(150), some(150), some(250));
-        let wishes = Wishes {
+        let wishes = Constraints {
             placement: [Preference::Listed, Preference::Listed, Preference::Fewest, Preference::Free][chance.index(4)],
             priority: chance.index(4) as i32,
             needs: chance.chance(700).then(|| ("room".to_owned(), 1 + chance.below(5) as u32)).into_iter().collect(),
             apart_from: apart_from.into_iter().filter(|other| !with.contains(other)).collect(),
             after,
             with,
-            ..Wishes::default()
+            ..Constraints::default()
         };
         let nodes = nodes.join(", ");
         let text =

@@ -28,8 +28,8 @@ use pkgctl::engine::{
     ClusterId, Command, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis,
 };
 use pkgctl::package::{
-    FilesystemResource, IpResource, Kind, Millis, NodeName, On, Package, PackageName, Preference, Resource,
-    ResourceName, ScriptResource, Wishes,
+    Constraints, FilesystemResource, IpResource, Kind, Millis, NodeName, On, Package, PackageName, Preference,
+    Resource, ResourceName, ScriptResource,
 };
 
 fn condition_of(word: &str) -> LocalHealth {
@@ -345,7 +345,7 @@ impl Scenario {
                 name: PackageName::new(name).unwrap(),
                 description: String::new(),
                 nodes,
-                wishes: Wishes::default(),
+                wishes: Constraints::default(),
                 resources: vec![],
             },
             revision: LogIndex(1),
@@ -409,7 +409,7 @@ impl Scenario {
         self.state.packages.get_mut(&PackageName::new(package).unwrap()).expect("no such package line")
     }
 
-    fn wishes(&mut self, package: &str) -> &mut Wishes {
+    fn wishes(&mut self, package: &str) -> &mut Constraints {
         &mut self.entry(package).definition.wishes
     }
 

@@ -9,7 +9,7 @@ use pkgctl::package::check;
 use pkgctl::package::kind::ocf::not_here::NOT_HERE;
 use pkgctl::package::kind::{KINDS, program};
 use pkgctl::package::parse::{self, resource};
-use pkgctl::package::{Millis, Package, wishes};
+use pkgctl::package::{Millis, Package, constraints};
 
 const DEPENDENCIES: &str = include_str!("../../docs/internals/dependencies.md");
 const PACKAGE_FILE: &str = include_str!("../../docs/reference/package-file.md");
@@ -65,14 +65,17 @@ fn each_table_is_of_the_code() {
         let table = format!("| key | type | default | meaning |\n|---|---|---|---|\n{}", rows.collect::<String>());
         let chapter = PACKAGE_FILE.split_once(&heading).and_then(|(_, rest)| rest.split("\n## ").next());
         let is_told = chapter.is_some_and(|chapter| chapter.contains(&table));
-        assert!(is_told, "docs/reference/package-file.md has no chapter with the code's fields, which is{heading}\n{table}");
+        assert!(
+            is_told,
+            "docs/reference/package-file.md has no chapter with the code's fields, which is{heading}\n{table}"
+        );
     }
 }
 
 #[test]
 fn every_wish_has_its_row() {
     let rows =
-        wishes::FIELDS.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
+        constraints::FIELDS.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
     let rows: String = rows.collect();
     assert!(PACKAGE_FILE.contains(&rows), "docs/reference/package-file.md differs from the wishes, which are\n{rows}");
 }
@@ -187,7 +190,10 @@ fn every_agent_that_is_installed_here_has_its_row() {
         let Ok(installed) = fs::read_dir(format!("/usr/lib/ocf/resource.d/{provider}")) else { continue };
         let names = installed.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         for name in names.filter(|name| !name.starts_with('.') && !name.ends_with(".sh")) {
-            assert!(agents.contains_key(&format!("{provider}:{name}")), "docs/reference/ocf-agents.md has no {provider}:{name}");
+            assert!(
+                agents.contains_key(&format!("{provider}:{name}")),
+                "docs/reference/ocf-agents.md has no {provider}:{name}"
+            );
         }
     }
 }
@@ -203,7 +209,7 @@ fn the_first_example_is_a_good_package_file_of_ten_lines() {
 /// The pages that people read, by their path from the root.
 fn pages() -> BTreeMap<String, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let names = ["", "docs"].into_iter().flat_map(|dir| {
+    let names = ["", "docs", "docs/guides", "docs/reference", "docs/internals"].into_iter().flat_map(|dir| {
         let entries = fs::read_dir(root.join(dir)).unwrap();
         entries.map(move |entry| Path::new(dir).join(entry.unwrap().file_name()).to_str().unwrap().to_owned())
     });
@@ -231,16 +237,13 @@ fn anchor(heading: &str) -> String {
 
 #[test]
 fn every_link_leads_somewhere_and_the_readme_to_every_page() {
-    let pages = pages();
+    let (pages, root) = (pages(), Path::new(env!("CARGO_MANIFEST_DIR")).canonicalize().unwrap());
     for (name, text) in &pages {
         let dir = Path::new(name).parent().unwrap();
         for (path, heading) in links(text) {
-            let target = if path.is_empty() { name.clone() } else { dir.join(&path).to_str().unwrap().to_owned() };
-            let Some(there) = pages.get(&target) else {
-                let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(&target);
-                assert!(file.exists(), "{name} links to {path}, which is not there");
-                continue;
-            };
+            let file = root.join(if path.is_empty() { name.into() } else { dir.join(&path) });
+            let file = file.canonicalize().unwrap_or_else(|_| panic!("{name} links to {path}, which does not exist"));
+            let Some(there) = pages.get(file.strip_prefix(&root).unwrap().to_str().unwrap()) else { continue };
             let has = |heading: &String| there.lines().any(|line| line.starts_with('#') && anchor(line) == *heading);
             assert!(heading.as_ref().is_none_or(has), "{name} links to {path}#{heading:?}, which is not there");
         }

@@ -49,7 +49,7 @@ export function buttons(view, asker) {
   const run = {
     view,
     title: `Run ${name}?`,
-    verb: "Run it",
+    verb: "Run package",
     plan: `run=${name}`,
     path: packagePath(name, "/run"),
     body: {},
@@ -60,7 +60,7 @@ export function buttons(view, asker) {
   const halt = {
     view,
     title: `Stop ${name} everywhere?`,
-    verb: "Stop it",
+    verb: "Stop package",
     plan: `halt=${name}`,
     path: packagePath(name, "/stop"),
     body: { scope: "everywhere" },
@@ -71,7 +71,7 @@ export function buttons(view, asker) {
   return h(
     "p",
     { class: "acts" },
-    again && button(halted ? "Run" : "Try all its nodes again", run),
+    again && button(halted ? "Run" : "Retry on all nodes", run),
     !halted && button("Stop everywhere", halt),
     !halted && owner && leaveButton(view, owner),
   );
@@ -87,7 +87,7 @@ function leaveButton(view, owner) {
   const stop = {
     view,
     title: `Stop ${name} on ${owner}?`,
-    verb: "Stop it there",
+    verb: "Stop package",
     plan: `stop=${name}`,
     path: packagePath(name, "/stop"),
     body: { scope: { node: owner } },
@@ -108,7 +108,7 @@ export function moveButton(view, node, asker) {
   const move = {
     view,
     title: `Move ${name} to ${node.name}?`,
-    verb: "Move it",
+    verb: "Move package",
     plan: `move=${name}&node=${node.name}`,
     path: packagePath(name, "/move"),
     body: { to: node.name },
@@ -133,27 +133,31 @@ export function outcome({ majority, survives, packages }) {
   const named = packages.slice(0, NAMED_MAX).map(({ package: name, from, to, why }) => {
     const way = to
       ? from
-        ? `goes from ${from} to ${to}`
+        ? `moves from ${from} to ${to}`
         : `starts on ${to}`
       : from
-        ? `stops on ${from}, and runs nowhere`
-        : "runs nowhere";
+        ? `stops on ${from} and does not start elsewhere`
+        : "does not run on any node";
     return h("li", { class: to ? "" : "nowhere" }, h("b", {}, name), ` ${way}`, why && h("small", {}, why));
   });
   const rest = packages.length - named.length;
   const nowhere = packages.filter((one) => !one.to).length;
   const spare =
     survives === 0
-      ? "After that, the loss of a node would stop everything."
-      : `After that, ${count(survives, "more node")} may fail.`;
+      ? "Afterwards, one node failure would stop the cluster."
+      : `Afterwards, the cluster can tolerate ${count(survives, "node failure")}.`;
   return h(
     "div",
     { class: "forecast" },
     !majority &&
-      h("p", { class: "alarm" }, "No majority of voters would be left: everything stops, and nothing can be changed."),
-    packages.length === 0 && h("p", {}, "Every package stays as it is."),
+      h(
+        "p",
+        { class: "alarm" },
+        "The cluster would lose quorum: all packages would stop and no changes would be possible.",
+      ),
+    packages.length === 0 && h("p", {}, "No packages are affected."),
     packages.length > NAMED_MAX &&
-      h("p", {}, `${count(packages.length, "package")} would move or stop, ${nowhere} of them with no node left.`),
+      h("p", {}, `${count(packages.length, "package")} would move or stop; ${nowhere} would have no eligible node.`),
     h("ul", {}, named, rest > 0 && h("li", {}, `and ${rest} more`)),
     majority && h("p", {}, h("small", {}, spare)),
   );
@@ -165,8 +169,8 @@ export function outcome({ majority, survives, packages }) {
  */
 async function ask(act) {
   const dialog = /** @type {HTMLDialogElement} */ (byId("act"));
-  const close = h("button", { type: "button", click: () => dialog.close() }, "Leave it as it is");
-  const body = h("div", { "aria-live": "polite" }, "Looking what it would do …");
+  const close = h("button", { type: "button", click: () => dialog.close() }, "Cancel");
+  const body = h("div", { "aria-live": "polite" }, "Loading preview …");
   const choices = h("p", { class: "acts" }, close);
   fill(dialog, h("h2", { id: "act-title" }, act.title), body, choices);
   dialog.showModal();
@@ -178,7 +182,7 @@ async function ask(act) {
     choices.prepend(go);
     go.focus();
   } catch (error) {
-    fill(body, refusal(error, "It cannot be done now"));
+    fill(body, refusal(error, "Not possible now"));
     close.textContent = "Close";
   }
 }
@@ -192,7 +196,7 @@ async function usual({ view }) {
   const moved = (await pastOf(view)).find((incident) => incident.kind === "move" && incident.away !== undefined);
   return moved?.away === undefined
     ? null
-    : h("p", {}, h("small", {}, `When it moved last, clients had no answer for ${duration(moved.away)}.`));
+    : h("p", {}, h("small", {}, `The last switchover caused ${duration(moved.away)} of downtime.`));
 }
 
 /**
@@ -218,18 +222,18 @@ async function perform(act, body, choices, dialog) {
   fill(choices, close);
   const step = (/** @type {string} */ words, kind = "") =>
     steps.append(h("li", { class: kind }, h("small", {}, duration(performance.now() - began)), " ", words));
-  step("asked");
+  step("requested");
   try {
     const { index } = await tell(act.path, act.body);
     const view = await reached(act.view.name, act, index, step);
     step(
       view
         ? `done: ${view.name} is ${plain(view.state)}${view.owner ? ` on ${view.owner}` : ""}`
-        : "It takes longer, and goes on by itself.",
+        : "Still in progress. The operation continues in the background.",
       view ? "done" : "",
     );
   } catch (error) {
-    const unsure = error instanceof Refusal ? "It was refused" : "Nobody has said what came of it";
+    const unsure = error instanceof Refusal ? "Request refused" : "Could not confirm success";
     steps.append(h("li", {}, refusal(error, unsure)));
   }
   close.focus();
@@ -254,7 +258,7 @@ async function reached(name, act, index, step) {
     if (view.state === "held") throw new Error(`${name} is held: ${view.reason}`);
     const tried = view.nodes.filter((node) => node.permitted || node.failures);
     if (act.starts && tried.length > 0 && tried.every((node) => node.failures)) {
-      throw new Error(`${name} has failed on every node that may have it, and is tried again: ${view.reason}`);
+      throw new Error(`${name} has failed on every eligible node and will be retried: ${view.reason}`);
     }
     if (words !== said) step(words);
     said = words;

@@ -58,7 +58,7 @@ async function ask(path, how = {}, within = QUIET_MS) {
   } catch {
     // Some proxy's own words.
   }
-  throw new Refusal(said || `the agent answered with status ${answer.status}`, answer.status);
+  throw new Refusal(said || `the agent returned HTTP status ${answer.status}`, answer.status);
 }
 
 /**
@@ -115,7 +115,7 @@ export async function follow(changed, lost) {
         changed(await answer.json());
       }
     } catch (error) {
-      lost(error instanceof Refusal ? error.message : "the agent does not answer");
+      lost(error instanceof Refusal ? error.message : "the agent is unreachable");
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }
   }

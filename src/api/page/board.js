@@ -56,9 +56,9 @@ export function nodeState(node) {
  */
 function nodeLink(node, leads) {
   const state = nodeState(node);
-  const owns = node.owns.length > 0 ? count(node.owns.length, "package") : "no package";
+  const owns = node.owns.length > 0 ? count(node.owns.length, "package") : "no packages";
   const has = node.witness ? "witness" : owns;
-  const words = [state, has, leads && "leads"].filter(Boolean).join(", ");
+  const words = [state, has, leads && "leader"].filter(Boolean).join(", ");
   return h(
     "a",
     { class: `node ${state}`, href: `#node/${node.name}`, title: words },
@@ -83,9 +83,9 @@ function table(nodes, packages) {
       h(
         "p",
         { class: "empty" },
-        "There is no package yet. ",
+        "No packages are defined yet. ",
         file,
-        " stores the first one, and ",
+        " creates one, and ",
         h("code", {}, "pkgctl run NAME"),
         " starts it.",
       ),
@@ -157,7 +157,7 @@ function compare(a, b) {
 function filtered(packages) {
   const words = /** @type {HTMLInputElement} */ (byId("filter")).value.toLowerCase().split(/\s+/).filter(Boolean);
   const text = (/** @type {PackageSummary} */ summary) =>
-    `${summary.name} ${plain(summary.state)} ${summary.owner ?? "nowhere"}${summary.missed ? " not served" : ""}`;
+    `${summary.name} ${plain(summary.state)} ${summary.owner ?? "nowhere"}${summary.missed ? " unavailable" : ""}`;
   return packages.filter((summary) => words.every((word) => text(summary).toLowerCase().includes(word)));
 }
 
@@ -190,11 +190,11 @@ function row(summary, nodes) {
 function cell(summary, node) {
   const { name, owner, out, nodes } = summary;
   let [mark, words] = ["", ""];
-  if (node === owner && last?.stale) [mark, words] = ["ready", `${node} had ${name}`];
+  if (node === owner && last?.stale) [mark, words] = ["ready", `${node} was the last known owner of ${name}`];
   else if (node === owner) [mark, words] = [summary.missed ? "owns missed" : "owns", `${plain(summary.state)} here`];
   else if (!nodes.includes(node)) return h("td", { class: "on" });
-  else if (out[node]) [mark, words] = ["out", `${node} cannot take ${name}: ${out[node]}`];
-  else [mark, words] = ["ready", `${node} can take ${name}`];
+  else if (out[node]) [mark, words] = ["out", `${node} cannot run ${name}: ${out[node]}`];
+  else [mark, words] = ["ready", `${node} can run ${name}`];
   return h("td", { class: `on ${mark}`, title: words }, h("span", {}, words));
 }
 

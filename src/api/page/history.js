@@ -13,12 +13,12 @@ const SHOWN_MAX = 200;
 
 /** @type {Record<string, string>} What a phase was, in the words of `pkgctl history`. */
 const PHASES = {
-  silence: "silent, not noticed yet",
-  agreement: "its lease runs out",
-  assignment: "nobody has it",
-  stop: "stops",
-  start: "starts",
-  failure: "fails",
+  silence: "failure detection",
+  agreement: "waiting for lease expiry",
+  assignment: "waiting for an owner",
+  stop: "stopping",
+  start: "starting",
+  failure: "failed",
 };
 
 /**
@@ -52,9 +52,15 @@ export async function showAll(panel, heading) {
   const all = await incidents();
   const more =
     all.length > SHOWN_MAX
-      ? h("p", {}, `The newest ${SHOWN_MAX} of ${all.length}; `, h("code", {}, "pkgctl history"), " has them all.")
+      ? h(
+          "p",
+          {},
+          `Showing the latest ${SHOWN_MAX} of ${all.length}; `,
+          h("code", {}, "pkgctl history"),
+          " lists all incidents.",
+        )
       : null;
-  const none = all.length === 0 ? h("p", {}, "Nothing happened within the last seven days.") : null;
+  const none = all.length === 0 ? h("p", {}, "No incidents in the last 7 days.") : null;
   fill(panel, h("h2", { tabindex: "-1" }, heading), none, list(all.slice(0, SHOWN_MAX), true), more);
 }
 
@@ -77,7 +83,7 @@ export function list(all, named) {
 function one(incident, named) {
   const { kind, from, to, away, outcome } = incident;
   const way = from && to && from !== to ? `${from} → ${to}` : (to ?? from ?? "");
-  const took = away === undefined ? plain(outcome) : `away for ${duration(away)}`;
+  const took = away === undefined ? plain(outcome) : `downtime ${duration(away)}`;
   const line = [
     h("b", {}, named && `${incident.package} `, kind),
     h("span", {}, way),
@@ -103,10 +109,10 @@ function bars(incident) {
   return h(
     "table",
     { class: "phases" },
-    h("caption", {}, `${duration(end)} in all`),
+    h("caption", {}, `${duration(end)} in total`),
     incident.phases.map((phase) => bar(phase, end)),
     incident.left_out &&
-      h("tr", {}, h("th", { scope: "row", colspan: "3" }, `${incident.left_out} more like these in between`)),
+      h("tr", {}, h("th", { scope: "row", colspan: "3" }, `${incident.left_out} intermediate phases omitted`)),
   );
 }
 

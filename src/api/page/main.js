@@ -53,7 +53,7 @@ async function draw(opened) {
   try {
     if (kind === "package") await showPackage(next, name, asker);
     else if (kind === "node") await showNode(next, name, overview);
-    else await showAll(next, "What happened within seven days");
+    else await showAll(next, "Incidents in the last 7 days");
   } catch (error) {
     if (!opened && !(error instanceof Refusal)) return;
     fill(
@@ -103,7 +103,7 @@ function lost(why) {
   }
   const line = byId("headline");
   line.className = "headline down";
-  line.textContent = `No answer from ${overview?.node ?? "the agent"}: ${why}. What is shown may be old; it is asked again every second.`;
+  line.textContent = `No status from ${overview?.node ?? "the agent"}: ${why}. This page may be out of date. Retrying every second.`;
 }
 
 function close() {
@@ -131,7 +131,7 @@ listen();
 async function introduce() {
   try {
     asker = await get("v1/whoami");
-    byId("who").textContent = asker.role === "viewer" ? `${asker.who}, for looking only` : asker.who;
+    byId("who").textContent = asker.role === "viewer" ? `${asker.who} (read-only)` : asker.who;
   } catch {
     // An agent of the release before does not say it: then this page only looks.
   }

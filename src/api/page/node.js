@@ -26,8 +26,8 @@ export async function showNode(panel, name, overview) {
     { class: "names" },
     node.owns.map((owned) => h("li", {}, h("a", { href: `#package/${owned}` }, owned))),
   );
-  const votes = node.witness ? "is a witness, which only votes" : node.voter && "votes";
-  const roles = [votes, overview.cluster?.leader === name && "leads"].filter(Boolean).join(" and ");
+  const votes = node.witness ? "witness (vote-only)" : node.voter && "voter";
+  const roles = [votes, overview.cluster?.leader === name && "leader"].filter(Boolean).join(" and ");
   fill(
     panel,
     h("h2", { tabindex: "-1" }, name, " ", h("span", { class: `badge node-${state}` }, state)),
@@ -35,14 +35,14 @@ export async function showNode(panel, name, overview) {
     h(
       "section",
       {},
-      h("h3", {}, node.owns.length > 0 ? `It has ${count(node.owns.length, "package")}` : "It has no package"),
+      h("h3", {}, node.owns.length > 0 ? `Owns ${count(node.owns.length, "package")}` : "Owns no packages"),
       has,
     ),
     lost &&
       h(
         "section",
         {},
-        h("h3", {}, `If ${name} were lost now`),
+        h("h3", {}, `If ${name} failed now`),
         lost instanceof Error ? h("p", {}, lost.message) : outcome(lost),
       ),
   );

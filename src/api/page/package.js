@@ -14,10 +14,10 @@ const LOG_TAIL = 4096;
 
 /** @type {Record<string, string>} What ends a resource when its node's lease does. */
 const GUARANTEES = {
-  kernel: "the kernel ends it with the lease",
-  storage: "the storage refuses its writes after the lease",
-  systemd: "systemd ends it with the lease",
-  none: "nothing certain ends it with the lease",
+  kernel: "stopped by the kernel when the lease expires",
+  storage: "the storage rejects its writes after the lease expires",
+  systemd: "stopped by systemd when the lease expires",
+  none: "not guaranteed to stop when the lease expires",
 };
 
 /**
@@ -41,11 +41,11 @@ export async function showPackage(panel, name, asker) {
       view.reason && `: ${view.reason}`,
     ),
     buttons(view, asker),
-    section("What belongs to it", resources(view)),
-    section("Where it may run", nodes(view, asker)),
+    section("Resources", resources(view)),
+    section("Nodes", nodes(view, asker)),
     section(
-      "What happened",
-      past.length > 0 ? list(past.slice(0, 5), false) : h("p", {}, "Nothing within the last 30 days."),
+      "History",
+      past.length > 0 ? list(past.slice(0, 5), false) : h("p", {}, "No incidents in the last 30 days."),
     ),
     log,
   );
@@ -101,5 +101,5 @@ async function ownLog(view) {
   const lines = await text(packagePath(view.name, `/log?tail=${LOG_TAIL}&node=${encodeURIComponent(node)}`)).catch(
     (error) => error.message,
   );
-  return section(`What it wrote on ${node}`, lines ? h("pre", { tabindex: "0" }, lines) : h("p", {}, "Nothing yet."));
+  return section(`Log on ${node}`, lines ? h("pre", { tabindex: "0" }, lines) : h("p", {}, "The log is empty."));
 }

@@ -28,7 +28,7 @@ impl<S: Send + Sync> FromRequestParts<S> for By {
         let who = match parts.extensions.get::<Caller>() {
             Some(Caller::Local { uid: 0 }) => "root".to_owned(),
             Some(caller @ (Caller::Local { .. } | Caller::Remote(_) | Caller::Plain { .. })) => caller.to_string(),
-            None => "somebody unknown".to_owned(),
+            None => "unknown user".to_owned(),
         };
         Ok(By(who))
     }
@@ -41,7 +41,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Called {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let bad = |why: String| ApiError::bad_request(format!("the address names nothing: {why}"));
+        let bad = |why: String| ApiError::bad_request(format!("invalid request path: {why}"));
         let params = RawPathParams::from_request_parts(parts, state).await.map_err(|e| bad(e.to_string()))?;
         Ok(Self(params.iter().next().map(|(_, name)| name.to_owned()).unwrap_or_default()))
     }
@@ -65,7 +65,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Root {
         if is_root {
             return Ok(Self(who));
         }
-        let text = format!("only root on the node itself may ask for this, not {who}; nothing was changed");
+        let text =
+            format!("permission denied for {who}: this request requires root on the node itself; nothing was changed");
         Err(ApiError::new(StatusCode::FORBIDDEN, "not_root", text))
     }
 }
@@ -77,9 +78,9 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, ApiError> {
-        let bad = |why: &str| ApiError::bad_request(format!("the query cannot be read: {why}"));
+        let bad = |why: &str| ApiError::bad_request(format!("invalid query string: {why}"));
         if !is_text(parts.uri.query().unwrap_or_default()) {
-            return Err(bad("it is not UTF-8 (a transaction takes any bytes, as `base64`)"));
+            return Err(bad("not UTF-8 (for binary data, use a transaction with `base64`)"));
         }
         Query::try_from_uri(&parts.uri).map(|Query(asked)| Self(asked)).map_err(|e: QueryRejection| bad(&e.body_text()))
     }
@@ -87,16 +88,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
 
 /// Whether a query is UTF-8 once its escapes are read; where it is not, its reader would put other characters in.
 fn is_text(query: &str) -> bool {
-    let mut bytes = Vec::with_capacity(query.len());
-    let mut rest = query.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        let escaped = after.get(..2).filter(|_| *first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
-        match escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => (bytes.push(byte), rest = &after[2..]),
-            None => (bytes.push(*first), rest = after),
-        };
-    }
-    std::str::from_utf8(&bytes).is_ok()
+    percent_encoding::percent_decode_str(query).decode_utf8().is_ok()
 }
 
 /// A body as it is.
@@ -112,10 +104,10 @@ impl<S: Send + Sync> FromRequest<S> for Raw {
         };
         let refused = |e: BytesRejection| match e.status() {
             StatusCode::PAYLOAD_TOO_LARGE => {
-                let text = "the body is longer than this route takes; nothing was changed";
+                let text = "the request body exceeds this route's size limit; nothing was changed";
                 ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text)
             }
-            _ => ApiError::bad_request(format!("the body cannot be read: {}", e.body_text())),
+            _ => ApiError::bad_request(format!("cannot read the request body: {}", e.body_text())),
         };
         timeout(BODY_TIME_MAX, Bytes::from_request(request, state)).await.map_err(late)?.map(Self).map_err(refused)
     }
@@ -130,10 +122,10 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let Raw(bytes) = Raw::from_request(request, state).await?;
         let text: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
-        let bad = |why: String| ApiError::bad_request(format!("the body is not what this route takes: {why}"));
+        let bad = |why: String| ApiError::bad_request(format!("invalid request body: {why}"));
         // Serde would take an array for the fields in their order, and an empty one for defaults.
         if text.trim_ascii_start().first() != Some(&b'{') {
-            return Err(bad("write a JSON object".to_owned()));
+            return Err(bad("expected a JSON object".to_owned()));
         }
         serde_json::from_slice(text).map(Body).map_err(|e| bad(e.to_string()))
     }

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 
 use super::body::{Body, By, Called};
 use super::packages::change;
-use crate::api::door::{Door, DoorError};
+use crate::api::backend::{Backend, BackendError};
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, ClientIssued, ClientRequest, ClientView};
 use crate::engine::operator::{ClientName, Grant};
@@ -14,48 +14,53 @@ use crate::engine::{Command, Rejected};
 use crate::net::identity::{Authority, IdentityError};
 
 /// `PUT /v1/cluster/clients/NAME`: the name goes into the log first, then the certificate is signed.
-pub async fn issue<D: Door>(
-    State(door): State<D>,
+pub async fn issue<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(asked): Body<ClientRequest>,
 ) -> Result<Json<ClientIssued>, ApiError> {
     let name = name(&given)?;
-    let (cluster, endpoints) = door.read(|state| (state.cluster.clone(), member_addresses(state)));
-    let unknown =
-        || DoorError::Unavailable("this node does not know its cluster yet; try again in a moment".to_owned());
+    let (cluster, endpoints) = backend.read(|state| (state.cluster.clone(), member_addresses(state)));
+    let unknown = || {
+        BackendError::Unavailable("this node has not received the cluster state yet; try again in a moment".to_owned())
+    };
     let cluster = cluster.ok_or_else(unknown)?;
     let authority = Authority::load(cluster.id, &cluster.ca_certificate, &cluster.ca_key);
     let certificate = authority.and_then(|authority| authority.sign_client(&asked.request, &name)).map_err(unusable)?;
-    let Json(_) = change(&door, Command::AdmitOperator { name, grant: asked.grant }, by).await?;
+    let Json(_) = change(&backend, Command::AdmitOperator { name, grant: asked.grant }, by).await?;
     Ok(Json(ClientIssued { certificate, authority: cluster.ca_certificate, endpoints }))
 }
 
 /// `PUT /v1/cluster/clients/NAME/role`: what its certificates open from now on.
-pub async fn permit<D: Door>(
-    State(door): State<D>,
+pub async fn permit<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(grant): Body<Grant>,
 ) -> Result<Json<Changed>, ApiError> {
     let name = name(&given)?;
-    if door.read(|state| !state.operators.contains_key(&name)) {
+    if backend.read(|state| !state.operators.contains_key(&name)) {
         return Err(Rejected::NoSuchOperator { name }.into());
     }
-    change(&door, Command::AdmitOperator { name, grant: Some(grant) }, by).await
+    change(&backend, Command::AdmitOperator { name, grant: Some(grant) }, by).await
 }
 
 /// `DELETE /v1/cluster/clients/NAME`.
-pub async fn revoke<D: Door>(State(door): State<D>, Called(given): Called, by: By) -> Result<Json<Changed>, ApiError> {
-    change(&door, Command::RevokeOperator { name: name(&given)? }, by).await
+pub async fn revoke<D: Backend>(
+    State(backend): State<D>,
+    Called(given): Called,
+    by: By,
+) -> Result<Json<Changed>, ApiError> {
+    change(&backend, Command::RevokeOperator { name: name(&given)? }, by).await
 }
 
 /// `GET /v1/cluster/clients`.
-pub async fn list<D: Door>(State(door): State<D>) -> Result<Json<Vec<ClientView>>, ApiError> {
-    door.linearize().await?;
+pub async fn list<D: Backend>(State(backend): State<D>) -> Result<Json<Vec<ClientView>>, ApiError> {
+    backend.linearize().await?;
     let view =
         |(name, operator): (&ClientName, &_)| ClientView { name: name.clone(), operator: Clone::clone(operator) };
-    Ok(Json(door.read(|state| state.operators.iter().map(view).collect())))
+    Ok(Json(backend.read(|state| state.operators.iter().map(view).collect())))
 }
 
 fn member_addresses(state: &crate::engine::State) -> Vec<std::net::SocketAddr> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::body::{Body, By, QueryParams};
 use super::packages::{change, choose};
-use crate::api::door::{Door, TOKEN_VALID_S};
+use crate::api::backend::{Backend, TOKEN_VALID_S};
 use crate::api::failure::ApiError;
 use crate::api::types::{
     Changed, IssuedToken, MeasuredNode, Moving, NotifyOutcome, ProfileRequest, RemoveRequest, TuneRequest,
@@ -22,32 +22,32 @@ use crate::package::{Millis, PackageName};
 use crate::raft::PeerProgress;
 
 /// `POST /v1/cluster/token`.
-pub async fn token<D: Door>(State(door): State<D>, by: By) -> Result<Json<IssuedToken>, ApiError> {
-    let offer = door.new_token(TOKEN_VALID_S)?;
-    let Json(_) = change(&door, Command::IssueToken { digest: offer.digest, expires: offer.expires }, by).await?;
+pub async fn token<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<IssuedToken>, ApiError> {
+    let offer = backend.new_token(TOKEN_VALID_S)?;
+    let Json(_) = change(&backend, Command::IssueToken { digest: offer.digest, expires: offer.expires }, by).await?;
     Ok(Json(IssuedToken { token: offer.token, valid_s: offer.valid_s }))
 }
 
 /// `POST /v1/cluster/remove`: takes a node out. Answers as soon as that has begun; `status` shows how far it is.
-pub async fn remove<D: Door>(
-    State(door): State<D>,
+pub async fn remove<D: Backend>(
+    State(backend): State<D>,
     by: By,
     Body(request): Body<RemoveRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    let silent = unheard(&door).await;
-    door.read(|state| removal_waits_for_nobody(state, &request.node, &silent))?;
-    change(&door, Command::RemoveNode { node: request.node }, by).await
+    let silent = unheard(&backend).await;
+    backend.read(|state| removal_waits_for_nobody(state, &request.node, &silent))?;
+    change(&backend, Command::RemoveNode { node: request.node }, by).await
 }
 
 /// Sessions that this node's keeper does not hear and whose node's agent the leader does not hear: one of the two alone may be
 /// deaf itself, and what needs a majority would succeed without it.
-async fn unheard<D: Door>(door: &D) -> BTreeSet<SessionId> {
-    let silent = door.local().silent;
+async fn unheard<D: Backend>(backend: &D) -> BTreeSet<SessionId> {
+    let silent = backend.local().silent;
     if silent.is_empty() {
         return silent;
     }
-    match door.leaders_raft().await {
-        Some(leader) => door.read(|state| unheard_by_both(state, &silent, &leader.peers)),
+    match backend.leaders_raft().await {
+        Some(leader) => backend.read(|state| unheard_by_both(state, &silent, &leader.peers)),
         None => BTreeSet::new(),
     }
 }
@@ -67,48 +67,48 @@ fn unheard_by_both(
 }
 
 /// `POST /v1/cluster/keep`: takes the removal of a node back that has not ended.
-pub async fn keep<D: Door>(
-    State(door): State<D>,
+pub async fn keep<D: Backend>(
+    State(backend): State<D>,
     by: By,
     Body(request): Body<RemoveRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    change(&door, Command::KeepNode { node: request.node }, by).await
+    change(&backend, Command::KeepNode { node: request.node }, by).await
 }
 
 /// `POST /v1/cluster/rotate-key`: has the key of the datagrams replaced, step by step.
-pub async fn rotate_key<D: Door>(State(door): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
-    change(&door, Command::RotateKey, by).await
+pub async fn rotate_key<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
+    change(&backend, Command::RotateKey, by).await
 }
 
 /// `PUT /v1/cluster/profile`: another lease time, while everything runs on.
-pub async fn set_profile<D: Door>(
-    State(door): State<D>,
+pub async fn set_profile<D: Backend>(
+    State(backend): State<D>,
     by: By,
     Body(request): Body<ProfileRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    change(&door, Command::SetProfile { profile: request.profile }, by).await
+    change(&backend, Command::SetProfile { profile: request.profile }, by).await
 }
 
 /// `POST /v1/tune`: what each machine bears, measured for so long.
-pub async fn tune<D: Door>(
-    State(door): State<D>,
+pub async fn tune<D: Backend>(
+    State(backend): State<D>,
     Body(request): Body<TuneRequest>,
 ) -> Result<Json<Vec<MeasuredNode>>, ApiError> {
     if !(1..=TUNE_MAX_S).contains(&request.seconds) {
-        return Err(ApiError::bad_request(format!("'seconds' is 1 to {TUNE_MAX_S}")));
+        return Err(ApiError::bad_request(format!("'seconds' must be between 1 and {TUNE_MAX_S}")));
     }
-    Ok(Json(door.measure(Millis::from_secs(request.seconds)).await))
+    Ok(Json(backend.measure(Millis::from_secs(request.seconds)).await))
 }
 
 /// `POST /v1/notify/test`: whether those arrive whom this node would tell of what happens.
-pub async fn test_notices<D: Door>(State(door): State<D>) -> Json<Vec<NotifyOutcome>> {
-    Json(door.test_notices().await)
+pub async fn test_notices<D: Backend>(State(backend): State<D>) -> Json<Vec<NotifyOutcome>> {
+    Json(backend.test_notices().await)
 }
 
 /// `POST /v1/cluster/init` and `…/join` on a node that is in a cluster.
 pub async fn member_already() -> ApiError {
-    let text = "this node is in a cluster already; nothing was changed: `pkgctl cluster status` shows it, `pkgctl \
-                cluster leave` takes this node out";
+    let text = "this node is already in a cluster; nothing was changed. Show the cluster with `pkgctl cluster status`, or \
+         leave it with `pkgctl cluster leave`";
     ApiError::new(StatusCode::CONFLICT, "in_a_cluster", text)
 }
 
@@ -135,26 +135,26 @@ pub struct LeaveQuery {
 }
 
 /// `POST /v1/node/leave`: planned moves of everything this node owns, before it goes down. It bans nothing.
-pub async fn leave<D: Door>(
-    State(door): State<D>,
+pub async fn leave<D: Backend>(
+    State(backend): State<D>,
     by: By,
     QueryParams(query): QueryParams<LeaveQuery>,
 ) -> Result<Json<Leaving>, ApiError> {
-    door.linearize().await?;
-    let (me, barred) = (door.local().node, door.local().barred());
+    backend.linearize().await?;
+    let (me, barred) = (backend.local().node, backend.local().barred());
     // First, so that nothing comes here, or goes to another node that is told to end at the same time.
-    let session = door.read(|state| (state.level >= Level::SECOND).then(|| state.session_of(me)).flatten());
+    let session = backend.read(|state| (state.level >= Level::SECOND).then(|| state.session_of(me)).flatten());
     if let Some(session) = session {
         let command = Command::SayEnding { session, ends: true, stops: query.ends };
-        let _: Json<Changed> = change(&door, command, by.clone()).await?;
+        let _: Json<Changed> = change(&backend, command, by.clone()).await?;
     }
-    let mine: Vec<PackageName> = door.read(|state| {
+    let mine: Vec<PackageName> = backend.read(|state| {
         let owned = state.packages.iter().filter(|(_, p)| p.owner.as_ref().is_some_and(|o| o.node == me));
         owned.map(|(name, _)| name.clone()).collect()
     });
     let mut leaving = Leaving::default();
     for package in mine {
-        match give_away(&door, &package, &barred, &by).await? {
+        match give_away(&backend, &package, &barred, &by).await? {
             Ok(moving) => leaving.moving.push(moving),
             Err(why) => leaving.staying.push((package, why)),
         }
@@ -163,19 +163,19 @@ pub async fn leave<D: Door>(
 }
 
 /// Moves a package to whoever can take it, or says why nobody can. Who was chosen may say at the same moment that it ends too.
-async fn give_away<D: Door>(
-    door: &D,
+async fn give_away<D: Backend>(
+    backend: &D,
     package: &PackageName,
     barred: &Barred,
     by: &By,
 ) -> Result<Result<Moving, String>, ApiError> {
     let mut refused = None;
     for _ in 0..CHOICES_MAX {
-        let choice = match door.read(|state| choose(state, package, None, barred, &by.0)) {
+        let choice = match backend.read(|state| choose(state, package, None, barred, &by.0)) {
             Ok(choice) => choice,
             Err(refusal) => return Ok(Err(refusal.message().to_owned())),
         };
-        match change(door, choice.command, by.clone()).await {
+        match change(backend, choice.command, by.clone()).await {
             Ok(Json(changed)) => {
                 let package = package.clone();
                 return Ok(Ok(Moving { package, index: changed.index, from: choice.from, to: choice.to }));

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use super::body::{Body, By, Called};
 use super::packages::change;
 use super::still_answers;
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView};
 use crate::engine::fence::call::{FenceAsk, FenceSaid, FenceVerb};
@@ -22,9 +22,9 @@ use crate::package::NodeName;
 type Answer<T> = Result<Json<T>, ApiError>;
 
 /// `GET /v1/fences`: of every node, without secrets.
-pub async fn list<D: Door>(State(door): State<D>) -> Answer<Vec<FenceView>> {
-    door.linearize().await?;
-    Ok(Json(door.read(|state| {
+pub async fn list<D: Backend>(State(backend): State<D>) -> Answer<Vec<FenceView>> {
+    backend.linearize().await?;
+    Ok(Json(backend.read(|state| {
         let formers =
             state.standalone.iter().flat_map(|standalone| &standalone.formers).map(|(id, former)| (id, &former.name));
         // Whoever is a member again is shown as that.
@@ -45,13 +45,13 @@ fn view(state: &ClusterState, id: NodeId, node: &NodeName) -> FenceView {
 }
 
 /// `PUT /v1/fences/N`: checked against what the agent itself says it takes, on whichever member has it.
-pub async fn set<D: Door>(
-    State(door): State<D>,
+pub async fn set<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<FenceRequest>,
 ) -> Answer<FenceSet> {
-    let (node, _) = named(&door, &given)?;
+    let (node, _) = named(&backend, &given)?;
     let device = request.device;
     let mut problems = device.problems();
     let mut missing = BTreeMap::new();
@@ -59,7 +59,7 @@ pub async fn set<D: Door>(
     if problems.is_empty() && !request.unchecked {
         let ask = FenceAsk::Metadata { agent: device.agent.clone() };
         let mut known = None;
-        for (member, said) in everywhere(&door, &ask).await {
+        for (member, said) in everywhere(&backend, &ask).await {
             match understood(&said) {
                 Ok(metadata) => known = known.or(Some(metadata)),
                 Err(why) => drop(missing.insert(member, why)),
@@ -76,39 +76,39 @@ pub async fn set<D: Door>(
     if !problems.is_empty() {
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", problems.join("\n")));
     }
-    let Json(changed) = change(&door, Command::SetFence { node, device }, by).await?;
+    let Json(changed) = change(&backend, Command::SetFence { node, device }, by).await?;
     Ok(Json(FenceSet { index: changed.index, reply: changed.reply, missing }))
 }
 
 fn understood(said: &FenceSaid) -> Result<Metadata, String> {
     said.expect("metadata", 0)?;
-    let FenceSaid::Ran { output, .. } = said else { return Err("it did not run".to_owned()) };
-    Metadata::read(output).ok_or_else(|| "what it prints is no metadata of a fence agent".to_owned())
+    let FenceSaid::Ran { output, .. } = said else { return Err("the fence agent did not run".to_owned()) };
+    Metadata::read(output).ok_or_else(|| "the output is not valid fence agent metadata".to_owned())
 }
 
 /// `DELETE /v1/fences/N`.
-pub async fn delete<D: Door>(State(door): State<D>, Called(given): Called, by: By) -> Answer<Changed> {
-    let (node, _) = named(&door, &given)?;
-    change(&door, Command::DeleteFence { node }, by).await
+pub async fn delete<D: Backend>(State(backend): State<D>, Called(given): Called, by: By) -> Answer<Changed> {
+    let (node, _) = named(&backend, &given)?;
+    change(&backend, Command::DeleteFence { node }, by).await
 }
 
 /// `POST /v1/fences/N/test`: `monitor` and `status`, from every member that is there.
-pub async fn test<D: Door>(State(door): State<D>, Called(given): Called) -> Answer<Vec<FenceTest>> {
-    let (name, node) = named(&door, &given)?;
-    has_device(&door, &name, node)?;
-    let monitor = everywhere(&door, &FenceAsk::Run { node, verb: FenceVerb::Monitor }).await;
-    let status = everywhere(&door, &FenceAsk::Run { node, verb: FenceVerb::Status }).await;
+pub async fn test<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<Vec<FenceTest>> {
+    let (name, node) = named(&backend, &given)?;
+    has_device(&backend, &name, node)?;
+    let monitor = everywhere(&backend, &FenceAsk::Run { node, verb: FenceVerb::Monitor }).await;
+    let status = everywhere(&backend, &FenceAsk::Run { node, verb: FenceVerb::Status }).await;
     let both = monitor.into_iter().zip(status);
     Ok(Json(both.map(|((from, monitor), (_, status))| FenceTest { from, monitor, status }).collect()))
 }
 
 /// `POST /v1/fences/N/on`: from the first member that has the agent.
-pub async fn on<D: Door>(State(door): State<D>, Called(given): Called) -> Answer<FenceSaid> {
-    let (name, node) = named(&door, &given)?;
-    has_device(&door, &name, node)?;
+pub async fn on<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<FenceSaid> {
+    let (name, node) = named(&backend, &given)?;
+    has_device(&backend, &name, node)?;
     let mut said = FenceSaid::Absent;
-    for (member, _) in members(&door) {
-        said = door.fence_ask(member, FenceAsk::Run { node, verb: FenceVerb::On }).await;
+    for (member, _) in members(&backend) {
+        said = backend.fence_ask(member, FenceAsk::Run { node, verb: FenceVerb::On }).await;
         if said != FenceSaid::Absent {
             break;
         }
@@ -117,41 +117,41 @@ pub async fn on<D: Door>(State(door): State<D>, Called(given): Called) -> Answer
 }
 
 /// `POST /v1/fences/N/order`: the leader carries it out.
-pub async fn order<D: Door>(
-    State(door): State<D>,
+pub async fn order<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(order): Body<FenceOrder>,
 ) -> Answer<Changed> {
-    let (node, _) = named(&door, &given)?;
-    change(&door, Command::OrderFence { node, action: order.action, force: order.force }, by).await
+    let (node, _) = named(&backend, &given)?;
+    change(&backend, Command::OrderFence { node, action: order.action, force: order.force }, by).await
 }
 
 /// `POST /v1/fences/N/confirm`: the operator answers for the node being off.
-pub async fn confirm<D: Door>(State(door): State<D>, Called(given): Called, by: By) -> Answer<Changed> {
-    let (node, id) = named(&door, &given)?;
-    still_answers::check(&door, id).await?;
+pub async fn confirm<D: Backend>(State(backend): State<D>, Called(given): Called, by: By) -> Answer<Changed> {
+    let (node, id) = named(&backend, &given)?;
+    still_answers::check(&backend, id).await?;
     let who = by.0.clone();
-    let changed = change(&door, Command::ConfirmFence { node: node.clone() }, by).await?;
-    tracing::warn!("{who} answers for {node} being off");
+    let changed = change(&backend, Command::ConfirmFence { node: node.clone() }, by).await?;
+    tracing::warn!("{who} confirmed that {node} is powered off");
     Ok(changed)
 }
 
-fn named<D: Door>(door: &D, given: &str) -> Result<(NodeName, NodeId), ApiError> {
+fn named<D: Backend>(backend: &D, given: &str) -> Result<(NodeName, NodeId), ApiError> {
     let name = super::body::node(given)?;
-    let found = door.read(|state| state.to_fence(&name));
+    let found = backend.read(|state| state.to_fence(&name));
     found.map(|id| (name, id)).ok_or_else(|| Rejected::NoSuchNode { node: given.to_owned() }.into())
 }
 
-fn has_device<D: Door>(door: &D, name: &NodeName, node: NodeId) -> Result<(), ApiError> {
-    let has = door.read(|state| state.fence_devices.contains_key(&node));
+fn has_device<D: Backend>(backend: &D, name: &NodeName, node: NodeId) -> Result<(), ApiError> {
+    let has = backend.read(|state| state.fence_devices.contains_key(&node));
     if has { Ok(()) } else { Err(Rejected::NoFenceDevice { node: name.clone() }.into()) }
 }
 
 /// Every member that is there, this one first.
-fn members<D: Door>(door: &D) -> Vec<(NodeId, NodeName)> {
-    let local = door.local();
-    door.read(|state| {
+fn members<D: Backend>(backend: &D) -> Vec<(NodeId, NodeName)> {
+    let local = backend.local();
+    backend.read(|state| {
         let mut there = state.present(&local.silent);
         there.remove(&local.node);
         let all = std::iter::once(local.node).chain(there);
@@ -159,7 +159,7 @@ fn members<D: Door>(door: &D) -> Vec<(NodeId, NodeName)> {
     })
 }
 
-async fn everywhere<D: Door>(door: &D, ask: &FenceAsk) -> Vec<(NodeName, FenceSaid)> {
-    let one = |(id, name): (NodeId, NodeName)| async move { (name, door.fence_ask(id, ask.clone()).await) };
-    join_all(members(door).into_iter().map(one)).await
+async fn everywhere<D: Backend>(backend: &D, ask: &FenceAsk) -> Vec<(NodeName, FenceSaid)> {
+    let one = |(id, name): (NodeId, NodeName)| async move { (name, backend.fence_ask(id, ask.clone()).await) };
+    join_all(members(backend).into_iter().map(one)).await
 }

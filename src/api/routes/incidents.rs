@@ -5,7 +5,7 @@ use axum::extract::State;
 use serde::Deserialize;
 
 use super::body::{QueryParams, name};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::engine::incident::{Incident, Incidents};
 use crate::engine::{LogIndex, WallMillis};
@@ -25,14 +25,14 @@ pub struct IncidentsQuery {
 }
 
 /// Incidents in the order in which they began.
-pub async fn list<D: Door>(
-    State(door): State<D>,
+pub async fn list<D: Backend>(
+    State(backend): State<D>,
     QueryParams(wanted): QueryParams<IncidentsQuery>,
 ) -> Result<Json<Vec<Incident>>, ApiError> {
     let package = wanted.package.as_deref().map(name).transpose()?;
-    let since = WallMillis(wanted.last_ms.map_or(0, |last| door.wall().0.saturating_sub(last)));
+    let since = WallMillis(wanted.last_ms.map_or(0, |last| backend.wall().0.saturating_sub(last)));
     let mut incidents = Incidents::default();
-    for event in door.history(WallMillis(since.0.saturating_sub(BEFORE_MS))).await {
+    for event in backend.history(WallMillis(since.0.saturating_sub(BEFORE_MS))).await {
         // What belongs to no package says how long the end of a session took.
         if package.is_none() || event.package.is_none() || event.package == package {
             incidents.read(&event);

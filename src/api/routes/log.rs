@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::Semaphore;
 
 use super::body::{Called, QueryParams, name};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{LogPart, LogWindow};
 use crate::engine::{NodeId, Rejected};
@@ -41,15 +41,15 @@ pub struct LogQuery {
 }
 
 /// Bytes of the log; the header `x-next-offset` says where the next answer begins.
-pub async fn log<D: Door>(
-    State(door): State<D>,
+pub async fn log<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     QueryParams(wanted): QueryParams<LogQuery>,
 ) -> Result<(HeaderMap, Vec<u8>), ApiError> {
     let package = name(&given)?;
-    let path = door.log_file(&package);
-    let elsewhere = wanted.node.as_deref().map(|node| other(&door, node)).transpose()?.flatten();
-    if elsewhere.is_none() && !path.exists() && door.read(|state| !state.packages.contains_key(&package)) {
+    let path = backend.log_file(&package);
+    let elsewhere = wanted.node.as_deref().map(|node| other(&backend, node)).transpose()?.flatten();
+    if elsewhere.is_none() && !path.exists() && backend.read(|state| !state.packages.contains_key(&package)) {
         return Err(Rejected::NoSuchPackage { package }.into());
     }
     let window = LogWindow { offset: wanted.offset, tail: wanted.tail };
@@ -57,7 +57,7 @@ pub async fn log<D: Door>(
     let mut left = wanted.within_ms.min(WAIT_MAX_MS) / u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
     loop {
         let part = match elsewhere {
-            Some(node) => door.log_of(node, package.clone(), window).await?,
+            Some(node) => backend.log_of(node, package.clone(), window).await?,
             None => read_log(&path, window).await.map_err(|e| failed(&path, &e))?,
         };
         if !part.bytes.is_empty() || left == 0 {
@@ -71,10 +71,11 @@ pub async fn log<D: Door>(
 }
 
 /// The node of that name, if it is another one than this.
-fn other<D: Door>(door: &D, given: &str) -> Result<Option<NodeId>, ApiError> {
-    let found = door.read(|state| state.nodes.iter().find(|(_, node)| node.name.as_str() == given).map(|(id, _)| *id));
+fn other<D: Backend>(backend: &D, given: &str) -> Result<Option<NodeId>, ApiError> {
+    let found =
+        backend.read(|state| state.nodes.iter().find(|(_, node)| node.name.as_str() == given).map(|(id, _)| *id));
     let node = found.ok_or_else(|| Rejected::NoSuchNode { node: given.to_owned() })?;
-    Ok((node != door.local().node).then_some(node))
+    Ok((node != backend.local().node).then_some(node))
 }
 
 /// Reads a part of a log on this machine. Of one that was begun anew a moment ago, the end of its newest copy is read too.
@@ -151,7 +152,7 @@ async fn end_of(file: &mut File, length: u64, tail: u64) -> std::io::Result<(u64
 }
 
 fn failed(path: &FilePath, error: &std::io::Error) -> ApiError {
-    let text = format!("the log {} cannot be read: {error}", path.display());
+    let text = format!("cannot read the log {}: {error}", path.display());
     ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "log_unreadable", text)
 }
 

@@ -6,7 +6,7 @@ use axum::extract::State;
 use super::body::{Body, By, Called, name, node};
 use super::nodes::{TermRequest, end_of_term};
 use super::packages::change;
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, WorkedOn};
 use crate::engine::maintenance::Scope;
@@ -16,64 +16,65 @@ use crate::engine::{Command, WallMillis};
 pub const LASTS_MS: u64 = 2 * 3_600_000;
 
 /// `GET /v1/maintenance`: everything that somebody works on.
-pub async fn list<D: Door>(State(door): State<D>) -> Json<Vec<WorkedOn>> {
+pub async fn list<D: Backend>(State(backend): State<D>) -> Json<Vec<WorkedOn>> {
     let of = |(scope, word): (Scope, &_)| WorkedOn { scope, word: Clone::clone(word) };
-    Json(door.read(|state| state.worked_on().into_iter().map(of).collect()))
+    Json(backend.read(|state| state.worked_on().into_iter().map(of).collect()))
 }
 
-async fn begin<D: Door>(door: D, scope: Scope, by: By, request: &TermRequest) -> Result<Json<Changed>, ApiError> {
-    let until = end_of_term(&door, request)?.unwrap_or_else(|| WallMillis(door.wall().0.saturating_add(LASTS_MS)));
-    change(&door, Command::BeginMaintenance { scope, until }, by).await
+async fn begin<D: Backend>(backend: D, scope: Scope, by: By, request: &TermRequest) -> Result<Json<Changed>, ApiError> {
+    let until =
+        end_of_term(&backend, request)?.unwrap_or_else(|| WallMillis(backend.wall().0.saturating_add(LASTS_MS)));
+    change(&backend, Command::BeginMaintenance { scope, until }, by).await
 }
 
 /// `POST /v1/maintenance`: of every package.
-pub async fn begin_all<D: Door>(
-    State(door): State<D>,
+pub async fn begin_all<D: Backend>(
+    State(backend): State<D>,
     by: By,
     Body(request): Body<TermRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    begin(door, Scope::Everything, by, &request).await
+    begin(backend, Scope::Everything, by, &request).await
 }
 
 /// `POST /v1/packages/P/maintenance`.
-pub async fn begin_package<D: Door>(
-    State(door): State<D>,
+pub async fn begin_package<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<TermRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    begin(door, Scope::Package(name(&given)?), by, &request).await
+    begin(backend, Scope::Package(name(&given)?), by, &request).await
 }
 
 /// `POST /v1/nodes/N/maintenance`: of what the node has; it is given nothing.
-pub async fn begin_node<D: Door>(
-    State(door): State<D>,
+pub async fn begin_node<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<TermRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    begin(door, Scope::Node(node(&given)?), by, &request).await
+    begin(backend, Scope::Node(node(&given)?), by, &request).await
 }
 
 /// `DELETE /v1/maintenance`: it is over, but for packages and nodes of which it was said by themselves.
-pub async fn end_all<D: Door>(State(door): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
-    change(&door, Command::EndMaintenance { scope: Scope::Everything }, by).await
+pub async fn end_all<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
+    change(&backend, Command::EndMaintenance { scope: Scope::Everything }, by).await
 }
 
 /// `DELETE /v1/packages/P/maintenance`.
-pub async fn end_package<D: Door>(
-    State(door): State<D>,
+pub async fn end_package<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
 ) -> Result<Json<Changed>, ApiError> {
-    change(&door, Command::EndMaintenance { scope: Scope::Package(name(&given)?) }, by).await
+    change(&backend, Command::EndMaintenance { scope: Scope::Package(name(&given)?) }, by).await
 }
 
 /// `DELETE /v1/nodes/N/maintenance`.
-pub async fn end_node<D: Door>(
-    State(door): State<D>,
+pub async fn end_node<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
 ) -> Result<Json<Changed>, ApiError> {
-    change(&door, Command::EndMaintenance { scope: Scope::Node(node(&given)?) }, by).await
+    change(&backend, Command::EndMaintenance { scope: Scope::Node(node(&given)?) }, by).await
 }

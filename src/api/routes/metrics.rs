@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use super::body::QueryParams;
 use super::overview::overview;
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::figures::Figures;
 use crate::api::local::Local;
@@ -50,24 +50,24 @@ pub struct MetricsQuery {
 }
 
 /// Everything that this node counts, as it stands now.
-pub async fn metrics<D: Door>(
-    State(door): State<D>,
+pub async fn metrics<D: Backend>(
+    State(backend): State<D>,
     QueryParams(wanted): QueryParams<MetricsQuery>,
 ) -> Result<Response, ApiError> {
-    let (_, overview) = overview(&door).await;
+    let (_, overview) = overview(&backend).await;
     let registry = match wanted.names.as_deref() {
         None | Some("pkgctl") => {
             let ttl =
-                door.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl())).unwrap_or_default();
+                backend.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl())).unwrap_or_default();
             // Measuring the store reads its directory.
-            let source = door.clone();
+            let source = backend.clone();
             let figures = blocking::run("metrics", move || source.figures()).await;
             let figures =
                 figures.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", e.to_string()))?;
-            own(&overview, &door.local(), &door.raft(), &figures, ttl)
+            own(&overview, &backend.local(), &backend.raft(), &figures, ttl)
         }
         Some("ha_cluster_exporter") => exporter(&overview),
-        Some(_) => return Err(ApiError::bad_request("'names' is pkgctl or ha_cluster_exporter")),
+        Some(_) => return Err(ApiError::bad_request("'names' must be pkgctl or ha_cluster_exporter")),
     };
     let mut text = String::new();
     encode(&mut text, &registry).map_err(|e| ApiError::bad_request(e.to_string()))?;
@@ -106,32 +106,31 @@ fn own(overview: &Overview, local: &Local, raft: &RaftStatus, figures: &Figures,
     let mut all = registry("pkgctl", overview);
     let build = Gauges::default();
     build.get_or_create(&vec![("version", local.agent_version.clone())]).set(1);
-    all.register("build_info", "The agent's release", build);
+    all.register("build_info", "Version of the agent", build);
     of_the_cluster(&mut all, overview);
     // Who hears no leader only knows how packages were.
     if !overview.stale {
         of_packages(&mut all, overview);
     }
-    number(&mut all, "raft_term", "Term of consensus: each election begins another one", raft.term);
-    number(&mut all, "raft_leads", "Whether this node leads", i64::from(raft.is_leader()));
+    number(&mut all, "raft_term", "Current Raft term, which increases with each election", raft.term);
+    number(&mut all, "raft_leads", "Whether this node is the Raft leader", i64::from(raft.is_leader()));
     let applied = raft.applied.unwrap_or_default().0;
-    number(&mut all, "raft_applied_index", "Last entry applied by this node", applied);
+    number(&mut all, "raft_applied_index", "Index of the last Raft log entry applied on this node", applied);
     let kept = raft.last_log.unwrap_or_default().0.saturating_sub(raft.snapshot.unwrap_or_default().0);
-    number(&mut all, "raft_log_entries", "Entries of the log after the newest snapshot", kept);
+    number(&mut all, "raft_log_entries", "Number of Raft log entries since the latest snapshot", kept);
     all.register_with_unit("store", "Size of the store", Unit::Bytes, ConstGauge::new(signed(figures.store_bytes)));
-    all.register_with_unit(
-        "store_sync",
-        "Time that the disk took to keep a write",
-        Unit::Seconds,
-        figures.syncs.clone(),
-    );
-    seconds(&mut all, "lease", "Lease time of the cluster's profile", ttl);
-    seconds(&mut all, "lease_left", "What is left of this node's lease; 0 without one", local.lease.left);
+    all.register_with_unit("store_sync", "Time taken to sync a write to disk", Unit::Seconds, figures.syncs.clone());
+    seconds(&mut all, "lease", "Lease duration of the cluster's profile", ttl);
+    seconds(&mut all, "lease_left", "Time remaining on this node's lease; 0 if it has none", local.lease.left);
     let late = ConstCounter::new(local.lease.late);
-    all.register("lease_renewals_late", "Renewals that came when less than a third of the lease was left", late);
+    all.register(
+        "lease_renewals_late",
+        "Lease renewals that arrived with less than a third of the lease remaining",
+        late,
+    );
     let skew = f64::from(local.lease.skew_ppm.unwrap_or_default()) / 1e6;
-    all.register("clock_skew_ratio", "By how much this node's two clocks differ in rate", ConstGauge::new(skew));
-    let help = "Time for which clients had no answer from a package, by what happened, as this node has seen it";
+    all.register("clock_skew_ratio", "Relative rate difference between this node's two clocks", ConstGauge::new(skew));
+    let help = "Package downtime observed by this node, by kind of incident";
     all.register_with_unit("outage", help, Unit::Seconds, figures.outages.clone());
     all
 }
@@ -143,15 +142,15 @@ fn signed(value: u64) -> i64 {
 fn of_the_cluster(all: &mut Registry, overview: &Overview) {
     let (survives, warnings) =
         overview.cluster.as_ref().map_or((0, 0), |cluster| (cluster.survives, cluster.warnings.len()));
-    number(all, "leader_heard", "Whether this node hears a leader", i64::from(!overview.stale));
-    number(all, "survives_nodes", "How many voters may be lost at once", survives);
-    number(all, "warnings", "Sentences that `pkgctl status` warns with", warnings);
+    number(all, "leader_heard", "Whether this node is in contact with a leader", i64::from(!overview.stale));
+    number(all, "survives_nodes", "Number of simultaneous voter failures that the cluster can tolerate", survives);
+    number(all, "warnings", "Number of warnings shown by `pkgctl status`", warnings);
     let up = Gauges::default();
     for node in overview.cluster.iter().flat_map(|cluster| &cluster.nodes) {
         let labels = vec![("node", node.name.to_string()), ("role", role(overview, node).to_owned())];
         up.get_or_create(&labels).set(i64::from(is_up(node)));
     }
-    all.register("node_up", "Whether a node's keeper is heard", up);
+    all.register("node_up", "Whether the node's keeper is up and responsive", up);
 }
 
 fn of_packages(all: &mut Registry, overview: &Overview) {
@@ -170,11 +169,15 @@ fn of_packages(all: &mut Registry, overview: &Overview) {
             owner.get_or_create(&vec![("package", package.name.to_string()), ("node", node.to_string())]).set(1);
         }
     }
-    all.register("packages", "Packages by their state", states);
-    all.register("package_missed", "Whether clients should get an answer from a package, and do not", missed);
-    all.register("package_running", "Whether a package runs", running);
-    all.register("package_owner", "1 for the node that has a package", owner);
-    all.register("package_token", "A package's fencing token: it changes with each new ownership", token);
+    all.register("packages", "Number of packages in each state", states);
+    all.register("package_missed", "Whether the package should be serving clients but is unavailable", missed);
+    all.register("package_running", "Whether the package is running", running);
+    all.register("package_owner", "1 for the node that owns the package", owner);
+    all.register(
+        "package_token",
+        "Fencing token of the package, which changes each time it is assigned to a node",
+        token,
+    );
 }
 
 /// What ClusterLabs' exporter says of Pacemaker, where it has a meaning here, so that its dashboards show something.
@@ -210,9 +213,9 @@ fn exporter(overview: &Overview) -> Registry {
     for (kind, count) in counted {
         votes.get_or_create(&vec![("type", kind.to_owned())]).set(i64::try_from(count).unwrap_or(i64::MAX));
     }
-    all.register("pacemaker_nodes", "How nodes are, 1 where it is so", nodes);
-    all.register("pacemaker_resources", "Packages, as resources", resources);
+    all.register("pacemaker_nodes", "Node status; 1 if the node has the given status", nodes);
+    all.register("pacemaker_resources", "Package status, reported as Pacemaker resources", resources);
     all.register("corosync_quorum_votes", "Votes", votes);
-    number(&mut all, "corosync_quorate", "Whether there is a majority", i64::from(!overview.stale));
+    number(&mut all, "corosync_quorate", "Whether the cluster has quorum", i64::from(!overview.stale));
     all
 }

@@ -1,4 +1,4 @@
-//! The routes of a member node, a file per subject. Every change is a command through the door.
+//! The routes of a member node, a file per subject. Every change is a command through the backend.
 
 mod body;
 mod clients;
@@ -30,14 +30,14 @@ use axum::middleware;
 use axum::routing::{get, post, put};
 use axum::{Extension, Router};
 
-use super::door::Door;
+use super::backend::Backend;
 use super::failure::ApiError;
 
 pub use body::{Body, By};
 pub use cluster::Leaving;
 pub use description::describe;
 pub use kv::{APPLIED, CREATED, REVISION};
-pub use local::{LocalDoor, local_routes};
+pub use local::{LocalBackend, local_routes};
 pub use log::{NEXT_OFFSET, read_log};
 pub use nodes::TermRequest;
 pub use page::page_routes;
@@ -46,8 +46,8 @@ pub use plain::plain_routes;
 /// Longest body accepted, in bytes.
 const BODY_MAX_BYTES: usize = 1 << 20;
 
-/// The routes over a door. The listener adds a [`Caller`] to every request.
-pub fn routes<D: Door>(door: D) -> Router {
+/// The routes over a backend. The listener adds a [`Caller`] to every request.
+pub fn routes<D: Backend>(backend: D) -> Router {
     let routes = Router::new()
         .route("/v1/openapi.json", get(description::describe))
         .route("/v1/status", get(status::status::<D>))
@@ -105,20 +105,24 @@ pub fn routes<D: Door>(door: D) -> Router {
         .route("/v1/node/leave", post(cluster::leave::<D>))
         .merge(kv::routes())
         .merge(kv::raft_stores())
-        .route_layer(middleware::from_fn_with_state(door.clone(), permits::permit::<D>))
+        .route_layer(middleware::from_fn_with_state(backend.clone(), permits::permit::<D>))
         .layer(Extension(Arc::<overview::Board>::default()));
-    closed(routes).with_state(door)
+    closed(routes).with_state(backend)
 }
 
 /// What a route answers to a method that it does not take.
 pub async fn no_such_method() -> ApiError {
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", "this route does not take that method")
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", "method not allowed for this route")
 }
 
 /// With an answer to everything that is no route, and a limit on bodies where a route has none of its own.
-fn closed<D: Door>(routes: Router<D>) -> Router<D> {
+fn closed<D: Backend>(routes: Router<D>) -> Router<D> {
     routes
         .fallback(async || ApiError::new(StatusCode::NOT_FOUND, "no_such_route", "there is no such route"))
         .method_not_allowed_fallback(no_such_method)
         .layer(axum::extract::DefaultBodyLimit::max(BODY_MAX_BYTES))
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use LocalBackend as LocalDoor;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::body::{Body, By, Called, node};
 use super::packages::change;
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
 use crate::engine::{Command, Reply, WallMillis};
@@ -25,54 +25,60 @@ pub struct TermRequest {
 }
 
 /// When that is over.
-pub(super) fn end_of_term<D: Door>(door: &D, request: &TermRequest) -> Result<Option<WallMillis>, ApiError> {
+pub(super) fn end_of_term<D: Backend>(backend: &D, request: &TermRequest) -> Result<Option<WallMillis>, ApiError> {
     if request.for_ms.is_some_and(|ms| !(1..=TERM_MAX_MS).contains(&ms)) {
-        let text = format!("it can be for 1 ms to a year ('for_ms': 1 to {TERM_MAX_MS}); nothing was changed");
+        let text = format!(
+            "the duration must be between 1 ms and one year ('for_ms': 1 to {TERM_MAX_MS}); nothing was changed"
+        );
         return Err(ApiError::bad_request(text));
     }
-    Ok(request.for_ms.map(|ms| WallMillis(door.wall().0.saturating_add(ms))))
+    Ok(request.for_ms.map(|ms| WallMillis(backend.wall().0.saturating_add(ms))))
 }
 
 /// `POST /v1/nodes/N/drain`: what it has moves away, and it is given nothing.
-pub async fn drain<D: Door>(
-    State(door): State<D>,
+pub async fn drain<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<TermRequest>,
 ) -> Result<Json<Changed>, ApiError> {
     let node = node(&given)?;
-    let until = end_of_term(&door, &request)?;
-    change(&door, Command::DrainNode { node, until }, by).await
+    let until = end_of_term(&backend, &request)?;
+    change(&backend, Command::DrainNode { node, until }, by).await
 }
 
 /// `POST /v1/nodes/N/undrain`: it is given packages again, also if it was `node leave` that emptied it. A node that ends is
 /// given nothing all the same.
-pub async fn undrain<D: Door>(State(door): State<D>, Called(given): Called, by: By) -> Result<Json<Changed>, ApiError> {
+pub async fn undrain<D: Backend>(
+    State(backend): State<D>,
+    Called(given): Called,
+    by: By,
+) -> Result<Json<Changed>, ApiError> {
     let node = node(&given)?;
-    door.linearize().await?;
-    let left = door.read(|state| {
+    backend.linearize().await?;
+    let left = backend.read(|state| {
         let session = state.session_of(state.node_named(&node)?)?;
         state.ending.get(&session).filter(|ending| !ending.stops).map(|_| session)
     });
     let stays = match left {
         Some(session) => {
             let command = Command::SayEnding { session, ends: false, stops: false };
-            Some(change(&door, command, by.clone()).await?)
+            Some(change(&backend, command, by.clone()).await?)
         }
         None => None,
     };
-    let Json(changed) = change(&door, Command::UndrainNode { node }, by).await?;
+    let Json(changed) = change(&backend, Command::UndrainNode { node }, by).await?;
     // It was only one of the two.
     let changed = stays.filter(|_| changed.reply == Reply::Already).map_or(changed, |Json(stays)| stays);
     Ok(Json(changed))
 }
 
 /// `PUT /v1/nodes/N/capacities`: what it has for the `needs` of packages; null takes a limit away.
-pub async fn set_capacities<D: Door>(
-    State(door): State<D>,
+pub async fn set_capacities<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(capacities): Body<BTreeMap<String, Option<u32>>>,
 ) -> Result<Json<Changed>, ApiError> {
-    change(&door, Command::SetCapacities { node: node(&given)?, capacities }, by).await
+    change(&backend, Command::SetCapacities { node: node(&given)?, capacities }, by).await
 }

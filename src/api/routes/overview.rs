@@ -15,13 +15,13 @@ use tokio::time::{sleep, timeout};
 
 use super::body::QueryParams;
 use super::status::{AGENT_GONE_AFTER, cluster_status, view};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
 use crate::api::types::overview::{Headline, Overview, PackageSummary};
 use crate::engine::planner::Note;
 use crate::engine::{LogIndex, NodeId, WallMillis};
-use crate::keeper::protocol::LeaseView;
+use crate::keeper_protocol::LeaseView;
 use crate::package::Millis;
 use crate::raft::{PeerProgress, RaftStatus};
 
@@ -100,68 +100,68 @@ struct Known {
 }
 
 impl Known {
-    async fn by<D: Door>(door: &D) -> Self {
-        let (local, raft, notes) = (door.local(), door.raft(), door.notes());
-        let stale = !hears_a_leader(door, &raft);
-        let waits = if stale { None } else { timeout(ASK_WITHIN, door.change_waits()).await.ok().flatten() };
-        let leader = if stale { None } else { timeout(ASK_WITHIN, door.leaders_raft()).await.ok().flatten() };
+    async fn by<D: Backend>(backend: &D) -> Self {
+        let (local, raft, notes) = (backend.local(), backend.raft(), backend.notes());
+        let stale = !hears_a_leader(backend, &raft);
+        let waits = if stale { None } else { timeout(ASK_WITHIN, backend.change_waits()).await.ok().flatten() };
+        let leader = if stale { None } else { timeout(ASK_WITHIN, backend.leaders_raft()).await.ok().flatten() };
         Self { local, raft, notes, stale, waits, leader }
     }
 }
 
 impl Board {
     /// The overview as it is now, or was a moment ago.
-    async fn current<D: Door>(&self, door: &D) -> Made {
+    async fn current<D: Backend>(&self, backend: &D) -> Made {
         let mut made = self.made.lock().await;
         if let Some(last) = made.as_ref() {
-            let age = || door.wall().0.checked_sub(last.at.0).unwrap_or(LOOK_EVERY_MS);
-            if last.applied == door.read(|state| state.applied) && age() < LOOK_EVERY_MS {
+            let age = || backend.wall().0.checked_sub(last.at.0).unwrap_or(LOOK_EVERY_MS);
+            if last.applied == backend.read(|state| state.applied) && age() < LOOK_EVERY_MS {
                 return last.clone();
             }
             sleep(last.pause.saturating_sub(Duration::from_millis(age()))).await;
         }
-        let known = Known::by(door).await;
-        let grounds = Grounds::of(door.read(|state| state.applied), &known);
+        let known = Known::by(backend).await;
+        let grounds = Grounds::of(backend.read(|state| state.applied), &known);
         if let Some(last) = made.as_mut().filter(|last| last.grounds == grounds) {
-            last.at = door.wall();
+            last.at = backend.wall();
             return last.clone();
         }
-        made.insert(make(door, known)).clone()
+        made.insert(make(backend, known)).clone()
     }
 }
 
-fn make<D: Door>(door: &D, known: Known) -> Made {
-    let (applied, overview) = overview_of(door, &known);
+fn make<D: Backend>(backend: &D, known: Known) -> Made {
+    let (applied, overview) = overview_of(backend, &known);
     let grounds = Grounds::of(applied, &known);
     let count = u64::try_from(overview.packages.len()).unwrap_or(u64::MAX);
     let pause = Duration::from_millis(PAUSE_MS) + Duration::from_micros(count.saturating_mul(PAUSE_PER_PACKAGE_US));
     let body = Bytes::from(serde_json::to_vec(&overview).unwrap_or_default());
     let tag = format!("\"{:08x}-{:x}\"", crc32fast::hash(&body), body.len());
-    Made { at: door.wall(), applied, pause, grounds, tag, body }
+    Made { at: backend.wall(), applied, pause, grounds, tag, body }
 }
 
 /// How everything stands, and the newest entry that was taken into account.
-pub(super) async fn overview<D: Door>(door: &D) -> (LogIndex, Overview) {
-    overview_of(door, &Known::by(door).await)
+pub(super) async fn overview<D: Backend>(backend: &D) -> (LogIndex, Overview) {
+    overview_of(backend, &Known::by(backend).await)
 }
 
-fn overview_of<D: Door>(door: &D, known: &Known) -> (LogIndex, Overview) {
+fn overview_of<D: Backend>(backend: &D, known: &Known) -> (LogIndex, Overview) {
     let Known { local, raft, notes, stale, waits, leader } = known;
     let stale = *stale;
-    door.read(|state| {
+    backend.read(|state| {
         let cluster = state.cluster.as_ref();
         let cluster =
             cluster.map(|cluster| cluster_status(state, cluster, raft, local, leader.as_ref(), waits.clone()));
         let views = state.packages.keys().filter_map(|name| view(state, name, notes));
         let packages: Vec<PackageSummary> = views.map(PackageSummary::of).collect();
         let headline = Headline::of(cluster.as_ref(), &packages, stale);
-        (state.applied, Overview { node: door.node_name(), stale, headline, cluster, packages })
+        (state.applied, Overview { node: backend.node_name(), stale, headline, cluster, packages })
     })
 }
 
 /// By what this node knows itself: nothing is asked of anybody, so that the loss of a leader shows at once.
-fn hears_a_leader<D: Door>(door: &D, raft: &RaftStatus) -> bool {
-    let within = door.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl().duration()));
+fn hears_a_leader<D: Backend>(backend: &D, raft: &RaftStatus) -> bool {
+    let within = backend.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl().duration()));
     match raft.leader {
         Some((leader, _)) if leader == raft.node => within.is_some_and(|within| raft.leads_within(within)),
         Some(_) => true,
@@ -178,18 +178,18 @@ pub struct OverviewQuery {
 }
 
 /// The overview, once it is another one than the client has; 304 where it still is the same when the time is up.
-pub async fn overview_route<D: Door>(
-    State(door): State<D>,
+pub async fn overview_route<D: Backend>(
+    State(backend): State<D>,
     Extension(board): Extension<Arc<Board>>,
     QueryParams(wait): QueryParams<OverviewQuery>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let known = headers.get(IF_NONE_MATCH).and_then(|tag| tag.to_str().ok()).unwrap_or_default().to_owned();
-    let mut made = board.current(&door).await;
+    let mut made = board.current(&backend).await;
     let differs = async {
         while made.tag == known {
-            door.applied_after(made.applied, Duration::from_millis(LOOK_EVERY_MS)).await;
-            made = board.current(&door).await;
+            backend.applied_after(made.applied, Duration::from_millis(LOOK_EVERY_MS)).await;
+            made = board.current(&backend).await;
         }
         made
     };

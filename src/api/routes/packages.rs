@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::body::{Body, By, Called, QueryParams, name};
 use super::permits::sees_all;
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{
     Changed, CheckRequest, DefineRequest, Examined, MoveRequest, Moving, NodeRequest, Owner, PackageDetail,
@@ -26,14 +26,14 @@ use crate::package::{NodeName, Package, PackageName};
 type Answer<T> = Result<Json<T>, ApiError>;
 
 /// Submits a command; a rejection becomes a refusal.
-pub(super) async fn change<D: Door>(door: &D, command: Command, by: By) -> Answer<Changed> {
-    let (index, reply) = door.submit(command, by.0).await?;
+pub(super) async fn change<D: Backend>(backend: &D, command: Command, by: By) -> Answer<Changed> {
+    let (index, reply) = backend.submit(command, by.0).await?;
     Ok(Json(Changed { index, reply: reply.accepted()? }))
 }
 
 /// `PUT /v1/packages/P`.
-pub async fn define<D: Door>(
-    State(door): State<D>,
+pub async fn define<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<DefineRequest>,
@@ -41,24 +41,24 @@ pub async fn define<D: Door>(
     let package = name(&given)?;
     let definition = checked(&package, request.definition)?;
     let command = Command::DefinePackage { definition, replaces: request.replaces };
-    change(&door, command, by).await
+    change(&backend, command, by).await
 }
 
 /// `GET /v1/packages/P/view`: this node's copy, so that it is there without a leader too.
-pub async fn view<D: Door>(
-    State(door): State<D>,
+pub async fn view<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     granted: Option<Extension<Grant>>,
 ) -> Answer<PackageView> {
-    let (package, notes) = (name(&given)?, door.notes());
-    let view = door.read(|state| super::status::detailed(state, &package, &notes));
+    let (package, notes) = (name(&given)?, backend.notes());
+    let view = backend.read(|state| super::status::detailed(state, &package, &notes));
     let view = view.ok_or(Rejected::NoSuchPackage { package })?;
     Ok(Json(if sees_all(granted.as_ref()) { view } else { view.masked() }))
 }
 
 /// `POST /v1/packages/P/check`: nothing is changed by it.
-pub async fn examine<D: Door>(
-    State(door): State<D>,
+pub async fn examine<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     granted: Option<Extension<Grant>>,
     Body(request): Body<CheckRequest>,
@@ -66,24 +66,25 @@ pub async fn examine<D: Door>(
     let package = name(&given)?;
     // Scripts and agents are asked, as root, whether they could run.
     if request.definition.is_some() && !sees_all(granted.as_ref()) {
-        let text = "a definition that is not stored is checked for admins only: its scripts run. Nothing was run";
+        let text = "only an admin can check a definition that is not stored, because the check runs its scripts. Nothing \
+             was run";
         return Err(ApiError::new(StatusCode::FORBIDDEN, "not_permitted", text));
     }
     let definition = match request.definition {
         Some(definition) => checked(&package, definition)?,
         None => {
-            door.linearize().await?;
-            let stored = door.read(|state| state.packages.get(&package).map(|entry| entry.definition.clone()));
+            backend.linearize().await?;
+            let stored = backend.read(|state| state.packages.get(&package).map(|entry| entry.definition.clone()));
             stored.ok_or(Rejected::NoSuchPackage { package })?
         }
     };
-    Ok(Json(door.examine(definition).await))
+    Ok(Json(backend.examine(definition).await))
 }
 
 /// A definition that can be that package's.
 fn checked(package: &PackageName, definition: Package) -> Result<Package, ApiError> {
     if definition.name != *package {
-        let text = format!("the definition is named '{}', the path says '{package}'", definition.name);
+        let text = format!("the definition is named '{}', but the request path specifies '{package}'", definition.name);
         return Err(ApiError::bad_request(text));
     }
     let problems = crate::package::check(&definition);
@@ -94,15 +95,15 @@ fn checked(package: &PackageName, definition: Package) -> Result<Package, ApiErr
 }
 
 /// `GET /v1/packages/P`.
-pub async fn show<D: Door>(
-    State(door): State<D>,
+pub async fn show<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     granted: Option<Extension<Grant>>,
 ) -> Answer<PackageDetail> {
     let package = name(&given)?;
-    door.linearize().await?;
-    let notes = door.notes();
-    let detail = door.read(|state| {
+    backend.linearize().await?;
+    let notes = backend.notes();
+    let detail = backend.read(|state| {
         let entry = state.packages.get(&package)?;
         let events =
             state.events.iter().filter(|e| e.package.as_ref() == Some(&package)).map(Event::in_words).collect();
@@ -120,10 +121,10 @@ pub async fn show<D: Door>(
 }
 
 /// `GET /v1/packages/P/owner`.
-pub async fn owner<D: Door>(State(door): State<D>, Called(given): Called) -> Answer<Owner> {
+pub async fn owner<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<Owner> {
     let package = name(&given)?;
-    door.linearize().await?;
-    let owner = door.read(|state| state.packages.get(&package).map(|entry| owner_of(state, entry)));
+    backend.linearize().await?;
+    let owner = backend.read(|state| state.packages.get(&package).map(|entry| owner_of(state, entry)));
     owner.map(Json).ok_or_else(|| Rejected::NoSuchPackage { package }.into())
 }
 
@@ -143,39 +144,39 @@ pub struct Deletion {
 }
 
 /// `DELETE /v1/packages/P?revision=N`.
-pub async fn delete<D: Door>(
-    State(door): State<D>,
+pub async fn delete<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     QueryParams(deletion): QueryParams<Deletion>,
     by: By,
 ) -> Answer<Changed> {
     let command = Command::DeletePackage { package: name(&given)?, revision: LogIndex(deletion.revision) };
-    change(&door, command, by).await
+    change(&backend, command, by).await
 }
 
 /// `POST /v1/packages/P/run`.
-pub async fn run<D: Door>(
-    State(door): State<D>,
+pub async fn run<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<NodeRequest>,
 ) -> Answer<Changed> {
-    change(&door, Command::RunPackage { package: name(&given)?, node: request.node }, by).await
+    change(&backend, Command::RunPackage { package: name(&given)?, node: request.node }, by).await
 }
 
 /// `POST /v1/packages/P/stop`.
-pub async fn stop<D: Door>(
-    State(door): State<D>,
+pub async fn stop<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<StopRequest>,
 ) -> Answer<Stopped> {
     let package = name(&given)?;
     let command = Command::StopPackage { package: package.clone(), scope: request.scope.clone() };
-    let Json(Changed { index, .. }) = change(&door, command, by).await?;
+    let Json(Changed { index, .. }) = change(&backend, command, by).await?;
     let node = match request.scope {
         StopScope::Node(node) => Some(node),
-        StopScope::Owner => door.read(|state| withdrawn_by(state, index).or_else(|| owner_name(state, &package))),
+        StopScope::Owner => backend.read(|state| withdrawn_by(state, index).or_else(|| owner_name(state, &package))),
         StopScope::Everywhere => None,
     };
     Ok(Json(Stopped { index, node }))
@@ -191,42 +192,43 @@ fn withdrawn_by(state: &ClusterState, index: LogIndex) -> Option<NodeName> {
 }
 
 /// `POST /v1/packages/P/clear`.
-pub async fn clear<D: Door>(
-    State(door): State<D>,
+pub async fn clear<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<NodeRequest>,
 ) -> Answer<Changed> {
-    let node = request.node.ok_or_else(|| ApiError::bad_request("say which node: {\"node\": \"n1\"}"))?;
-    change(&door, Command::ClearFailure { package: name(&given)?, node }, by).await
+    let node =
+        request.node.ok_or_else(|| ApiError::bad_request("a node is required, for example {\"node\": \"n1\"}"))?;
+    change(&backend, Command::ClearFailure { package: name(&given)?, node }, by).await
 }
 
 /// `POST /v1/packages/P/move`: one act, never a hidden ban.
-pub async fn switch<D: Door>(
-    State(door): State<D>,
+pub async fn switch<D: Backend>(
+    State(backend): State<D>,
     Called(given): Called,
     by: By,
     Body(request): Body<MoveRequest>,
 ) -> Answer<Moving> {
     let package = name(&given)?;
-    door.linearize().await?;
-    let mut barred = door.local().barred();
+    backend.linearize().await?;
+    let mut barred = backend.local().barred();
     let chosen = loop {
-        let chosen = door.read(|state| choose(state, &package, request.to.as_ref(), &barred, &by.0))?;
+        let chosen = backend.read(|state| choose(state, &package, request.to.as_ref(), &barred, &by.0))?;
         // Nothing is stopped for a start that must fail.
-        let Some(why) = start_fails(&door, &package, &chosen.to).await else { break chosen };
+        let Some(why) = start_fails(&backend, &package, &chosen.to).await else { break chosen };
         barred.add(chosen.session, Obstacle::Unfit { why });
     };
-    let Json(changed) = change(&door, chosen.command, by).await?;
+    let Json(changed) = change(&backend, chosen.command, by).await?;
     Ok(Json(Moving { package, index: changed.index, from: chosen.from, to: chosen.to }))
 }
 
 /// Why a start there would fail for sure, as that node says; none where it cannot be asked.
-async fn start_fails<D: Door>(door: &D, package: &PackageName, node: &NodeName) -> Option<String> {
-    let stored = door.read(|state| state.packages.get(package).map(|entry| entry.definition.clone()))?;
-    let asked = door.examine(Package { nodes: vec![node.clone()], ..stored }).await;
+async fn start_fails<D: Backend>(backend: &D, package: &PackageName, node: &NodeName) -> Option<String> {
+    let stored = backend.read(|state| state.packages.get(package).map(|entry| entry.definition.clone()))?;
+    let asked = backend.examine(Package { nodes: vec![node.clone()], ..stored }).await;
     let found = asked.into_iter().flat_map(|said| said.findings).find(|finding| finding.prevents_start)?;
-    Some(format!("could not start it: {} ({})", found.what, found.remedy))
+    Some(format!("cannot start the package: {} ({})", found.what, found.remedy))
 }
 
 /// A move that can be asked for.
@@ -249,9 +251,7 @@ pub(super) fn choose(
     let entry = state.packages.get(package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
     let conflict = |text: String| ApiError::new(StatusCode::CONFLICT, "rejected", text);
     let owner = entry.owner.as_ref().ok_or_else(|| {
-        conflict(format!(
-            "nobody owns package '{package}', so there is nothing to move; `pkgctl run {package}` starts it"
-        ))
+        conflict(format!("cannot move package '{package}': it has no owner; start it with `pkgctl run {package}`"))
     })?;
     let from = node_name(state, owner.node);
     let mut placement = place(state, entry, barred);
@@ -272,7 +272,7 @@ pub(super) fn choose(
 fn why_not(from: &NodeName, to: Option<&NodeName>, listed: &[NodeName], placement: &Placement) -> String {
     let ruled = |to: &NodeName| placement.ruled_out.iter().find(|ruled| ruled.name == *to);
     match to {
-        Some(to) if to == from => format!("is on {to} already"),
+        Some(to) if to == from => format!("is already on {to}"),
         Some(to) => match ruled(to) {
             Some(ruled) => format!("stays on {from}: {to} {}", ruled.obstacle),
             None => {
@@ -280,8 +280,8 @@ fn why_not(from: &NodeName, to: Option<&NodeName>, listed: &[NodeName], placemen
                 format!("stays on {from}: {to} is not in its list of nodes: {}", listed.join(", "))
             }
         },
-        None if listed.len() == 1 => format!("stays on {from}, the only node of its list"),
-        None => format!("stays on {from}: no other node can take it ({})", placement.reasons()),
+        None if listed.len() == 1 => format!("stays on {from}, the only node in its list"),
+        None => format!("stays on {from}: no other node can run it ({})", placement.reasons()),
     }
 }
 
@@ -291,7 +291,7 @@ fn remedy(entry: &PackageEntry, to: Option<&NodeName>) -> String {
         |node| matches!(entry.eligibility.get(node), Some(Eligibility::Eligible | Eligibility::Failed { .. }));
     let untold = entry.definition.nodes.iter().find(|node| to.is_none_or(|to| to == *node) && !is_told(*node));
     let name = &entry.definition.name;
-    untold.map_or_else(String::new, |node| format!("; `pkgctl run {name} --node {node}` lets {node} have it"))
+    untold.map_or_else(String::new, |node| format!("; allow it on {node} with `pkgctl run {name} --node {node}`"))
 }
 
 fn node_name(state: &ClusterState, node: NodeId) -> NodeName {
@@ -313,10 +313,10 @@ mod tests {
         let ruled_out = vec![ruled("n2", Obstacle::Silent), ruled("n3", Obstacle::Stopped { by: "root".to_owned() })];
         let placement = Placement { ruled_out, ..Placement::default() };
         let said = |to: Option<&str>| why_not(&n1, to.map(name).as_ref(), &listed, &placement);
-        assert_eq!(said(Some("n1")), "is on n1 already");
+        assert_eq!(said(Some("n1")), "is already on n1");
         assert_eq!(said(Some("n2")), "stays on n1: n2 is silent");
         assert_eq!(said(Some("n9")), "stays on n1: n9 is not in its list of nodes: n1, n2, n3");
-        assert_eq!(said(None), "stays on n1: no other node can take it (n2 is silent, n3 was stopped by root)");
-        assert_eq!(why_not(&n1, None, &listed[..1], &placement), "stays on n1, the only node of its list");
+        assert_eq!(said(None), "stays on n1: no other node can run it (n2 is silent, n3 was stopped by root)");
+        assert_eq!(why_not(&n1, None, &listed[..1], &placement), "stays on n1, the only node in its list");
     }
 }

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 
 use super::body::{By, Called};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Asker;
 use crate::engine::operator::{Grant, Role};
@@ -57,28 +57,28 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
 }
 
 /// What somebody may do. Whoever can open the agent's socket on a member is as good as root there.
-fn grant<D: Door>(door: &D, caller: Option<&Caller>) -> Grant {
+fn grant<D: Backend>(backend: &D, caller: Option<&Caller>) -> Grant {
     let viewer = || Grant { role: Role::Viewer, ..Grant::default() };
     match caller {
         Some(Caller::Local { .. } | Caller::Remote(Subject::Node(_))) => Grant::default(),
-        Some(Caller::Remote(Subject::Client(name))) => {
-            door.read(|state| state.operators.get(name).map(|operator| operator.grant.clone())).unwrap_or_else(viewer)
-        }
+        Some(Caller::Remote(Subject::Client(name))) => backend
+            .read(|state| state.operators.get(name).map(|operator| operator.grant.clone()))
+            .unwrap_or_else(viewer),
         Some(Caller::Plain { .. }) | None => viewer(),
     }
 }
 
 /// Lets a request through whose sender may ask for that, and refuses any other before anything is looked at.
-pub async fn permit<D: Door>(State(door): State<D>, request: Request, next: Next) -> Response {
+pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
-    let granted = grant(&door, parts.extensions.get::<Caller>());
+    let granted = grant(&backend, parts.extensions.get::<Caller>());
     let route = parts.extensions.get::<MatchedPath>().map(|path| path.as_str().to_owned()).unwrap_or_default();
     let (role, of_package) = needed(&parts.method, &route);
-    let mut refused = (granted.role < role).then(|| format!("it takes the role {}", role.word()));
+    let mut refused = (granted.role < role).then(|| format!("the {} role is required", role.word()));
     if refused.is_none() && of_package && granted.role == Role::Operator && !granted.packages.is_empty() {
         let package = Called::from_request_parts(&mut parts, &()).await.map(|Called(name)| name).unwrap_or_default();
         let may = granted.packages.iter().any(|one| one.as_str() == package);
-        refused = (!may).then(|| "it is about another package than yours".to_owned());
+        refused = (!may).then(|| "your role does not cover this package".to_owned());
     }
     let Some(why) = refused else {
         let reads_output = granted.role == Role::Admin
@@ -89,7 +89,8 @@ pub async fn permit<D: Door>(State(door): State<D>, request: Request, next: Next
     };
     let By(who) = By::from_request_parts(&mut parts, &()).await.unwrap_or_else(|_| By("you".to_owned()));
     let text = format!(
-        "{who} may not do that: {why}. Nothing was changed; an admin can permit it (`pkgctl cluster role --help`)"
+        "permission denied for {who}: {why}. Nothing was changed; an admin can grant access (`pkgctl cluster role \
+         --help`)"
     );
     ApiError::new(StatusCode::FORBIDDEN, "not_permitted", text).into_response()
 }
@@ -98,7 +99,8 @@ pub async fn permit<D: Door>(State(door): State<D>, request: Request, next: Next
 pub async fn without_output(answer: Response) -> Response {
     let (mut parts, body) = answer.into_parts();
     let Ok(whole) = to_bytes(body, usize::MAX).await else {
-        return ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "the answer broke off").into_response();
+        return ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "the response was truncated")
+            .into_response();
     };
     parts.headers.remove(CONTENT_LENGTH);
     let shown = match std::str::from_utf8(&whole) {
@@ -114,8 +116,8 @@ pub fn sees_all(granted: Option<&Extension<Grant>>) -> bool {
 }
 
 /// `GET /v1/whoami`.
-pub async fn whoami<D: Door>(State(door): State<D>, By(who): By, request: Request) -> Json<Asker> {
-    Json(Asker { who, grant: grant(&door, request.extensions().get::<Caller>()), now: door.wall() })
+pub async fn whoami<D: Backend>(State(backend): State<D>, By(who): By, request: Request) -> Json<Asker> {
+    Json(Asker { who, grant: grant(&backend, request.extensions().get::<Caller>()), now: backend.wall() })
 }
 
 #[cfg(test)]

@@ -13,14 +13,14 @@ use axum::routing::get;
 use axum::{Extension, Router};
 
 use super::{description, incidents, kv, metrics, overview, packages, page_routes, permits, plan, status};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::engine::NodeId;
 use crate::engine::state::State as ClusterState;
 
-/// The routes of the plain listener over a door.
-pub fn plain_routes<D: Door>(door: D) -> Router {
-    let raft_stores = kv::raft_stores().layer(middleware::from_fn_with_state(door.clone(), to_leader::<D>));
+/// The routes of the plain listener over a backend.
+pub fn plain_routes<D: Backend>(backend: D) -> Router {
+    let raft_stores = kv::raft_stores().layer(middleware::from_fn_with_state(backend.clone(), to_leader::<D>));
     let looks = Router::new()
         .route("/v1/status", get(status::status::<D>))
         .route("/v1/changes", get(status::changes::<D>))
@@ -38,16 +38,16 @@ pub fn plain_routes<D: Door>(door: D) -> Router {
         .merge(kv::routes())
         .merge(raft_stores)
         .layer(Extension(Arc::<overview::Board>::default()));
-    super::closed(routes).layer(middleware::from_fn(no_browser)).with_state(door)
+    super::closed(routes).layer(middleware::from_fn(no_browser)).with_state(backend)
 }
 
 /// Sends a client on to the leader, as the programs before did, unless any node may answer or the client could not reach
 /// the leader there: then this node asks the leader itself.
-async fn to_leader<D: Door>(State(door): State<D>, request: Request, next: Next) -> Response {
+async fn to_leader<D: Backend>(State(backend): State<D>, request: Request, next: Next) -> Response {
     let stale = request.uri().query().is_some_and(|query| query.split('&').any(|part| part == "level=stale"));
-    let raft = door.raft();
+    let raft = backend.raft();
     let leader = raft.leader.map(|(id, _)| id).filter(|id| *id != raft.node && !stale);
-    let address = leader.and_then(|leader| door.read(|state| reachable(state, raft.node, leader)));
+    let address = leader.and_then(|leader| backend.read(|state| reachable(state, raft.node, leader)));
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
     let location = address.and_then(|address| HeaderValue::try_from(format!("http://{address}{target}")).ok());
     match location {
@@ -68,7 +68,7 @@ fn reachable(state: &ClusterState, me: NodeId, leader: NodeId) -> Option<SocketA
 async fn no_browser(request: Request, next: Next) -> Response {
     // They say it too of a page's own scripts, which are everybody's.
     if request.headers().contains_key(ORIGIN) && !request.uri().path().starts_with("/page/") {
-        let text = "requests of web pages (with the header Origin) are not taken here";
+        let text = "this listener rejects requests from web pages (requests with an Origin header)";
         return ApiError::new(StatusCode::FORBIDDEN, "from_a_page", text).into_response();
     }
     next.run(request).await

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::body::{Body, By, Called, QueryParams, name, node};
 use super::packages::choose;
 use super::status::view;
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
 use crate::api::types::{NodeVerdict, PlanRequest, Verdict};
@@ -34,23 +34,23 @@ pub struct PlanQuery {
 }
 
 /// Answers what would come of it; nothing is changed.
-pub async fn plan<D: Door>(
-    State(door): State<D>,
+pub async fn plan<D: Backend>(
+    State(backend): State<D>,
     By(by): By,
     QueryParams(wanted): QueryParams<PlanQuery>,
 ) -> Result<Json<Forecast>, ApiError> {
-    foresee(&door, &by, |state, local| wanted.read(state, local, &by)).await
+    foresee(&backend, &by, |state, local| wanted.read(state, local, &by)).await
 }
 
 /// What would come of something, by the newest state.
-async fn foresee<D: Door>(
-    door: &D,
+async fn foresee<D: Backend>(
+    backend: &D,
     by: &str,
     suppose: impl FnOnce(&ClusterState, &Local) -> Result<Supposition, ApiError>,
 ) -> Result<Json<Forecast>, ApiError> {
-    door.linearize().await?;
-    let (local, wall) = (door.local(), door.wall());
-    let answer = door.read(|state| {
+    backend.linearize().await?;
+    let (local, wall) = (backend.local(), backend.wall());
+    let answer = backend.read(|state| {
         let supposed = suppose(state, &local)?;
         forecast(state, &observations(state, &local, wall), &supposed, by).map_err(ApiError::from)
     });
@@ -58,8 +58,8 @@ async fn foresee<D: Door>(
 }
 
 /// `POST /v1/plan`: what would come of a definition if it were stored; nothing is.
-pub async fn of_definition<D: Door>(
-    State(door): State<D>,
+pub async fn of_definition<D: Backend>(
+    State(backend): State<D>,
     By(by): By,
     Body(PlanRequest { definition }): Body<PlanRequest>,
 ) -> Result<Json<Forecast>, ApiError> {
@@ -67,24 +67,24 @@ pub async fn of_definition<D: Door>(
         let replaces = state.packages.get(&definition.name).map(|entry| entry.revision);
         Ok(Supposition::Said(Command::DefinePackage { definition, replaces }))
     };
-    foresee(&door, &by, suppose).await
+    foresee(&backend, &by, suppose).await
 }
 
 /// `GET /v1/packages/P/why`: what speaks for and against each node of its list.
-pub async fn why<D: Door>(State(door): State<D>, Called(given): Called) -> Result<Json<Verdict>, ApiError> {
+pub async fn why<D: Backend>(State(backend): State<D>, Called(given): Called) -> Result<Json<Verdict>, ApiError> {
     let package = name(&given)?;
-    door.linearize().await?;
-    let (barred, notes) = (door.local().barred(), door.notes());
-    let verdict = door.read(|state| {
+    backend.linearize().await?;
+    let (barred, notes) = (backend.local().barred(), backend.notes());
+    let verdict = backend.read(|state| {
         let entry = state.packages.get(&package)?;
         let view = view(state, &package, &notes)?;
         let placement = place(state, entry, &barred);
         let of = |candidate: Candidate| {
             let has = view.owner.as_ref() == Some(&candidate.name);
             let why = match candidate.unreached {
-                Some(why) => format!("if no other can: {why}"),
-                None if has => "has it".to_owned(),
-                None => "could take it".to_owned(),
+                Some(why) => format!("last resort: {why}"),
+                None if has => "current owner".to_owned(),
+                None => "can run the package".to_owned(),
             };
             let hazards = state.hazards(&package).filter(|(node, _)| *node == candidate.node);
             let why = hazards.fold(why, |why, (_, hazard)| format!("{why}; warning: {}", hazard.message));
@@ -119,7 +119,11 @@ impl PlanQuery {
             }
             [("halt", package)] => Command::StopPackage { package: name(package)?, scope: StopScope::Everywhere },
             [("move", package)] => choose(state, &name(package)?, at.as_ref(), &local.barred(), by)?.command,
-            _ => return Err(ApiError::bad_request("say one of lose=N, drain=N, run=P, stop=P, halt=P and move=P")),
+            _ => {
+                return Err(ApiError::bad_request(
+                    "specify exactly one of lose=N, drain=N, run=P, stop=P, halt=P and move=P",
+                ));
+            }
         };
         Ok(Supposition::Said(command))
     }

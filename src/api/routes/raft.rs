@@ -4,46 +4,46 @@ use axum::Json;
 use axum::extract::State;
 
 use super::body::Body;
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::raft::{Leading, RaftMember, RaftView, StepDownRequest};
 use crate::engine::{NodeId, Rejected, State as ClusterState};
 use crate::raft::RaftStatus;
 
 /// `GET /v1/raft`: this node, and every member as the leader sees it.
-pub async fn show<D: Door>(State(door): State<D>) -> Json<RaftView> {
-    let (here, leader) = (door.raft(), door.leaders_raft().await);
-    Json(door.read(|state| view(state, &here, leader.as_ref())))
+pub async fn show<D: Backend>(State(backend): State<D>) -> Json<RaftView> {
+    let (here, leader) = (backend.raft(), backend.leaders_raft().await);
+    Json(backend.read(|state| view(state, &here, leader.as_ref())))
 }
 
 /// `POST /v1/raft/step-down`: the leader, whoever that is, hands over. Answers who leads then.
-pub async fn step_down<D: Door>(
-    State(door): State<D>,
+pub async fn step_down<D: Backend>(
+    State(backend): State<D>,
     Body(request): Body<StepDownRequest>,
 ) -> Result<Json<Leading>, ApiError> {
     let to = match request.to {
         None => None,
         Some(name) => {
-            let id = door.read(|state| state.nodes.iter().find(|(_, node)| node.name == name).map(|(id, _)| *id));
+            let id = backend.read(|state| state.nodes.iter().find(|(_, node)| node.name == name).map(|(id, _)| *id));
             Some(id.ok_or_else(|| ApiError::from(Rejected::NoSuchNode { node: name.to_string() }))?)
         }
     };
-    door.step_down(to).await?;
-    Ok(leading(&door).await)
+    backend.step_down(to).await?;
+    Ok(leading(&backend).await)
 }
 
 /// `POST /v1/raft/start-election`: this node is to lead.
-pub async fn stand<D: Door>(State(door): State<D>) -> Result<Json<Leading>, ApiError> {
-    door.stand().await?;
-    Ok(leading(&door).await)
+pub async fn stand<D: Backend>(State(backend): State<D>) -> Result<Json<Leading>, ApiError> {
+    backend.stand().await?;
+    Ok(leading(&backend).await)
 }
 
 /// Who leads, once somebody has proved it.
-async fn leading<D: Door>(door: &D) -> Json<Leading> {
+async fn leading<D: Backend>(backend: &D) -> Json<Leading> {
     // Without a proof in time, whoever is known.
-    let _ = door.linearize().await;
-    let raft = door.raft();
-    Json(Leading { leader: raft.leader.map(|(id, _)| door.read(|state| state.name_of(id))), term: raft.term })
+    let _ = backend.linearize().await;
+    let raft = backend.raft();
+    Json(Leading { leader: raft.leader.map(|(id, _)| backend.read(|state| state.name_of(id))), term: raft.term })
 }
 
 fn view(state: &ClusterState, here: &RaftStatus, leader: Option<&RaftStatus>) -> RaftView {

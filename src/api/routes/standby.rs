@@ -56,13 +56,10 @@ fn unanswered(state: &State) -> Option<String> {
     let all: Vec<(&PackageName, String, String)> = running(state).filter_map(why).collect();
     match &all[..] {
         [] => None,
-        [(name, node, why)] => Some(format!("'{name}' is on {node}, and clients get no answer: {why}")),
+        [(name, node, why)] => Some(format!("'{name}' is running on {node} but clients cannot reach it: {why}")),
         [(first, ..), ..] => {
             let names = named(all.iter().map(|(name, ..)| *name));
-            Some(format!(
-                "clients get no answer from {} packages: {names}; `pkgctl status {first}` says why",
-                all.len()
-            ))
+            Some(format!("clients cannot reach {} packages: {names}; see `pkgctl status {first}`", all.len()))
         }
     }
 }
@@ -88,14 +85,14 @@ fn without_standby(state: &State, local: &Local) -> Option<String> {
         [(name, placement)] => {
             let untold = |obstacle: &Obstacle| matches!(obstacle, Obstacle::NotRun | Obstacle::Stopped { .. });
             let remedy = match placement.ruled_out.iter().find(|ruled| untold(&ruled.obstacle)) {
-                Some(ruled) => format!("; `pkgctl run {name} --node {}` lets {0} have it", ruled.name),
+                Some(ruled) => format!("; `pkgctl run {name} --node {}` makes {0} a standby", ruled.name),
                 None => String::new(),
             };
             Some(format!("'{name}' has no standby: {}{remedy}", placement.reasons()))
         }
         [(first, _), ..] => {
             let names = named(all.iter().map(|(name, _)| *name));
-            Some(format!("{} packages have no standby: {names}; `pkgctl status {first}` says why", all.len()))
+            Some(format!("{} packages have no standby: {names}; see `pkgctl status {first}`", all.len()))
         }
     }
 }

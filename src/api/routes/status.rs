@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::body::QueryParams;
 use super::permits::sees_all;
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
 use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Status};
@@ -30,20 +30,20 @@ use crate::raft::RaftStatus;
 const WAIT_MAX_MS: u64 = 60_000;
 
 /// `GET /v1/status`: linearizable when a leader can be asked, this node's copy, and marked so, when not.
-pub async fn status<D: Door>(State(door): State<D>, granted: Option<Extension<Grant>>) -> Json<Status> {
-    let stale = door.linearize().await.is_err();
-    let (local, raft, notes, waits) = (door.local(), door.raft(), door.notes(), door.change_waits().await);
+pub async fn status<D: Backend>(State(backend): State<D>, granted: Option<Extension<Grant>>) -> Json<Status> {
+    let stale = backend.linearize().await.is_err();
+    let (local, raft, notes, waits) = (backend.local(), backend.raft(), backend.notes(), backend.change_waits().await);
     // Who votes is no use whose agent has stopped, and whose keeper alone is not heard is no machine that is down.
-    let leader = if stale { None } else { door.leaders_raft().await };
+    let leader = if stale { None } else { backend.leaders_raft().await };
     let shown = |view: PackageView| if sees_all(granted.as_ref()) { view } else { view.masked() };
-    let answer = door.read(|state| Status {
+    let answer = backend.read(|state| Status {
         cluster: state
             .cluster
             .as_ref()
             .map(|cluster| cluster_status(state, cluster, &raft, &local, leader.as_ref(), waits.clone())),
         removed: None,
         local: local.clone(),
-        node: door.node_name(),
+        node: backend.node_name(),
         applied: state.applied,
         stale,
         packages: state.packages.keys().filter_map(|name| view(state, name, &notes)).map(shown).collect(),
@@ -101,20 +101,20 @@ pub(super) fn cluster_status(
     let mute = leader.map(|leader| mute(state, local, leader)).unwrap_or_default();
     let left = there(state, local).difference(&mute).count();
     let survives = left.saturating_sub(majority(state.raft_voters.len()));
-    let told = waits.iter().map(|why| format!("a change of the cluster waits: {why}"));
+    let told = waits.iter().map(|why| format!("a cluster change is pending: {why}"));
     let apart: BTreeSet<NodeId> = local.lease.apart.keys().copied().collect();
     let unreached = (!apart.is_empty()).then(|| {
         let who = names(state, &apart.iter().copied().collect::<Vec<_>>());
         format!(
-            "{who}: heard over `links` alone, the network of `listen` is cut there or here. A node that the others cannot reach over \
-             it gives up what it has"
+            "{who}: reachable only over `links`; the `listen` network is down at one end. A node that the others \
+             cannot reach on that network releases its packages"
         )
     });
     let told = told.chain(unreached).chain(mute.difference(&apart).map(|id| {
         let name = state.name_of(*id);
         format!(
-            "{name}'s agent does not answer: what runs there runs on for a while, but the node has no vote and can start nothing \
-             (`systemctl status pkgctl-agent` on {name})"
+            "{name}'s agent is not responding: its packages keep running for a limited time, but the node cannot \
+             vote or start packages (run `systemctl status pkgctl-agent` on {name})"
         )
     }));
     let told = super::standby::warnings(state, local, survives).into_iter().chain(told);
@@ -188,12 +188,12 @@ fn answering(cluster: &Cluster, leader: &RaftStatus) -> BTreeSet<NodeId> {
     heard.chain(leader.leader.map(|(id, _)| id)).collect()
 }
 
-const TWO_VOTERS: &str = "two voters: it survives no failure, the loss of either stops the other; add a third node, or a \
-                          witness: any small machine, also far away, that only votes (`pkgctl cluster token` here, then \
-                          `pkgctl cluster join TOKEN --witness` there)";
+const TWO_VOTERS: &str = "two voters: the cluster cannot tolerate a failure, because losing either node stops the other; add a third node \
+     or a witness, a vote-only node that can be small and remote (run `pkgctl cluster token` here, then `pkgctl \
+     cluster join TOKEN --witness` on the witness)";
 
 const ONE_AND_A_WITNESS: &str =
-    "one machine and a witness: it survives no failure; add a second machine with `pkgctl cluster join`";
+    "one node and a witness: the cluster cannot tolerate a failure; add a second node with `pkgctl cluster join`";
 
 /// What the cluster cannot survive now, and why.
 fn losses(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
@@ -201,7 +201,9 @@ fn losses(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> 
     let absent: Vec<NodeId> = state.raft_voters.difference(&there(state, local)).copied().collect();
     let mut all = Vec::new();
     match voters {
-        0 | 1 => all.push("one voter: it survives no failure; add two nodes with `pkgctl cluster join`".to_owned()),
+        0 | 1 => all.push(
+            "one voter: the cluster cannot tolerate a failure; add two nodes with `pkgctl cluster join`".to_owned(),
+        ),
         2 if state.raft_voters.iter().any(|id| state.nodes.get(id).is_some_and(|node| node.witness)) => {
             all.push(ONE_AND_A_WITNESS.to_owned());
         }
@@ -215,8 +217,8 @@ fn losses(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> 
     let left = voters - absent.len();
     if left < majority(voters) && left + unheard.len() >= majority(voters) {
         all.push(format!(
-            "this node's keeper hears no majority of voters, though the cluster works ({}: {}). Nothing can run here until it \
-             does; what runs on other nodes is not concerned",
+            "this node's keeper cannot reach a majority of voters, although the cluster has quorum ({}: {}). No \
+             package can run here until it does; other nodes are not affected",
             names(state, &unheard),
             unheard_words(state, &unheard)
         ));
@@ -230,16 +232,17 @@ fn losses(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> 
     let spare = left.saturating_sub(majority(voters));
     all.push(match (left >= majority(voters), spare) {
         (false, _) => format!(
-            "voters down: {told}. No majority is left ({left} of {voters}): nothing can be changed, and packages end \
-             with their leases"
+            "voters down: {told}. Quorum is lost ({left} of {voters} up): no changes are possible, and packages stop \
+             when their leases expire"
         ),
-        (true, 0) => format!("voters down: {told}. The loss of one more stops the cluster and its packages"),
+        (true, 0) => format!("voters down: {told}. One more failure will stop the cluster and its packages"),
         (true, _) => format!("voters down: {told}"),
     });
     let waiting = state.nodes.keys().any(|id| !state.raft_voters.contains(id) && !state.leaving.contains(id));
     if waiting {
         all.push(format!(
-            "joining nodes get no vote while a voter is down: bring {} back, or give it up with `pkgctl cluster remove`",
+            "joining nodes cannot become voters while a voter is down: bring {} back, or remove it with `pkgctl \
+             cluster remove`",
             names(state, &absent)
         ));
     }
@@ -254,10 +257,10 @@ fn names(state: &ClusterState, nodes: &[NodeId]) -> String {
 fn unheard_words(state: &ClusterState, nodes: &[NodeId]) -> String {
     let port = nodes.first().and_then(|id| state.nodes.get(id)).map_or(0, |node| node.address.port());
     let who = match nodes.len() {
-        1 => "its agent answers, its keeper is not heard",
-        _ => "their agents answer, their keepers are not heard",
+        1 => "its agent responds but its keeper does not",
+        _ => "their agents respond but their keepers do not",
     };
-    format!("{who}: a firewall drops udp port {port}, here or there, or the keeper has stopped")
+    format!("{who}: a firewall at either end is blocking UDP port {port}, or the keeper has stopped")
 }
 
 /// The last word of a node that is down may be old: that it has no watchdog matters no more, and that it is being reset is
@@ -269,9 +272,7 @@ fn watchdog_warnings(state: &ClusterState, local: &Local) -> Vec<String> {
         match (watchdog, present.contains(id)) {
             (Watchdog::Armed { .. }, _) | (Watchdog::Unusable { .. }, false) => None,
             (Watchdog::Unusable { .. } | Watchdog::Starved { .. }, true) => Some(format!("{name} {sentence}")),
-            (Watchdog::Starved { .. }, false) => {
-                Some(format!("{name} has no live session; it said last that it {sentence}"))
-            }
+            (Watchdog::Starved { .. }, false) => Some(format!("{name} is down; it last reported that it {sentence}")),
         }
     };
     state.watchdogs.iter().filter_map(warning).collect()
@@ -282,13 +283,13 @@ fn standalone_warning(state: &ClusterState) -> Option<String> {
     let standalone = state.standalone.as_ref()?;
     let (from, by) = (standalone.from, &standalone.by);
     Some(match standalone.wait() {
-        Some(wait) => format!("{wait}. No package is given to anybody before that (force-standalone by {by})"),
+        Some(wait) => format!("{wait}. No package is assigned until then (force-standalone by {by})"),
         None => {
             let formers: Vec<&str> = standalone.formers.values().map(|former| former.name.as_str()).collect();
             format!(
-                "this cluster went on alone from cluster {from} (force-standalone by {by}): no two nodes act for one package \
-                 only as long as those of the old one ({}) stay off or have left it. Once it cannot come back: `pkgctl \
-                 raft whole` (docs/guides/standalone.md)",
+                "this cluster was split from cluster {from} (force-standalone by {by}): to prevent split-brain, the \
+                 old cluster's nodes ({}) must stay powered off or have left it. Once the old cluster cannot return, \
+                 run `pkgctl raft whole` (docs/guides/standalone.md)",
                 formers.join(", ")
             )
         }
@@ -300,61 +301,69 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
     all.extend(watchdog_warnings(state, local));
     all.extend(state.told.iter().filter_map(|(target, told)| {
         let Lost { count, why, .. } = told.lost.as_ref()?;
-        let notices = if *count == 1 { "a notice".to_owned() } else { format!("{count} notices") };
-        Some(format!("{notices} for {target} did not arrive: {why}. `pkgctl notify test` tries it"))
+        let notices = if *count == 1 { "a notification".to_owned() } else { format!("{count} notifications") };
+        Some(format!("{notices} to {target} could not be delivered: {why}. Test the target with `pkgctl notify test`"))
     }));
     all.extend(state.drained.iter().map(|(id, drained)| {
         let (name, Directive { by, since, until }) = (state.name_of(*id), drained);
         let until = until.map(|until| format!(" until {}", at(until))).unwrap_or_default();
         format!(
-            "{name} was drained by {by} at {}{until}: it is given nothing (`pkgctl node undrain {name}`)",
+            "{name} was drained by {by} at {}{until}: no packages are assigned to it (`pkgctl node undrain {name}`)",
             at(*since)
         )
     }));
     all.extend(state.worked_on().into_iter().map(|(scope, Directive { by, since, until })| {
         let until = until.map(|until| format!(" until {}", at(until))).unwrap_or_default();
         format!(
-            "{scope} is in maintenance by {by} since {}{until}: nothing is started, stopped or moved (`pkgctl maintenance off {}`)",
+            "{scope} is in maintenance, set by {by} at {}{until}: nothing is started, stopped or moved (`pkgctl \
+             maintenance off {}`)",
             at(*since),
             scope.arguments()
         )
     }));
     if state.lease_sets.len() > 1 {
-        all.push("the voters are changing: an older lease set is being retired".to_owned());
+        all.push("the voters are changing: the previous set of voters is being retired".to_owned());
     }
     if raft.leader.is_none() {
         all.push(
-            "no leader is known to this node: changes wait; packages run on while a majority of keepers is there"
+            "no leader is known to this node: changes are blocked, but packages keep running while a majority of \
+             keepers is reachable"
                 .to_owned(),
         );
     }
     let is_witness = state.nodes.get(&local.node).is_some_and(|node| node.witness);
     if local.scheduling.as_deref() == Some("best-effort") && !is_witness {
-        all.push("scheduling is best-effort on this node: programs are ended 150 ms before the lease".to_owned());
+        all.push(
+            "scheduling is best-effort on this node: programs are killed 150 ms before the lease expires".to_owned(),
+        );
     }
     all.extend(local.lease.skew_ppm.map(|ppm| {
         let percent = f64::from(ppm.unsigned_abs()) / 10_000.0;
         format!(
-            "this node's clocks differ in rate by {percent:.1} %: its leases may lapse early; see what sets the clock \
-             (chronyc tracking, timedatectl)"
+            "this node's clocks differ in rate by {percent:.1} %: its leases may expire early; check time \
+             synchronization (chronyc tracking, timedatectl)"
         )
     }));
     all.extend(local.keeper_waits.iter().map(|what| format!("this node's keeper is not ready yet: {what}")));
     if local.keeper_version.is_none() {
-        all.push("this node's keeper is not attached: it holds no lease and can own nothing".to_owned());
+        all.push("this node's keeper is not connected: the node holds no lease and cannot own packages".to_owned());
     }
     let lapsed = !local.lease.is_live() || local.lease.left == Millis(0);
     if local.keeper_version.is_some() && lapsed {
-        all.push("this node's keeper holds no lease now: whatever ran here has ended".to_owned());
+        all.push("this node's keeper holds no lease: any packages that ran here have been stopped".to_owned());
     }
     all.extend(local.keeper_version.iter().filter(|v| **v != local.agent_version).map(|v| {
         format!(
-            "this node's keeper is {v}, its agent {}: it follows within a minute; if it does not, `pkgctl node leave`, then \
-             `systemctl restart pkgctl-keeper`",
+            "this node's keeper is version {v} but its agent is {}: the keeper should switch versions within a \
+             minute; if it does not, run `pkgctl node leave`, then `systemctl restart pkgctl-keeper`",
             local.agent_version
         )
     }));
-    all.extend(raft.fatal.iter().map(|why| format!("this node's store has failed and it has retired: {why}")));
+    all.extend(
+        raft.fatal
+            .iter()
+            .map(|why| format!("this node's store has failed, so the node has taken itself out of service: {why}")),
+    );
     all
 }
 
@@ -373,12 +382,12 @@ pub struct ChangesQuery {
 }
 
 /// Waits until more than `after` has been applied here, or the time is up.
-pub async fn changes<D: Door>(
-    State(door): State<D>,
+pub async fn changes<D: Backend>(
+    State(backend): State<D>,
     QueryParams(wait): QueryParams<ChangesQuery>,
 ) -> Result<Json<Progress>, ApiError> {
     let within = Duration::from_millis(wait.within_ms.min(WAIT_MAX_MS));
-    Ok(Json(Progress { applied: door.applied_after(LogIndex(wait.after), within).await }))
+    Ok(Json(Progress { applied: backend.applied_after(LogIndex(wait.after), within).await }))
 }
 
 #[cfg(test)]
@@ -388,7 +397,7 @@ mod tests {
     use super::*;
     use crate::engine::state::Session;
     use crate::engine::{Nonce, SessionId, codec};
-    use crate::keeper::protocol::LeaseView;
+    use crate::keeper_protocol::LeaseView;
     use crate::package::Millis;
     use crate::raft::Role;
 
@@ -408,9 +417,12 @@ mod tests {
     fn a_node_that_alone_hears_nobody_does_not_call_the_others_down() {
         let (state, local) = deaf();
         let alone = losses(&state, &local, &BTreeSet::new()).concat();
-        assert!(alone.contains("No majority is left"), "{alone}");
+        assert!(alone.contains("Quorum is lost"), "{alone}");
         let answered = losses(&state, &local, &[NodeId(2), NodeId(3)].into()).concat();
-        assert!(answered.contains("though the cluster works") && !answered.contains("voters down"), "{answered}");
+        assert!(
+            answered.contains("although the cluster has quorum") && !answered.contains("voters down"),
+            "{answered}"
+        );
     }
 
     /// A lease as keepers of the version before tell it.
@@ -444,12 +456,12 @@ mod tests {
         state.watchdogs.insert(NodeId(1), Watchdog::Unusable { why: why() });
         state.watchdogs.insert(NodeId(2), Watchdog::Starved { why: why() });
         let told = watchdog_warnings(&state, &Local::default());
-        assert!(matches!(&told[..], [one] if one.contains("it said last that it is being reset")), "{told:?}");
+        assert!(matches!(&told[..], [one] if one.contains("it last reported that it is being reset")), "{told:?}");
         for node in [1, 2] {
             let session = Session { node: NodeId(node), nonce: Nonce(node), ttl: Millis(1500) };
             state.sessions.insert(SessionId(node), session);
         }
         let told = watchdog_warnings(&state, &Local::default());
-        assert!(told.len() == 2 && told.iter().all(|one| !one.contains("said last")), "{told:?}");
+        assert!(told.len() == 2 && told.iter().all(|one| !one.contains("last reported")), "{told:?}");
     }
 }

@@ -5,21 +5,21 @@ use std::net::SocketAddr;
 use axum::http::StatusCode;
 use futures::future::join_all;
 
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::engine::standalone::Former;
 use crate::engine::{NodeId, State};
 use crate::package::NodeName;
 
 /// Refuses the word that this node is off while it answers.
-pub(super) async fn check<D: Door>(door: &D, node: NodeId) -> Result<(), ApiError> {
-    let found: Vec<_> = door.read(|state| place(state, node)).into_iter().collect();
-    refuse(door, &found, "`pkgctl fence confirm` it then").await
+pub(super) async fn check<D: Backend>(backend: &D, node: NodeId) -> Result<(), ApiError> {
+    let found: Vec<_> = backend.read(|state| place(state, node)).into_iter().collect();
+    refuse(backend, &found, "run `pkgctl fence confirm` again").await
 }
 
 /// Refuses the word that no former member will come back while one answers.
-pub(super) async fn check_formers<D: Door>(door: &D) -> Result<(), ApiError> {
-    refuse(door, &door.read(formers), "say it then").await
+pub(super) async fn check_formers<D: Backend>(backend: &D) -> Result<(), ApiError> {
+    refuse(backend, &backend.read(formers), "repeat this command").await
 }
 
 /// Where a former member, or else a member, has its cluster port; none where a member of this cluster has the former's.
@@ -41,20 +41,20 @@ fn at(state: &State, former: &Former) -> Option<(NodeName, SocketAddr)> {
     (!is_ours).then(|| (former.name.clone(), former.address))
 }
 
-async fn refuse<D: Door>(door: &D, all: &[(NodeName, SocketAddr)], then: &str) -> Result<(), ApiError> {
-    let answers = join_all(all.iter().map(|(_, address)| door.answers(*address))).await;
+async fn refuse<D: Backend>(backend: &D, all: &[(NodeName, SocketAddr)], then: &str) -> Result<(), ApiError> {
+    let answers = join_all(all.iter().map(|(_, address)| backend.answers(*address))).await;
     judge(all, &answers, then)
 }
 
 fn judge(all: &[(NodeName, SocketAddr)], answers: &[bool], then: &str) -> Result<(), ApiError> {
     let there = all.iter().zip(answers).filter(|(_, answers)| **answers);
-    let there: Vec<String> = there.map(|((name, address), _)| format!("{name} answers at {address}")).collect();
+    let there: Vec<String> = there.map(|((name, address), _)| format!("{name} still responds at {address}")).collect();
     if there.is_empty() {
         return Ok(());
     }
     let text = format!(
-        "{}: a machine that answers is not off. Nothing was changed; switch it off first, or `pkgctl cluster leave` there, \
-         and {then}",
+        "{}: a node that responds is not powered off. Nothing was changed; power it off or run `pkgctl cluster \
+         leave` on it, then {then}",
         there.join(", ")
     );
     Err(ApiError::new(StatusCode::CONFLICT, "rejected", text))
@@ -94,14 +94,14 @@ mod tests {
         assert_eq!(one, formers(&state));
         assert_eq!(one, [(name("n2"), address)]);
         assert_eq!(place(&state, NodeId(3)), None);
-        let refused = judge(&one, &[true], "say it then").unwrap_err();
+        let refused = judge(&one, &[true], "repeat this command").unwrap_err();
         let said = refused.message();
         assert!(
-            said.starts_with(&format!("n2 answers at {address}: ")) && said.contains("Nothing was changed"),
+            said.starts_with(&format!("n2 still responds at {address}: ")) && said.contains("Nothing was changed"),
             "{said}"
         );
-        assert!(said.contains("switch it off first, or `pkgctl cluster leave` there"), "{said}");
-        assert!(judge(&one, &[false], "say it then").is_ok());
+        assert!(said.contains("power it off or run `pkgctl cluster leave` on it"), "{said}");
+        assert!(judge(&one, &[false], "repeat this command").is_ok());
     }
 
     #[test]

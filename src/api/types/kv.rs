@@ -43,7 +43,7 @@ impl<'de> Deserialize<'de> for Shown {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let given = Given::deserialize(deserializer)?;
         let value = given.take().map_err(D::Error::custom)?;
-        value.map(Self).ok_or_else(|| D::Error::custom("a field `value` (text) or `base64` is missing"))
+        value.map(Self).ok_or_else(|| D::Error::custom("missing field `value` (a string) or `base64`"))
     }
 }
 
@@ -63,7 +63,7 @@ impl Serialize for SeedValue {
 impl<'de> Deserialize<'de> for SeedValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        #[serde(untagged, expecting = "a value must be text, or {\"base64\": …}")]
+        #[serde(untagged, expecting = "a value must be a string or {\"base64\": …}")]
         enum Either {
             Text(String),
             Bytes(Shown),
@@ -90,10 +90,10 @@ impl Given {
             (Some(text), None) => Ok(Some(text.into())),
             (None, Some(given)) => match BASE64.decode(given) {
                 Ok(bytes) => Ok(Some(bytes.into())),
-                Err(e) => Err(format!("`base64` holds no base64: {e}")),
+                Err(e) => Err(format!("`base64` is not valid base64: {e}")),
             },
             (None, None) => Ok(None),
-            (Some(_), Some(_)) => Err("write `value` or `base64`, not both".to_owned()),
+            (Some(_), Some(_)) => Err("specify `value` or `base64`, not both".to_owned()),
         }
     }
 }
@@ -344,8 +344,8 @@ impl KvInterval {
     /// One that has no bound, or holds no key, was meant otherwise.
     fn read(self) -> Result<Range, String> {
         match (&self.from, &self.to) {
-            (None, None) => Err("`delete` has neither `from` nor `to`; write / for everything".to_owned()),
-            (Some(from), Some(to)) if from >= to => Err(format!("no key lies from '{from}' up to '{to}'")),
+            (None, None) => Err("`delete` has neither `from` nor `to`; use / to delete all keys".to_owned()),
+            (Some(from), Some(to)) if from >= to => Err(format!("the key range from '{from}' to '{to}' is empty")),
             _ => Ok(Range::Between { from: self.from, to: self.to }),
         }
     }
@@ -411,7 +411,7 @@ impl KvCondition {
             }
             (None, Some(value), None) => Test::Value(sign, value),
             (None, None, Some(revision)) => Test::Revision(sign, revision),
-            _ => return Err("write `exists` alone, or `op` with one of `value`, `base64` and `revision`".to_owned()),
+            _ => return Err("specify `exists` alone, or `op` with one of `value`, `base64` and `revision`".to_owned()),
         };
         Ok(Condition { key, test })
     }
@@ -424,14 +424,14 @@ impl KvChange {
         match (put, value, delete) {
             (Some(key), Some(value), None) => Ok(Change::Put { key, value }),
             (None, None, Some(KvWhich::Path(path))) if path.is_empty() => {
-                Err("`delete` is empty; write a key, a directory, or / for everything".to_owned())
+                Err("`delete` is empty; specify a key, a directory, or / for all keys".to_owned())
             }
             (None, None, Some(KvWhich::Path(path))) => Ok(match Meant::read(&path)? {
                 Meant::Key(key) => Change::Delete { key },
                 Meant::Below(range) => Change::DeleteRange { range },
             }),
             (None, None, Some(KvWhich::Interval(interval))) => Ok(Change::DeleteRange { range: interval.read()? }),
-            _ => Err("write `put` with `value` or `base64`, or `delete` alone".to_owned()),
+            _ => Err("specify `put` with `value` or `base64`, or `delete` alone".to_owned()),
         }
     }
 }
@@ -527,14 +527,14 @@ mod tests {
     #[test]
     fn what_is_wrong_with_a_transaction_is_said_with_its_place() {
         for (text, why) in [
-            (r#"{"then":[{"put":"a"}]}"#, "then[0]: write `put` with `value`"),
+            (r#"{"then":[{"put":"a"}]}"#, "then[0]: specify `put` with `value`"),
             (r#"{"then":[{"delete":"a","value":"x"}]}"#, "then[0]"),
             (r#"{"then":[{"delete":""}]}"#, "then[0]: `delete` is empty"),
             (r#"{"else":[{"delete":"a//b"}]}"#, "else[0]: 'a//b' is not a key"),
-            (r#"{"when":[{"key":"a"}]}"#, "when[0]: write `exists` alone"),
+            (r#"{"when":[{"key":"a"}]}"#, "when[0]: specify `exists` alone"),
             (r#"{"when":[{"key":"a","exists":true,"op":"="}]}"#, "when[0]"),
             (r#"{"when":[{"key":"a","value":"1","base64":"MQ=="}]}"#, "not both"),
-            (r#"{"then":[{"put":"a","base64":"%"}]}"#, "holds no base64"),
+            (r#"{"then":[{"put":"a","base64":"%"}]}"#, "is not valid base64"),
         ] {
             let said = serde_json::from_str::<KvTxn>(text).unwrap().read().unwrap_err();
             assert!(said.contains(why), "{text}: {said}");

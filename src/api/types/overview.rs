@@ -87,15 +87,15 @@ impl Headline {
     pub fn of(cluster: Option<&ClusterStatus>, packages: &[PackageSummary], stale: bool) -> Self {
         let say = |health, sentence: String| Self { health, sentence };
         let Some(cluster) = cluster else {
-            return say(Health::Down, "This node has not heard from its cluster yet".to_owned());
+            return say(Health::Down, "This node has not received the cluster state yet".to_owned());
         };
         if stale {
-            let text = "No leader is heard: what is shown is what this node knew last, and nothing can be changed";
+            let text = "No leader is reachable: showing this node's last known state; no changes are possible";
             return say(Health::Down, text.to_owned());
         }
         let missed: Vec<&PackageSummary> = packages.iter().filter(|package| package.missed).collect();
         if let [only] = missed[..] {
-            return say(Health::Down, format!("Not served: {} ({})", only.name, only.state.word()));
+            return say(Health::Down, format!("Unavailable: {} ({})", only.name, only.state.word()));
         }
         if !missed.is_empty() {
             let mut named: Vec<String> =
@@ -103,29 +103,29 @@ impl Headline {
             if missed.len() > NAMED_MAX {
                 named.push(format!("{} more", missed.len() - NAMED_MAX));
             }
-            let text = format!("{} of {} packages are not served: {}", missed.len(), packages.len(), named.join(", "));
+            let text = format!("{} of {} packages are unavailable: {}", missed.len(), packages.len(), named.join(", "));
             return say(Health::Down, text);
         }
         let running = packages.iter().filter(|package| package.state == StateWord::Running).count();
         let served = match (packages.len(), running) {
-            (0, _) => "There is no package yet".to_owned(),
-            (_, 0) => "No package is to run".to_owned(),
-            (1, _) => "The only package is served".to_owned(),
-            (all, running) if all == running => format!("All {all} packages are served"),
-            (all, running) => format!("{running} of {all} packages run, the others are halted"),
+            (0, _) => "No packages are defined yet".to_owned(),
+            (_, 0) => "No packages are set to run".to_owned(),
+            (1, _) => "The only package is running".to_owned(),
+            (all, running) if all == running => format!("All {all} packages are running"),
+            (all, running) => format!("{running} of {all} packages are running and the rest are halted"),
         };
         let alone = |package: &&PackageSummary| package.state == StateWord::Running && package.nodes.len() == 1;
         let but = match packages.iter().filter(alone).collect::<Vec<_>>()[..] {
             [] => String::new(),
-            [only] => format!(" ({} has no other than {})", only.name, only.nodes[0]),
-            [..] => " (some packages have no other)".to_owned(),
+            [only] => format!(" (but {} can run only on {})", only.name, only.nodes[0]),
+            [..] => " (but some packages can run on only one node)".to_owned(),
         };
         match (cluster.warnings.len(), cluster.survives) {
-            (0, 0) => say(Health::Weakened, format!("{served}; the loss of a node would stop them")),
-            (0, 1) => say(Health::Well, format!("{served}, and any one node may fail{but}")),
-            (0, nodes) => say(Health::Well, format!("{served}, and any {nodes} nodes may fail{but}")),
-            (1, _) => say(Health::Weakened, format!("{served}; one thing needs a look")),
-            (things, _) => say(Health::Weakened, format!("{served}; {things} things need a look")),
+            (0, 0) => say(Health::Weakened, format!("{served}; the cluster cannot tolerate a node failure")),
+            (0, 1) => say(Health::Well, format!("{served}; the cluster tolerates one node failure{but}")),
+            (0, nodes) => say(Health::Well, format!("{served}; the cluster tolerates {nodes} node failures{but}")),
+            (1, _) => say(Health::Weakened, format!("{served}; 1 warning")),
+            (things, _) => say(Health::Weakened, format!("{served}; {things} warnings")),
         }
     }
 }
@@ -178,22 +178,22 @@ mod tests {
         };
         let well = cluster(1, &[]);
         for (answer, health, words) in [
-            (said(None, &[], false), Health::Down, "not heard from its cluster"),
-            (said(Some(&well), from_ref(&up), true), Health::Down, "No leader is heard"),
-            (said(Some(&well), &[up.clone(), down("b")], false), Health::Down, "Not served: b (failing over)"),
+            (said(None, &[], false), Health::Down, "not received the cluster state"),
+            (said(Some(&well), from_ref(&up), true), Health::Down, "No leader is reachable"),
+            (said(Some(&well), &[up.clone(), down("b")], false), Health::Down, "Unavailable: b (failing over)"),
             (
                 said(Some(&well), &["b", "c", "d", "e", "f"].map(down), false),
                 Health::Down,
-                "5 of 5 packages are not served: b, c, d, 2 more",
+                "5 of 5 packages are unavailable: b, c, d, 2 more",
             ),
             (
                 said(Some(&well), from_ref(&up), false),
                 Health::Well,
-                "The only package is served, and any one node may fail",
+                "The only package is running; the cluster tolerates one node failure",
             ),
-            (said(Some(&cluster(0, &[])), from_ref(&up), false), Health::Weakened, "the loss of a node would stop"),
-            (said(Some(&cluster(1, &["x"])), &[up], false), Health::Weakened, "served; one thing needs a look"),
-            (said(Some(&well), &[], false), Health::Well, "no package yet"),
+            (said(Some(&cluster(0, &[])), from_ref(&up), false), Health::Weakened, "cannot tolerate a node failure"),
+            (said(Some(&cluster(1, &["x"])), &[up], false), Health::Weakened, "running; 1 warning"),
+            (said(Some(&well), &[], false), Health::Well, "No packages are defined yet"),
         ] {
             assert!(answer.0 == health && answer.1.contains(words), "{answer:?} for '{words}'");
         }

@@ -113,7 +113,7 @@ impl serde_json::ser::Formatter for Ascii {
 }
 
 fn hex(sum: Context) -> String {
-    sum.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(sum.finish())
 }
 
 /// A file that was checked as a whole.
@@ -164,10 +164,12 @@ fn read_within(from: impl BufRead, tree_max_bytes: u64) -> Result<Backup, String
     };
     let mut sum = Context::new(&SHA256);
     let first = next()?.map(|(_, line)| line).unwrap_or_default();
-    let head: Head = serde_json::from_slice(&first).map_err(|e| format!("line 1 is not the head of a backup: {e}"))?;
+    let head: Head = serde_json::from_slice(&first).map_err(|e| format!("line 1 is not a backup header: {e}"))?;
     if head.format != FORMAT || head.version != VERSION {
         let (format, version) = (&head.format, head.version);
-        return Err(format!("line 1 names format {format} {version}; this pkgctl reads {FORMAT} {VERSION}"));
+        return Err(format!(
+            "line 1 specifies format {format} {version}; this version of pkgctl reads {FORMAT} {VERSION}"
+        ));
     }
     let range = head.range()?;
     sum.update(&first);
@@ -179,27 +181,27 @@ fn read_within(from: impl BufRead, tree_max_bytes: u64) -> Result<Backup, String
             finish(&head, &items, &end, &hex(sum)).map_err(bad)?;
             return match next()? {
                 None => Ok(Backup { head, items }),
-                Some(_) => Err(bad("the end is followed by something".to_owned())),
+                Some(_) => Err(bad("unexpected data after the backup's trailer".to_owned())),
             };
         }
         let (key, filed) = item(&line).map_err(bad)?;
         if !range.contains(&key) {
-            return Err(bad(format!("'{key}' is not below '{}', which the head names", head.dir)));
+            return Err(bad(format!("'{key}' is not below '{}', the directory in the header", head.dir)));
         }
         if items.last().is_some_and(|(before, _)| *before >= key) {
-            return Err(bad(format!("'{key}' does not follow the key before it")));
+            return Err(bad(format!("'{key}' is out of order or duplicated")));
         }
         bytes += (key.as_str().len() + filed.value.bytes().len()) as u64 + ITEM_COST_BYTES;
         if bytes > tree_max_bytes {
             let most = in_units(tree_max_bytes as usize);
             return Err(bad(format!(
-                "the keys so far take {bytes} bytes; a tree takes at most {tree_max_bytes} ({most})"
+                "the keys so far take {bytes} bytes; the store's limit is {tree_max_bytes} ({most})"
             )));
         }
         sum.update(&line);
         items.push((key, filed));
     }
-    Err(format!("the file ends after {} of {} keys without its last line: it was cut", items.len(), head.keys))
+    Err(format!("the file is truncated: it ends after {} of {} keys, without a trailer", items.len(), head.keys))
 }
 
 impl Head {
@@ -211,20 +213,20 @@ impl Head {
         match self.dir.strip_suffix('/') {
             None if self.dir.is_empty() => Ok(Range::All),
             Some(dir) => Key::new(dir).map(Range::Below).map_err(|e| format!("line 1: {e}")),
-            None => Err(format!("line 1: '{}' is no directory", self.dir)),
+            None => Err(format!("line 1: '{}' is not a directory", self.dir)),
         }
     }
 }
 
 fn item(line: &[u8]) -> Result<(Key, Filed), String> {
     let item: KvItem = serde_json::from_slice(line).map_err(|e| match e.is_eof() {
-        true => "it is cut off here: save it again, or copy it whole".to_owned(),
-        false => format!("this is no key: {e}"),
+        true => "the file is truncated here; save or copy the backup again".to_owned(),
+        false => format!("invalid key record: {e}"),
     })?;
     let value = item.value.ok_or_else(|| format!("'{}' has no value", item.key))?.0;
     let length = value.bytes().len();
     if length > VALUE_MAX_BYTES {
-        return Err(format!("the value of '{}' has {length} bytes; at most {VALUE_MAX_BYTES} are taken", item.key));
+        return Err(format!("the value of '{}' has {length} bytes; the limit is {VALUE_MAX_BYTES}", item.key));
     }
     Ok((item.key, Filed { value, revision: item.revision }))
 }
@@ -232,12 +234,15 @@ fn item(line: &[u8]) -> Result<(Key, Filed), String> {
 fn finish(head: &Head, items: &[(Key, Filed)], end: &End, sum: &str) -> Result<(), String> {
     let keys = items.len() as u64;
     if keys != end.keys || keys != head.keys {
-        return Err(format!("there are {keys} keys, and the head names {}, the end {}", head.keys, end.keys));
+        return Err(format!(
+            "the file has {keys} keys, but its header specifies {} and its trailer {}",
+            head.keys, end.keys
+        ));
     }
     if end.sha256 != sum {
         return Err(format!(
-            "the lines before it are not what was saved: their SHA-256 is {sum}. If nobody has changed them, something did \
-             on the way: copy the file itself (scp), not its text. Whoever changed them on purpose writes that here"
+            "checksum mismatch: the SHA-256 of the preceding lines is {sum}. If you edited them, put that checksum \
+             on this line. Otherwise the file was damaged in transit; copy it with scp instead of pasting its text"
         ));
     }
     Ok(())
@@ -331,11 +336,11 @@ mod tests {
     #[test]
     fn what_is_wrong_is_told_with_its_line() {
         let order = saved(&[("b", b"1"), ("a", b"2")], "");
-        assert!(read(&*order).unwrap_err().starts_with("line 3: 'a' does not follow"));
+        assert!(read(&*order).unwrap_err().starts_with("line 3: 'a' is out of order"));
         let outside = saved(&[("b", b"1")], "a/");
         assert!(read(&*outside).unwrap_err().starts_with("line 2: 'b' is not below 'a/'"));
         let more = [saved(&[], ""), b"{}\n".to_vec()].concat();
-        assert!(read(&*more).unwrap_err().contains("followed by something"));
+        assert!(read(&*more).unwrap_err().contains("unexpected data after"));
         assert!(read(&b"PNG"[..]).unwrap_err().starts_with("line 1"));
     }
 
@@ -371,7 +376,7 @@ mod tests {
         let head = Head::new(ClusterId(7), String::new(), LogIndex(9), u64::MAX);
         let line = BackupWriter::begin(&head).1;
         let said = read_within(BufReader::new(Endless { line, at: 0, key: 0 }), 1 << 20).unwrap_err();
-        assert!(said.starts_with("line 9: ") && said.ends_with("a tree takes at most 1048576 (1 MiB)"), "{said}");
+        assert!(said.starts_with("line 9: ") && said.ends_with("the store's limit is 1048576 (1 MiB)"), "{said}");
     }
 
     #[test]

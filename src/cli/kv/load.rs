@@ -70,8 +70,9 @@ pub async fn load(client: &Client, out: &Out, verb: &Load) -> Result<(), Failed>
     };
     if let (Some(after), None) = (backup.head.alone_after, verb.newer_than) {
         out.warn(&format!(
-            "this file is of a node that went on alone at revision {after}: what is older in it may have been changed here \
-             since. --newer-than {after} takes only what was written there alone"
+            "this backup is from a node that was forced standalone at revision {after}, so its older keys may have \
+             changed in this cluster since then. Use --newer-than {after} to restore only the keys written while it \
+             was standalone"
         ));
     }
     let plan = plan(client, verb, backup, &range).await?;
@@ -83,7 +84,7 @@ pub async fn load(client: &Client, out: &Out, verb: &Load) -> Result<(), Failed>
         out.value(&serde_json::json!({"new": new, "changed": changed, "deleted": deleted, "same": same, "older": older, "revision": revision}));
     };
     if verb.check || counts == (0, 0, 0) {
-        out.say(if verb.check { "the file is whole; nothing was changed" } else { "nothing is to be changed" });
+        out.say(if verb.check { "the file is valid; nothing was changed" } else { "no changes are needed" });
         told(None);
         return Ok(());
     }
@@ -108,9 +109,11 @@ fn some_of(backup: &Backup, range: &Range, dir: &str) -> Result<(), String> {
     if backup.items.iter().any(|(key, _)| range.contains(key)) {
         return Ok(());
     }
-    let first =
-        backup.items.first().map_or_else(|| "it holds no key".to_owned(), |(key, _)| format!("its first is '{key}'"));
-    Err(format!("no key of it is below '{dir}' ({first}; keys in it stand with their whole path)"))
+    let first = backup
+        .items
+        .first()
+        .map_or_else(|| "the backup is empty".to_owned(), |(key, _)| format!("its first key is '{key}'"));
+    Err(format!("the backup has no key below '{dir}' ({first}; backups store keys with their full path)"))
 }
 
 /// Compares the file with what there is now, all of it at one moment.
@@ -153,8 +156,8 @@ fn show(out: &Out, plan: &Plan) {
         }
     }
     let (new, changed, deleted) = (plan.new.len(), plan.changed.len(), plan.deleted.len());
-    let older = if plan.older == 0 { String::new() } else { format!(", {} older and left out", plan.older) };
-    out.say(&format!("{new} new, {changed} overwritten, {deleted} deleted, {} as they are{older}", plan.same));
+    let older = if plan.older == 0 { String::new() } else { format!(", {} skipped as older", plan.older) };
+    out.say(&format!("{new} new, {changed} overwritten, {deleted} deleted, {} unchanged{older}", plan.same));
 }
 
 fn agreed(out: &Out) -> Result<(), Failed> {
@@ -164,7 +167,7 @@ fn agreed(out: &Out) -> Result<(), Failed> {
             "values would be overwritten or deleted: add --yes to do so; nothing was changed".to_owned(),
         ));
     }
-    eprint!("go on? [y/N] ");
+    eprint!("continue? [y/N] ");
     let _ = std::io::stderr().flush();
     let mut answer = String::new();
     let read = std::io::stdin().lock().read_line(&mut answer);
@@ -181,10 +184,10 @@ async fn carry(client: &Client, out: &Out, plan: Plan) -> Result<LogIndex, Faile
     for (at, batch) in batches(steps).into_iter().enumerate() {
         let keys = batch.then.len();
         let outcome = carry_out(client, batch.into()).await;
-        let so_far = || format!("{done} of {all} keys are loaded; the same command loads the rest");
+        let so_far = || format!("{done} of {all} keys are loaded; repeat the command to load the rest");
         let outcome = outcome.map_err(|failed| failed.and(&so_far()))?;
         if let Some(unmet) = outcome.unmet {
-            let text = format!("'{}' was changed by somebody else since it was shown; {}", unmet.key, so_far());
+            let text = format!("another client changed '{}' after the preview; {}", unmet.key, so_far());
             return Err(Failed::unmet(text));
         }
         (done, revision) = (done + keys, outcome.revision);

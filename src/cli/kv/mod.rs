@@ -15,7 +15,7 @@ mod shown;
 mod watch;
 mod write;
 
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::client::{CHANGE_TRY_WITHIN, Client, REQUEST_NAME, refused, value};
 use super::exit::Failed;
@@ -73,21 +73,13 @@ fn outcome<T: serde::de::DeserializeOwned>(answer: HttpResponse) -> Result<T, Fa
 
 /// What a key had whose condition did not hold.
 fn had(found: &KvFound) -> String {
-    format!("it is {} (revision {})", shown::cut(found.value.0.bytes()), found.revision)
+    format!("the current value is {} (revision {})", shown::cut(found.value.0.bytes()), found.revision)
 }
 
 /// A key or directory as it stands in an address.
 fn address(path: &str) -> String {
-    let mut out = String::with_capacity(path.len());
-    for byte in path.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' | b'/' => out.push(char::from(byte)),
-            other => {
-                let _ = write!(out, "%{other:02X}");
-            }
-        }
-    }
-    out
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
+    utf8_percent_encode(path, RESERVED).to_string()
 }
 
 /// The directory that somebody means, with a `/` at its end or without; nothing and `/` are everything.
@@ -103,7 +95,7 @@ fn directory(given: Option<&str>) -> Result<Range, Failed> {
 /// What a path on the command line means. An empty one is a variable that nobody set, and does not mean everything.
 fn meant(given: &str) -> Result<Meant, Failed> {
     if given.is_empty() {
-        return Err(Failed::usage("the directory is empty: write / for everything; nothing was changed".to_owned()));
+        return Err(Failed::usage("the directory name is empty; use / for all keys; nothing was changed".to_owned()));
     }
     Meant::read(given).map_err(Failed::usage)
 }
@@ -142,6 +134,6 @@ mod tests {
             assert_eq!(below(&directory(given).unwrap()), path, "{given:?}");
         }
         assert!(directory(Some("a//b")).is_err());
-        assert!(directory(Some("")).unwrap_err().message.contains("write / for everything"));
+        assert!(directory(Some("")).unwrap_err().message.contains("use / for all keys"));
     }
 }

@@ -29,7 +29,7 @@ pub async fn get(client: &Client, out: &Out, verb: &Get) -> Result<(), Failed> {
         (true, true) => write(&[bytes, b"\n"].concat()),
         (true, false) => {
             out.progress(&format!(
-                "({} bytes that are no plain text, escaped; --raw prints them as they are)",
+                "({} bytes of binary data, shown escaped; use --raw to print them unescaped)",
                 bytes.len()
             ));
             write(format!("{}\n", shown::line(bytes)).as_bytes())
@@ -67,7 +67,7 @@ pub async fn list(client: &Client, out: &Out, verb: &List) -> Result<(), Failed>
     if let Some(all) = all {
         out.value(&all);
     } else if from.is_some() {
-        out.progress(&format!("(there are more; --limit {} was asked for)", verb.limit.unwrap_or_default()));
+        out.progress(&format!("(more keys exist; output stopped at --limit {})", verb.limit.unwrap_or_default()));
     }
     Ok(())
 }

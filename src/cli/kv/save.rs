@@ -55,9 +55,9 @@ impl Saved {
             }
             (None, left) => {
                 let left = count(left, "key", "keys");
-                Err(Failed::unreachable(format!("the agent's answer ended {left} too early; try again")))
+                Err(Failed::unreachable(format!("the agent's response is incomplete, with {left} missing; try again")))
             }
-            (Some(_), 0) => Err(Failed::outcome("the agent sent more keys than it said".to_owned())),
+            (Some(_), 0) => Err(Failed::outcome("the agent sent more keys than it announced".to_owned())),
         }
     }
 }
@@ -67,7 +67,9 @@ fn broke(error: crate::net::http::HttpError) -> Failed {
 }
 
 fn odd(error: serde_json::Error) -> Failed {
-    Failed::outcome(format!("the agent's answer cannot be read ({error}); is it another version of pkgctl?"))
+    Failed::outcome(format!(
+        "cannot parse the agent's response: {error}; check that the agent runs the same version of pkgctl"
+    ))
 }
 
 /// `pkgctl kv save [DIR] [-o FILE]`.
@@ -89,7 +91,7 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
             let head = into_file(saved, head, path).await?;
             out.value(&serde_json::json!({"revision": head.revision, "keys": head.keys, "file": path}));
             let (keys, are) = (count(head.keys, "key", "keys"), if head.keys == 1 { "is" } else { "are" });
-            out.say(&format!("{keys} of revision {} {are} in {}", head.revision, path.display()));
+            out.say(&format!("{keys} at revision {} {are} saved in {}", head.revision, path.display()));
             Ok(())
         }
     }
@@ -100,13 +102,13 @@ fn place_of(path: &Path) -> Result<PathBuf, Failed> {
     let shown = path.display();
     match std::fs::canonicalize(path) {
         Ok(place) if place.is_file() => Ok(place),
-        Ok(place) if place.is_dir() => Err(Failed::usage(format!("{shown} is a directory; name a file in it"))),
+        Ok(place) if place.is_dir() => Err(Failed::usage(format!("{shown} is a directory; specify a file"))),
         Ok(_) => Err(Failed::usage(format!(
-            "{shown} is no regular file, and a backup would take its place; nothing was written. To write into it, leave -o out: \
-             `pkgctl kv save > {shown}`"
+            "{shown} is not a regular file, and the backup would replace it; nothing was written. To write to it, \
+             omit -o: `pkgctl kv save > {shown}`"
         ))),
         Err(_) if path.is_symlink() => {
-            Err(Failed::usage(format!("{shown} is a link that leads nowhere; nothing was written")))
+            Err(Failed::usage(format!("{shown} is a dangling symbolic link; nothing was written")))
         }
         Err(_) => Ok(path.to_owned()),
     }
@@ -115,10 +117,10 @@ fn place_of(path: &Path) -> Result<PathBuf, Failed> {
 /// That a backup has no key in it.
 fn empty(dir: &str) -> String {
     match dir.trim_end_matches('/') {
-        "" => "there is no key: the backup is empty".to_owned(),
+        "" => "there are no keys: the backup is empty".to_owned(),
         dir => format!(
-            "nothing lies below '{dir}/': the backup is empty (a key '{dir}' itself would not be in it). `pkgctl kv list` shows \
-             what there is"
+            "there are no keys below '{dir}/': the backup is empty (the key '{dir}' itself is not included). `pkgctl \
+             kv list` shows all keys"
         ),
     }
 }
@@ -144,7 +146,7 @@ async fn into_file(saved: Saved, head: Head, path: &Path) -> Result<Head, Failed
 }
 
 async fn write(mut saved: Saved, head: &Head, to: &mut impl Write) -> Result<(), Failed> {
-    let failed = |e: std::io::Error| Failed::outcome(format!("the backup cannot be written: {e}"));
+    let failed = |e: std::io::Error| Failed::outcome(format!("cannot write the backup: {e}"));
     let (mut writer, line) = BackupWriter::begin(head);
     to.write_all(&line).map_err(failed)?;
     while let Some(item) = saved.next().await? {
@@ -169,12 +171,12 @@ mod tests {
         assert_eq!(place_of(&at("new")).unwrap(), at("new"));
         let refused = |path: &Path| place_of(path).unwrap_err().message;
         assert!(refused(Path::new("/dev/null")).contains("kv save > /dev/null"));
-        assert!(refused(dir.path()).contains("is a directory") && refused(&at("nowhere")).contains("leads nowhere"));
+        assert!(refused(dir.path()).contains("is a directory") && refused(&at("nowhere")).contains("dangling"));
     }
 
     #[test]
     fn an_empty_backup_says_of_what_it_is_empty() {
-        assert!(empty("").starts_with("there is no key"));
-        assert!(empty("app/").starts_with("nothing lies below 'app/'"), "{}", empty("app/"));
+        assert!(empty("").starts_with("there are no keys:"));
+        assert!(empty("app/").starts_with("there are no keys below 'app/'"), "{}", empty("app/"));
     }
 }

@@ -13,56 +13,56 @@ pub const EXAMPLES: &str = "\
 Examples:
   pkgctl kv set app/url http://10.0.0.100/
   pkgctl kv get app/url
-  pkgctl kv set app/cert @server.pem     a file's content; - is standard input
-  pkgctl kv set app/lock me --new        only if there is none: 11 otherwise
-  pkgctl kv if app/limit lt 10 set 10    compared at its place in the log
-  pkgctl kv list app                     keys below app/
+  pkgctl kv set app/cert @server.pem     read a file; - is standard input
+  pkgctl kv set app/lock me --new        exit with 11 if the key exists
+  pkgctl kv if app/limit lt 10 set 10    compare and set atomically
+  pkgctl kv list app                     list the keys under app/
   pkgctl kv unset app/url
-  pkgctl kv unset app --below            everything below app/
+  pkgctl kv unset app --below            delete all keys under app/
   pkgctl kv list --values --from a --to m --limit 10
-  pkgctl kv unset --from a --to m        from a on, up to m and without it
-  pkgctl kv noop                         an entry that changes nothing
-  pkgctl kv watch app/                   a line for each change, as it comes
-  pkgctl kv save -o backup.kv            all keys at one moment
-  pkgctl kv load backup.kv --check       what it would change
+  pkgctl kv unset --from a --to m        delete from a up to but excluding m
+  pkgctl kv noop                         commit a no-op log entry
+  pkgctl kv watch app/                   print one line per change
+  pkgctl kv save -o backup.kv            back up all keys
+  pkgctl kv load backup.kv --check       preview a restore
 
-Exit codes beside the general ones: 10 no such key, 11 set already,
-12 the condition does not hold. docs/guides/kv.md says what is promised.";
+Additional exit codes: 10 no such key, 11 key already exists, 12 condition
+not met. See docs/guides/kv.md for the consistency guarantees.";
 
 /// `pkgctl kv …`.
 #[derive(Debug, Subcommand)]
 pub enum Kv {
-    /// Print a key's value, as it is
+    /// Print a key's value
     Get(Get),
-    /// Give a key a value
+    /// Set a key's value
     Set(Set),
-    /// Take a key away, or with --below a whole directory
+    /// Delete a key, a range of keys or, with --below, a directory
     Unset(Unset),
-    /// List keys, all or those below a directory
+    /// List all keys, or those in a directory
     List(List),
-    /// Change a key if its value compares: `if KEY OP VALUE set NEW`
+    /// Set or delete a key if a comparison is true: `if KEY OP VALUE set NEW`
     If(If),
-    /// Print changes as they come, of all keys, of one, or of those below a directory (DIR/)
+    /// Stream changes to all keys, one key or a directory (DIR/)
     Watch(WatchArgs),
-    /// Write all keys, or those below a directory, as they are at one moment, into a file
+    /// Write a point-in-time backup of all keys or of a directory
     Save(Save),
-    /// Bring back what `save` wrote, after showing what that changes
+    /// Restore a backup written by `save`, after previewing the changes
     Load(Load),
-    /// Put an entry into the log that changes nothing, and print its index
+    /// Commit a no-op entry to the Raft log and print its index
     Noop,
-    /// Carry out a transaction in JSON: conditions, and changes that are made all at once
+    /// Run a JSON transaction: check conditions and apply changes atomically
     Txn(TxnFile),
 }
 
 /// How much a read must show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum ConsistencyArg {
-    /// Whatever the node that is asked has; may be the past
+    /// Read from the contacted node; the result may be out of date
     Stale,
-    /// What the leader has
+    /// Read from the leader
     #[default]
     Default,
-    /// What the leader has, after a majority agreed that it leads
+    /// Read from the leader after a quorum confirms its leadership
     Consistent,
 }
 
@@ -80,10 +80,10 @@ impl ConsistencyArg {
 /// `pkgctl kv watch`.
 #[derive(Debug, Parser)]
 pub struct WatchArgs {
-    /// A key, or a directory with / at its end [default: all keys]
+    /// A key, or a directory with a trailing / [default: all keys]
     #[arg(value_name = "KEY|DIR/")]
     pub path: Option<String>,
-    /// Begin with what came after this entry; a node keeps the newest 16,384 changes
+    /// Start after this revision; each node keeps the latest 16,384 changes
     #[arg(long, value_name = "REVISION")]
     pub after: Option<u64>,
 }
@@ -91,10 +91,10 @@ pub struct WatchArgs {
 /// On behalf of a package's owner.
 #[derive(Clone, Debug, Default, Args)]
 pub struct OwnerArgs {
-    /// Change nothing unless the token is that of this package's owner now
+    /// Write only if the fencing token belongs to this package's current owner
     #[arg(long)]
     pub package: Option<PackageName>,
-    /// The owner's token [default: $PKG_TOKEN, as the package's programs have it]
+    /// The fencing token [default: $PKG_TOKEN, which is set for the package's programs]
     #[arg(long, requires = "package", value_parser = token)]
     pub token: Option<Token>,
 }
@@ -104,10 +104,10 @@ pub struct OwnerArgs {
 pub struct Get {
     /// The key
     pub key: Key,
-    /// How much the answer must show
+    /// The read consistency level
     #[arg(long, value_enum, default_value_t)]
     pub level: ConsistencyArg,
-    /// Print the value as it is, on a terminal too
+    /// Print the value without escaping, even on a terminal
     #[arg(long)]
     pub raw: bool,
 }
@@ -117,19 +117,19 @@ pub struct Get {
 pub struct Set {
     /// The key
     pub key: Key,
-    /// The value; @FILE is a file's content, - the standard input
+    /// The value; @FILE reads it from a file, and - from standard input
     #[arg(allow_hyphen_values = true)]
     pub value: String,
-    /// Take VALUE as it is, even if it is - or begins with @
+    /// Treat VALUE literally, even if it is - or begins with @
     #[arg(long)]
     pub literal: bool,
-    /// Only if the key has no value
+    /// Write only if the key does not exist
     #[arg(long, conflicts_with = "revision")]
     pub new: bool,
-    /// Only if the key's revision is this one
+    /// Change the key only if it has this revision
     #[arg(long, value_name = "N", value_parser = index)]
     pub revision: Option<LogIndex>,
-    /// In whose name
+    /// The fencing token check
     #[command(flatten)]
     pub owner: OwnerArgs,
 }
@@ -137,22 +137,22 @@ pub struct Set {
 /// `pkgctl kv unset`.
 #[derive(Debug, Parser)]
 pub struct Unset {
-    /// The key; with --below the directory, / for everything
+    /// The key or, with --below, the directory (/ for all keys)
     #[arg(required_unless_present_any = ["from", "to"], conflicts_with_all = ["from", "to"])]
     pub key: Option<String>,
-    /// Everything below it, and not the key itself
+    /// Delete all keys under KEY, but not KEY itself
     #[arg(long, conflicts_with_all = ["from", "to"])]
     pub below: bool,
-    /// Every key from this one on
+    /// Delete a range that starts at this key (inclusive)
     #[arg(long, value_name = "KEY")]
     pub from: Option<Key>,
-    /// Every key before this one
+    /// Delete a range that ends at this key (exclusive)
     #[arg(long, value_name = "KEY")]
     pub to: Option<Key>,
-    /// Only if the key's revision is this one
+    /// Change the key only if it has this revision
     #[arg(long, value_name = "N", value_parser = index, conflicts_with_all = ["below", "from", "to"])]
     pub revision: Option<LogIndex>,
-    /// In whose name
+    /// The fencing token check
     #[command(flatten)]
     pub owner: OwnerArgs,
 }
@@ -162,22 +162,22 @@ pub struct Unset {
 pub struct List {
     /// The directory [default: everything]
     pub dir: Option<String>,
-    /// Print KEY, a tab and the value, escaped where it is no plain text
+    /// Print each key and its value, separated by a tab; binary values are escaped
     #[arg(long)]
     pub values: bool,
-    /// Print so many at most
+    /// Print at most N keys
     #[arg(long, value_name = "N")]
     pub limit: Option<usize>,
-    /// Begin with this key
+    /// Start at this key (inclusive)
     #[arg(long, value_name = "KEY")]
     pub from: Option<Key>,
-    /// End before this key
+    /// End at this key (exclusive)
     #[arg(long, value_name = "KEY")]
     pub to: Option<Key>,
-    /// Name what lies directly below, directories with a / at their end, and do not enter them
+    /// List only direct children; directories have a trailing /
     #[arg(long, value_name = "1", value_parser = clap::value_parser!(u8).range(1..=1))]
     pub depth: Option<u8>,
-    /// How much the answer must show
+    /// The read consistency level
     #[arg(long, value_enum, default_value_t)]
     pub level: ConsistencyArg,
 }
@@ -187,19 +187,19 @@ pub struct List {
 pub struct If {
     /// The key
     pub key: Key,
-    /// How its value is to compare: = != < <= > >=, or eq ne lt le gt ge
+    /// The comparison operator: = != < <= > >=, or eq ne lt le gt ge
     #[arg(value_name = "OP", value_parser = sign)]
     pub sign: Compare,
-    /// With what
+    /// The value to compare with
     #[arg(allow_hyphen_values = true)]
     pub value: String,
-    /// What to do if it does
+    /// The action to take if the comparison is true
     #[arg(value_enum)]
     pub act: ConditionalChange,
     /// The new value, for set
     #[arg(allow_hyphen_values = true, required_if_eq("act", "set"))]
     pub new: Option<String>,
-    /// In whose name
+    /// The fencing token check
     #[command(flatten)]
     pub owner: OwnerArgs,
 }
@@ -207,9 +207,9 @@ pub struct If {
 /// What a condition is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ConditionalChange {
-    /// Give the key another value
+    /// Set the key to NEW
     Set,
-    /// Take it away
+    /// Delete the key
     Unset,
 }
 
@@ -221,7 +221,7 @@ pub struct Save {
     /// The file, or - [default: the standard output]
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
-    /// How much it must show
+    /// The read consistency level
     #[arg(long, value_enum, default_value_t = ConsistencyArg::Consistent)]
     pub level: ConsistencyArg,
 }
@@ -231,16 +231,16 @@ pub struct Save {
 pub struct Load {
     /// The file
     pub file: PathBuf,
-    /// Check the file, show what it would change, and change nothing
+    /// Verify the file and preview the changes without applying them
     #[arg(long)]
     pub check: bool,
-    /// Take away what is there now and not in the file
+    /// Also delete keys that are not in the file
     #[arg(long)]
     pub replace: bool,
-    /// Only what is below this directory
+    /// Restore only the keys in this directory
     #[arg(long, value_name = "DIR")]
     pub below: Option<String>,
-    /// Only what was written after this revision, as the file has it
+    /// Restore only the keys whose revision in the file is higher than this
     #[arg(long, value_name = "REVISION", value_parser = index, conflicts_with = "replace")]
     pub newer_than: Option<LogIndex>,
     /// Do not ask before values are overwritten or deleted
@@ -277,6 +277,10 @@ fn index(given: &str) -> Result<LogIndex, String> {
 fn token(given: &str) -> Result<Token, String> {
     given.parse().map(Token).map_err(|e| e.to_string())
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{ConditionalChange as Act, ConsistencyArg as Level, OwnerArgs as Owner, WatchArgs as Watch};
 
 #[cfg(test)]
 mod tests {

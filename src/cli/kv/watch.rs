@@ -40,12 +40,12 @@ pub async fn watch(client: &Client, out: &Out, verb: &WatchArgs) -> Result<(), F
     let mut after = verb.after.map(LogIndex);
     loop {
         match follow(client, out, &meant, &mut after).await {
-            Ok(()) => out.progress("(the watch has ended; going on)"),
+            Ok(()) => out.progress("(the watch was closed; reconnecting)"),
             Err(Lost::Behind) => {
-                out.warn("changes were missed; the keys as they are now follow");
+                out.warn("some changes were missed; listing the current keys");
                 after = Some(all(client, out, &meant).await?);
             }
-            Err(Lost::Broken(why)) => out.progress(&format!("({why}; going on)")),
+            Err(Lost::Broken(why)) => out.progress(&format!("({why}; reconnecting)")),
             Err(Lost::Refused(failed)) => return Err(failed),
         }
         sleep(PAUSE).await;
@@ -92,7 +92,7 @@ async fn next(lines: &mut Lines) -> Result<Option<String>, Lost> {
     match timeout(SILENT_MAX, lines.next()).await {
         Ok(Ok(line)) => Ok(line),
         Ok(Err(error)) => Err(Lost::Broken(error.to_string())),
-        Err(_elapsed) => Err(Lost::Broken(format!("the member has said nothing for {SILENT_MAX:?}"))),
+        Err(_elapsed) => Err(Lost::Broken(format!("the member has sent no data for {SILENT_MAX:?}"))),
     }
 }
 
@@ -109,7 +109,9 @@ fn refused(status: u16, body: String) -> Lost {
 
 fn heard(out: &Out, event: &Event) -> Result<Heard, Failed> {
     let odd = |e: serde_json::Error| {
-        Failed::outcome(format!("the agent's event cannot be read ({e}); is it another version of pkgctl?"))
+        Failed::outcome(format!(
+            "cannot parse the agent's event: {e}; check that the agent runs the same version of pkgctl"
+        ))
     };
     match event.name.as_str() {
         "put" => put(out, &serde_json::from_str(&event.data).map_err(odd)?)?,

@@ -40,7 +40,7 @@ pub async fn unset(client: &Client, out: &Out, verb: &Unset) -> Result<(), Faile
         return unset_range(client, out, range, &format!("below '{given}'"), &verb.owner).await;
     }
     if given.ends_with('/') {
-        let text = format!("'{given}' is a directory: add --below to take away everything below it");
+        let text = format!("'{given}' is a directory; add --below to delete all keys in it");
         return Err(Failed::usage(text));
     }
     let key = Key::new(given).map_err(|e| Failed::usage(e.to_string()))?;
@@ -84,12 +84,12 @@ pub async fn change_if(client: &Client, out: &Out, verb: &If) -> Result<(), Fail
         (ConditionalChange::Set, Some(new)) => Change::Put { key, value: new.clone().into() },
         (ConditionalChange::Unset, None) => Change::Delete { key },
         (ConditionalChange::Set, None) | (ConditionalChange::Unset, Some(_)) => {
-            return Err(Failed::usage("write `if KEY OP VALUE set NEW` or `if KEY OP VALUE unset`".to_owned()));
+            return Err(Failed::usage("expected `if KEY OP VALUE set NEW` or `if KEY OP VALUE unset`".to_owned()));
         }
     };
     let txn = Txn { when, then: vec![then], guard: guard(&verb.owner)?, ..Txn::default() };
     let done = carry_out(client, txn.into()).await?;
-    let result = judge(&done, || format!("it does not hold that '{}' {} '{}'", verb.key, verb.sign, verb.value));
+    let result = judge(&done, || format!("the condition '{}' {} '{}' is not met", verb.key, verb.sign, verb.value));
     if result.is_ok() {
         let word = if verb.act == ConditionalChange::Set { "set" } else { "unset" };
         out.progress(&format!("'{}' is {word} (revision {})", verb.key, done.revision));
@@ -101,11 +101,11 @@ pub async fn change_if(client: &Client, out: &Out, verb: &If) -> Result<(), Fail
 /// `pkgctl kv txn [-f FILE]`.
 pub async fn txn(client: &Client, out: &Out, verb: &TxnFile) -> Result<(), Failed> {
     let text = input(verb.file.as_deref(), TXN_LIMIT)?;
-    let bad = |why: String| Failed::usage(format!("the transaction is not usable: {why}; docs/guides/kv.md shows one"));
+    let bad = |why: String| Failed::usage(format!("invalid transaction: {why}; see docs/guides/kv.md for an example"));
     let given: KvTxn = serde_json::from_slice(&text).map_err(|e| bad(e.to_string()))?;
     check_size(&given.clone().read().map_err(bad)?).map_err(bad)?;
     let done = carry_out(client, given).await?;
-    let result = judge(&done, || "a condition does not hold".to_owned());
+    let result = judge(&done, || "a condition is not met".to_owned());
     let changes = count(done.changed.len(), "change", "changes");
     if result.is_ok() {
         out.value(&done);
@@ -130,7 +130,7 @@ pub async fn carry_out(client: &Client, mut txn: KvTxn) -> Result<KvOutcome, Fai
 /// Which exit a transaction has.
 fn judge(done: &KvOutcome, what: impl Fn() -> String) -> Result<(), Failed> {
     let Some(unmet) = &done.unmet else { return Ok(()) };
-    let changed = if done.changed.is_empty() { "nothing was changed" } else { "its `else` was carried out" };
+    let changed = if done.changed.is_empty() { "nothing was changed" } else { "the `else` branch was applied" };
     let key = &unmet.key;
     match &unmet.found {
         None if done.changed.is_empty() => Err(Failed::no_such_key(format!("'{key}' has no value; {changed}"))),
@@ -181,8 +181,8 @@ fn guard(owner: &OwnerArgs) -> Result<Option<Guard>, Failed> {
 /// The token in the environment of a package's program.
 fn own_token(given: Option<&str>) -> Result<Token, Failed> {
     let bad = |why: String| Failed::usage(format!("--package needs --token: PKG_TOKEN is {why}; nothing was changed"));
-    let given = given.ok_or_else(|| bad("not set, as it is for the package's programs".to_owned()))?;
-    given.parse().map(Token).map_err(|_| bad(format!("'{given}', and not a number")))
+    let given = given.ok_or_else(|| bad("not set (pkgctl sets it only for a package's programs)".to_owned()))?;
+    given.parse().map(Token).map_err(|_| bad(format!("'{given}', which is not a number")))
 }
 
 #[cfg(test)]
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_value_that_is_too_large_is_refused_with_limit_and_size_before_anything_is_sent() {
-        let limit = "at most 131072 (128 KiB) are taken; nothing was changed";
+        let limit = "the maximum is 131072 (128 KiB); nothing was changed";
         let file = tempfile::NamedTempFile::new().unwrap();
         let named = format!("@{}", file.path().display());
         file.as_file().set_len(VALUE_MAX_BYTES as u64).unwrap();
@@ -211,8 +211,8 @@ mod tests {
     fn a_token_that_is_not_there_or_none_is_told_apart() {
         assert_eq!(own_token(Some("7")).unwrap(), Token(7));
         let why = |given| own_token(given).unwrap_err().message;
-        assert!(why(None).contains("not set") && why(Some("zzz")).contains("'zzz', and not a number"));
-        assert!(why(Some("")).contains("'', and not a number"));
+        assert!(why(None).contains("not set") && why(Some("zzz")).contains("'zzz', which is not a number"));
+        assert!(why(Some("")).contains("'', which is not a number"));
     }
 
     #[test]

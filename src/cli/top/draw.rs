@@ -17,17 +17,17 @@ use crate::engine::forecast::Forecast;
 use crate::engine::view::StateWord;
 use crate::package::NodeName;
 
-const KEYS: &str = "Enter look  m move  r run  s stop  h halt  / filter  ? help  q leave";
-const HELP: &str = "Up Down PgUp PgDn   choose a package; Home End too
-Enter               look at it closely; there 1 to 9 move it to that node
-m                   move it to the next node of its list that can take it
-r                   run it, and try nodes again that have failed it
-s                   stop it on its owner; the standby takes over
-h                   stop it everywhere
-/                   list only what has these words: name, state, node
-Esc q               back, and leave
+const KEYS: &str = "Enter details  m move  r run  s stop  h halt  / filter  ? help  q quit";
+const HELP: &str = "Up Down PgUp PgDn   select a package (also Home, End)
+Enter               show details; then 1 to 9 move it to that node
+m                   move the package to the next eligible node
+r                   run the package, retrying nodes where it failed
+s                   stop the package on its owner; a standby takes over
+h                   halt the package on all nodes
+/                   filter by name, state or node
+Esc q               go back or quit
 
-Whatever you do is foreseen first, and done once you say y.";
+Every action shows a preview first; press y to confirm.";
 /// Most warnings, and most past incidents, that are shown.
 const WARNINGS_MAX: usize = 3;
 const PAST_MAX: usize = 5;
@@ -74,7 +74,7 @@ fn lines(all: &[Line]) -> u16 {
 fn headline(screen: &Screen) -> Paragraph<'_> {
     let name = screen.overview.cluster.as_ref().map_or("pkgctl", |cluster| &cluster.name);
     let (colour, sentence) = match (&screen.lost, screen.overview.headline.health) {
-        (Some(why), _) => (Color::Red, format!("no answer from {}: {why}", screen.overview.node)),
+        (Some(why), _) => (Color::Red, format!("no response from {}: {why}", screen.overview.node)),
         (None, Health::Well) => (Color::Green, screen.overview.headline.sentence.clone()),
         (None, Health::Weakened) => (Color::Yellow, screen.overview.headline.sentence.clone()),
         (None, Health::Down) => (Color::Red, screen.overview.headline.sentence.clone()),
@@ -160,9 +160,9 @@ fn reason(screen: &Screen) -> Line<'_> {
 
 fn foot(screen: &Screen) -> Line<'_> {
     match &screen.said {
-        _ if screen.types => Line::from(format!("only with: {}_", screen.filter)),
+        _ if screen.types => Line::from(format!("filter: {}_", screen.filter)),
         Some(said) => Line::styled(said.replace('\n', " "), bold()),
-        None if !screen.filter.is_empty() => Line::from(format!("only with: {}   (Esc shows all)", screen.filter)),
+        None if !screen.filter.is_empty() => Line::from(format!("filter: {}   (Esc to clear)", screen.filter)),
         None => Line::styled(KEYS, dim()),
     }
 }
@@ -181,28 +181,28 @@ fn question(forecast: &Result<Forecast, String>) -> Vec<Line<'static>> {
     let forecast = match forecast {
         Ok(forecast) => forecast,
         Err(why) => {
-            let why = Line::styled(format!("It cannot be done now: {why}"), coloured(Color::Red));
+            let why = Line::styled(format!("Not possible now: {why}"), coloured(Color::Red));
             return vec![why, Line::default(), Line::from("any key  back")];
         }
     };
     let mut text = Vec::new();
     if !forecast.majority {
-        text.push(Line::styled("No majority of voters would be left: everything stops.", coloured(Color::Red)));
+        text.push(Line::styled("The cluster would lose quorum and all packages would stop.", coloured(Color::Red)));
     }
     if forecast.packages.is_empty() {
-        text.push(Line::from("Every package stays as it is."));
+        text.push(Line::from("No packages are affected."));
     }
     for one in &forecast.packages {
         let way = match (&one.from, &one.to) {
-            (Some(from), Some(to)) => format!("goes from {from} to {to}"),
+            (Some(from), Some(to)) => format!("moves from {from} to {to}"),
             (None, Some(to)) => format!("starts on {to}"),
-            (Some(from), None) => format!("stops on {from}, and runs nowhere"),
-            (None, None) => "runs nowhere".to_owned(),
+            (Some(from), None) => format!("stops on {from} and does not start elsewhere"),
+            (None, None) => "does not run on any node".to_owned(),
         };
         text.push(Line::from(vec![Span::styled(one.package.to_string(), bold()), Span::from(format!(" {way}"))]));
         text.push(Line::styled(format!("  {}", one.why), dim()));
     }
-    text.extend([Line::default(), Line::styled("y  do it        any other key  leave it as it is", bold())]);
+    text.extend([Line::default(), Line::styled("y  confirm        any other key  cancel", bold())]);
     text
 }
 
@@ -218,12 +218,12 @@ fn package(Detail { view, past }: &Detail, now: WallMillis) -> Vec<Line<'static>
     text.push(Line::default());
     for (at, node) in view.nodes.iter().enumerate() {
         let is_owner = view.owner.as_ref() == Some(&node.name);
-        let why = if is_owner { "has it" } else { &node.why };
+        let why = if is_owner { "current owner" } else { &node.why };
         text.push(Line::from(format!("{} {:<16} {why}", at + 1, node.name.as_str())));
     }
     text.push(Line::default());
     for one in past.iter().rev().take(PAST_MAX) {
-        let away = one.away.map_or_else(|| one.outcome.word().to_owned(), |away| format!("away for {} ms", away.0));
+        let away = one.away.map_or_else(|| one.outcome.word().to_owned(), |away| format!("downtime {} ms", away.0));
         text.push(Line::from(format!(
             "  {:<9} {:>7} ago  {away}: {}",
             one.kind.word(),
@@ -231,7 +231,7 @@ fn package(Detail { view, past }: &Detail, now: WallMillis) -> Vec<Line<'static>
             one.why
         )));
     }
-    text.extend([Line::default(), Line::styled("1-9 move it there  m move  r run  s stop  h halt  Esc back", dim())]);
+    text.extend([Line::default(), Line::styled("1-9 move to node  m move  r run  s stop  h halt  Esc back", dim())]);
     text
 }
 
@@ -257,16 +257,16 @@ mod tests {
         let mut screen = Screen::new(overview(&names));
         let board = shown(&screen);
         for words in [
-            "test  Not served: b (failing over)",
+            "test  Unavailable: b (failing over)",
             "! voters down: n3",
             "n1 up, 1  n2* up, 1  n3 down, 1",
             "broken  failing over -",
-            "Enter look  m move",
+            "Enter details  m move",
         ] {
             assert!(board.contains(words), "'{words}' is not in\n{board}");
         }
         press(&mut screen, "?");
-        assert!(shown(&screen).contains("done once you say y"), "{}", shown(&screen));
+        assert!(shown(&screen).contains("press y to confirm"), "{}", shown(&screen));
         // The chosen one is in sight, wherever it stands.
         press(&mut screen, "q");
         for _ in 0..30 {

@@ -43,7 +43,7 @@ type Errand<'a> = LocalBoxFuture<'a, News>;
 /// Shows the cluster until it is left.
 pub async fn top(client: &Client, out: &Out) -> Result<(), Failed> {
     if out.is_json() || !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
-        let text = "`pkgctl top` needs a terminal; `pkgctl status` prints the same once, with --json for programs";
+        let text = "`pkgctl top` needs a terminal; use `pkgctl status` instead, with --json for scripts";
         return Err(Failed::usage(text.to_owned()));
     }
     let client = client.quiet();
@@ -53,7 +53,7 @@ pub async fn top(client: &Client, out: &Out) -> Result<(), Failed> {
     let mut terminal = ratatui::init();
     let ended = show(&client, first, now, &mut terminal).await;
     ratatui::restore();
-    ended.map_err(|e| Failed::outcome(format!("the terminal cannot be used: {e}")))
+    ended.map_err(|e| Failed::outcome(format!("cannot use the terminal: {e}")))
 }
 
 async fn show(
@@ -148,7 +148,7 @@ async fn foresee(client: &Client, act: Act) -> News {
 
 async fn perform(client: &Client, act: Act) -> News {
     let done = client.call::<_, serde_json::Value>("POST", &act.path(), &act.body()).await;
-    News::Said(done.map_or_else(|failed| failed.message, |_| format!("{}: asked", act.title())))
+    News::Said(done.map_or_else(|failed| failed.message, |_| format!("{}: requested", act.title())))
 }
 
 /// Time since then in few letters.

@@ -9,7 +9,7 @@ use crate::engine::command::{JOIN_TOKENS_MAX, NewNode};
 use crate::engine::lease::majority;
 use crate::engine::placement::{Barred, eligible, place};
 use crate::engine::state::{Cluster, Desired, Node, PackageEntry, REMOVED_MAX};
-use crate::engine::{FOUNDER, Level, NodeId, Nonce, Profile, Rejected, Reply, SessionId, State, WallMillis};
+use crate::engine::{FOUNDER, Level, NodeId, Nonce, Profile, Rejected, Reply, SessionId, State, WallMillis, wording};
 use crate::package::{NodeName, PackageName};
 
 /// Length of a SHA-256 digest in hex.
@@ -32,7 +32,7 @@ pub(super) fn create(step: &mut Step, cluster: &Cluster, node: &NewNode) -> Resu
 /// but how long a token works.
 pub(super) fn issue_token(step: &mut Step, digest: &str, expires: WallMillis) -> Result<Reply, Rejected> {
     if digest.len() != DIGEST_CHARS || !digest.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Err(Rejected::Invalid(format!("a token's digest is {DIGEST_CHARS} hexadecimal characters")));
+        return Err(Rejected::Invalid(format!("a join token digest must be {DIGEST_CHARS} hexadecimal characters")));
     }
     let wall = step.wall;
     let fresh = |until: &WallMillis| *until >= wall;
@@ -42,7 +42,7 @@ pub(super) fn issue_token(step: &mut Step, digest: &str, expires: WallMillis) ->
     }
     step.state.join_tokens.retain(|_, until| fresh(until));
     step.state.join_tokens.insert(digest.to_owned(), expires);
-    step.record(Line::new("token", "a join token was made; it works once, until it expires"));
+    step.record(Line::new("token", wording::token_created(step.state.level)));
     Ok(Reply::Done)
 }
 
@@ -128,7 +128,7 @@ pub(super) fn keep_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rejec
     if !step.state.leaving.remove(&id) {
         return Ok(Reply::Already);
     }
-    let why = format!("{name} (node {id}) stays: {} took its removal back", step.by);
+    let why = wording::removal_cancelled(step.state.level, name, id, step.by);
     step.record(Line::new("kept", why).node(Some(name.clone())));
     Ok(Reply::Node(id))
 }
@@ -143,7 +143,7 @@ fn others_take_what_it_owns(state: &State, id: NodeId, name: &NodeName) -> Resul
         let placement = place(state, entry, &Barred::default());
         let taken = placement.candidates.iter().any(|candidate| candidate.node != id);
         let why =
-            if placement.ruled_out.is_empty() { "no other is in its list".to_owned() } else { placement.reasons() };
+            if placement.ruled_out.is_empty() { "it lists no other node".to_owned() } else { placement.reasons() };
         (keeps(entry) && !taken).then(|| format!("no other node can take {package} ({why})"))
     };
     let stuck: Vec<String> = state.packages.iter().filter_map(stuck).collect();
@@ -159,7 +159,7 @@ pub(super) fn set_profile(step: &mut Step, profile: Profile) -> Result<Reply, Re
         return Ok(Reply::Already);
     }
     let (before, now) = (before.word(), profile.word());
-    step.record(Line::new("profile", format!("the profile is {now} from now on, it was {before}; {by} said so")));
+    step.record(Line::new("profile", wording::profile_changed(step.state.level, before, now, by)));
     Ok(Reply::Done)
 }
 
@@ -211,7 +211,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     let name = step.member(node)?;
     let votes = step.state.raft_voters.contains(&node) || step.state.lease_sets.values().any(|set| set.contains(&node));
     if votes || !step.state.is_idle(node) {
-        return Err(Rejected::Invalid(format!("{name} still has a vote or a package")));
+        return Err(Rejected::Invalid(format!("{name} is still a voter or owns a package")));
     }
     // Rule 21a: nothing is held under it, and nothing can be any more.
     let live = step.state.sessions.iter().filter(|(_, session)| session.node == node).map(|(id, _)| *id);
@@ -247,8 +247,8 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     step.state.fencing.remove(&node);
     step.state.fenced.remove(&node);
     step.state.rotation.confirmed.remove(&node);
-    keys::want(step, &format!("{name} was removed, and knows the one before"));
-    let why = format!("{name} (node {node}) is removed; it can come back as a new node only");
+    keys::want(step, &wording::key_exposed(step.state.level, &name));
+    let why = wording::node_removed(step.state.level, &name, node);
     step.record(Line::new("removed", why).node(Some(name)));
     Ok(Reply::Done)
 }
@@ -271,7 +271,7 @@ fn is_new(step: &Step, node: &NewNode) -> Result<(), Rejected> {
 fn addresses_differ(node: &NewNode) -> Result<(), Rejected> {
     for (at, address) in addresses(node).enumerate() {
         if addresses(node).skip(at + 1).any(|other| other == address) {
-            return Err(Rejected::Invalid(format!("node '{}' names the address {address} twice", node.name)));
+            return Err(Rejected::Invalid(format!("node '{}' lists the address {address} twice", node.name)));
         }
     }
     Ok(())

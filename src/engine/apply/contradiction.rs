@@ -1,4 +1,4 @@
-//! Wishes of packages that cannot all be: they are refused where they are written, each with the places that contradict.
+//! Constraints of packages that cannot all be: they are refused where they are written, each with the places that contradict.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,9 @@ pub(super) fn contradictions(state: &State, definition: &Package) -> Vec<String>
     let unknown = |name: &&PackageName| !state.packages.contains_key(*name);
     let missing = definition.wishes.bases().filter(unknown);
     let mut problems: Vec<String> = missing
-        .map(|base| format!("package '{}' needs '{base}', which is not defined; store that one first", definition.name))
+        .map(|base| {
+            format!("package '{}' depends on '{base}', which is not defined; define '{base}' first", definition.name)
+        })
         .collect();
     problems.extend(circle(state, definition));
     let together = together(state, definition);
@@ -39,9 +41,9 @@ fn circle(state: &State, definition: &Package) -> Option<String> {
     while let Some(way) = ways.pop() {
         for base in way.last()?.wishes.bases() {
             if *base == definition.name {
-                let needs = way.iter().skip(1).map(|package| format!("which needs '{}'", package.name));
-                let needs: Vec<String> = needs.chain([format!("which needs '{base}' again")]).collect();
-                return Some(format!("package '{base}' could never start: it is one {}", needs.join(", ")));
+                let needs = way.iter().skip(1).map(|package| format!("depends on '{}'", package.name));
+                let needs: Vec<String> = needs.chain([format!("depends on '{base}'")]).collect();
+                return Some(format!("dependency cycle: package '{base}' {}", needs.join(", which ")));
             }
             if let Some(next) = defined(state, definition, base).filter(|_| known.insert(base)) {
                 ways.push(way.iter().copied().chain([next]).collect());
@@ -78,7 +80,8 @@ fn apart(together: &[&Package]) -> Option<String> {
     };
     let (one, other) = together.iter().find_map(both)?;
     Some(format!(
-        "'{one}' stays apart from '{other}', and by 'with' both run on one node ({}); take one of the two wishes out",
+        "'{one}' must run apart from '{other}', but 'with' places both on the same node ({}); remove one of the two \
+         constraints",
         listed(together.iter().map(|package| &package.name))
     ))
 }
@@ -92,8 +95,12 @@ fn homeless(state: &State, together: &[&Package]) -> Option<String> {
     if nodes.is_empty() {
         let lists: Vec<String> =
             together.iter().map(|package| format!("'{}' has {}", package.name, listed(&package.nodes))).collect();
-        return (!others.is_empty())
-            .then(|| format!("{names} run on one node, and none is in all their lists: {}", lists.join("; ")));
+        return (!others.is_empty()).then(|| {
+            format!(
+                "{names} must run on the same node, but their node lists have no node in common: {}",
+                lists.join("; ")
+            )
+        });
     }
     let capacities: BTreeSet<&String> = together.iter().flat_map(|package| package.wishes.needs.keys()).collect();
     capacities.into_iter().find_map(|capacity| {
@@ -107,10 +114,10 @@ fn homeless(state: &State, together: &[&Package]) -> Option<String> {
             .iter()
             .map(|node| has(node).filter(|has| u64::from(*has) < needed).map(|has| format!("{node} has {has}")))
             .collect();
-        let need = if others.is_empty() { "needs" } else { "need, on one node," };
+        let need = if others.is_empty() { "needs" } else { "together need" };
         Some(format!(
-            "{names} {need} {capacity} = {needed}, and no node of the list has so much: {}; `pkgctl node set` says what a \
-             node has",
+            "{names} {need} {capacity} = {needed}, but no listed node has that capacity: {}; set node capacities \
+             with `pkgctl node set`",
             room?.join(", ")
         ))
     })

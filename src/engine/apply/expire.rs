@@ -7,7 +7,7 @@ use crate::engine::command::Takeover;
 use crate::engine::event::Timeline;
 use crate::engine::lease::majority;
 use crate::engine::state::{Eligibility, PackageEntry};
-use crate::engine::{Incarnation, NodeId, Rejected, Reply, SessionId, State};
+use crate::engine::{Incarnation, NodeId, Rejected, Reply, SessionId, State, wording};
 use crate::package::{NodeName, PackageName};
 
 /// Rule 12, checked here and nowhere before: the session is live, the agreements of current incarnations are a
@@ -23,10 +23,10 @@ pub(super) fn expire(
     let voters = majority::current(step.state, agreed, &step.rules);
     majority::of_every_set(step.state, &voters, &step.rules).map_err(|missing| match missing.set {
         Some(set) => Rejected::NoMajority { set, have: missing.have, needed: missing.needed },
-        None => Rejected::Invalid("there is no lease set yet, so no voter's agreement counts".to_owned()),
+        None => Rejected::Invalid("cannot expire a lease: the cluster has no lease voters yet".to_owned()),
     })?;
     let targets = check_moves(step, session, moves)?;
-    let why = format!("session {session} of its owner has ended and no other node could take it over yet");
+    let why = wording::owner_lost(step.state.level, step.state.name_of(node), session);
     let unowned = step.end_session(session, &why);
     let left: Vec<PackageName> =
         unowned.iter().filter(|package| moves.iter().all(|m| m.package != **package)).cloned().collect();
@@ -93,7 +93,7 @@ fn record_expiry(step: &mut Step, session: SessionId, node: NodeId, voters: &BTr
     let names: Vec<String> = voters.iter().filter_map(|v| step.name(*v)).map(|n| n.to_string()).collect();
     let name = step.name(node);
     let who = name.as_ref().map_or_else(|| format!("node {node}"), ToString::to_string);
-    let why = format!("{who} was silent; {} agreed that session {session} ends", names.join(", "));
+    let why = wording::lease_expired(step.state.level, who, names.join(", "), session);
     let mut line = Line::new("expired", why).node(name);
     line.timeline = Some(timeline);
     step.record(line);

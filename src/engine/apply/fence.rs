@@ -4,7 +4,7 @@
 use super::step::{Line, Step, clip};
 use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome};
 use crate::engine::state::Session;
-use crate::engine::{LogIndex, NodeId, Rejected, Reply, SessionId};
+use crate::engine::{LogIndex, NodeId, Rejected, Reply, SessionId, wording};
 use crate::package::{NodeName, PackageName};
 
 /// Stores or replaces a node's device. Whether its agent takes its options is the proposer's to know.
@@ -18,7 +18,7 @@ pub(super) fn set(step: &mut Step, node: &NodeName, device: &FenceDevice) -> Res
         return Ok(Reply::Already);
     }
     step.state.fence_devices.insert(id, device.clone());
-    let why = format!("{node} is fenced by {} ({}) from now on", device.agent, device.action.word());
+    let why = wording::fence_device_set(step.state.level, node, &device.agent, device.action.word());
     step.record(Line::new("fence_set", why).node(Some(node.clone())));
     Ok(Reply::Done)
 }
@@ -30,7 +30,9 @@ pub(super) fn delete(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected
         return Ok(Reply::Already);
     }
     step.state.fencing.remove(&id);
-    step.record(Line::new("fence_deleted", format!("{node} has no fence device any more")).node(Some(node.clone())));
+    step.record(
+        Line::new("fence_deleted", wording::fence_device_deleted(step.state.level, node)).node(Some(node.clone())),
+    );
     Ok(Reply::Done)
 }
 
@@ -48,7 +50,7 @@ pub(super) fn order(step: &mut Step, node: &NodeName, action: FenceAction, force
     }
     let fencing = step.state.fencing.entry(id).or_default();
     fencing.ordered = Some(action);
-    let why = format!("{} orders {node} to be fenced ({})", step.by, action.word());
+    let why = wording::fence_requested(step.state.level, step.by, node, action.word());
     step.record(Line::new("fence_ordered", why).node(Some(node.clone())));
     Ok(Reply::Done)
 }
@@ -57,7 +59,7 @@ pub(super) fn order(step: &mut Step, node: &NodeName, action: FenceAction, force
 pub(super) fn begin(step: &mut Step, node: NodeId, after: LogIndex, why: &str) -> Result<Reply, Rejected> {
     let name = step.fenced_name(node)?;
     if !step.state.to_be_fenced().contains(&node) {
-        return Err(Rejected::Invalid(format!("nothing waits until {name} is fenced")));
+        return Err(Rejected::Invalid(format!("no fencing of {name} is pending")));
     }
     if !step.state.fence_devices.contains_key(&node) {
         return Err(Rejected::NoFenceDevice { node: name });
@@ -65,7 +67,7 @@ pub(super) fn begin(step: &mut Step, node: NodeId, after: LogIndex, why: &str) -
     let (index, since) = (step.index, step.wall);
     let fencing = step.state.fencing.entry(node).or_default();
     if fencing.begun != after {
-        return Err(Rejected::Invalid(format!("another attempt to fence {name} has begun since")));
+        return Err(Rejected::Invalid(format!("a newer attempt to fence {name} has started")));
     }
     fencing.begun = index;
     fencing.under_way = true;
@@ -80,7 +82,8 @@ pub(super) fn end(step: &mut Step, node: NodeId, begun: LogIndex, outcome: &Fenc
     let name = step.fenced_name(node)?;
     let since = step.wall;
     let current = step.state.fencing.get_mut(&node).filter(|fencing| fencing.begun == begun && fencing.under_way);
-    let fencing = current.ok_or_else(|| Rejected::Invalid(format!("that attempt to fence {name} is over")))?;
+    let fencing =
+        current.ok_or_else(|| Rejected::Invalid(format!("that attempt to fence {name} has already finished")))?;
     match outcome {
         FenceOutcome::Failed { why } => {
             fencing.under_way = false;

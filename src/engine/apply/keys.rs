@@ -6,7 +6,7 @@ use super::step::{Line, Step, clip};
 use crate::engine::LogIndex;
 use crate::engine::keys::KeyStep;
 use crate::engine::state::DatagramKey;
-use crate::engine::{NodeId, Nonce, Rejected, Reply};
+use crate::engine::{NodeId, Nonce, Rejected, Reply, wording};
 
 /// A new key is wanted. One that is on its way may be known to whoever it is to keep out, so it does not count.
 pub(super) fn want(step: &mut Step, why: &str) {
@@ -15,9 +15,9 @@ pub(super) fn want(step: &mut Step, why: &str) {
 
 /// An operator wants a new key.
 pub(super) fn rotate(step: &mut Step) -> Result<Reply, Rejected> {
-    let why = format!("{} asked for it", step.by);
+    let why = wording::requested_by(step.state.level, step.by);
     want(step, &why);
-    step.record(Line::new("key", format!("the key of the datagrams is to be replaced: {why}")));
+    step.record(Line::new("key", wording::key_rotation_pending(step.state.level, why)));
     Ok(Reply::Done)
 }
 
@@ -32,7 +32,7 @@ pub(super) fn add(step: &mut Step, id: u32, key: &DatagramKey) -> Result<Reply, 
     });
     step.state.rotation.coming = Some(id);
     step.state.rotation.wanted = None;
-    let text = format!("datagram key {id} is there, and used once every keeper accepts it: {why}");
+    let text = wording::key_added(step.state.level, id, why);
     step.record(Line::new("key", text));
     Ok(Reply::Done)
 }
@@ -46,7 +46,7 @@ pub(super) fn take_up(step: &mut Step, id: u32) -> Result<Reply, Rejected> {
     everybody_has_it(step)?;
     change(step, |_| {});
     step.state.rotation.coming = None;
-    step.record(Line::new("key", format!("datagram key {id} is used from here on: whoever is there accepts it")));
+    step.record(Line::new("key", wording::key_activated(step.state.level, id)));
     Ok(Reply::Done)
 }
 
@@ -58,7 +58,7 @@ pub(super) fn drop_others(step: &mut Step, keep: u32) -> Result<Reply, Rejected>
     }
     everybody_has_it(step)?;
     change(step, |keys| keys.retain(|id, _| *id == keep));
-    let text = format!("datagram key {keep} is the only one from here on: nobody seals with an older one any more");
+    let text = wording::old_keys_dropped(step.state.level, keep);
     step.record(Line::new("key", text));
     Ok(Reply::Done)
 }
@@ -68,7 +68,9 @@ pub(super) fn have(step: &mut Step, node: NodeId, life: Nonce, at: LogIndex) -> 
     step.member(node)?;
     let changed = step.state.rotation.changed;
     if at != changed {
-        return Err(Rejected::Invalid(format!("the datagram keys are those of entry {changed}, not of entry {at}")));
+        return Err(Rejected::Invalid(format!(
+            "stale confirmation: the datagram keys last changed at log index {changed}, not {at}"
+        )));
     }
     let before = step.state.rotation.confirmed.insert(node, life);
     Ok(if before == Some(life) { Reply::Already } else { Reply::Done })
@@ -88,15 +90,18 @@ fn everybody_has_it(step: &Step) -> Result<(), Rejected> {
         return Ok(());
     }
     let names: Vec<String> = waited.iter().map(|node| step.state.name_of(*node)).collect();
-    Err(Rejected::Invalid(format!("the keepers of {} do not go by the present datagram keys yet", names.join(", "))))
+    Err(Rejected::Invalid(format!(
+        "the keepers of {} have not confirmed the current datagram keys yet",
+        names.join(", ")
+    )))
 }
 
 fn not_due(id: u32, due: Option<&KeyStep>) -> Rejected {
     let due = match due {
-        None => "nothing is due".to_owned(),
+        None => "no rotation is pending".to_owned(),
         Some(KeyStep::Add { id, .. }) => format!("key {id} is to be added"),
         Some(KeyStep::Use { id }) => format!("key {id} is to be used"),
         Some(KeyStep::Drop { keep }) => format!("all but key {keep} are to be dropped"),
     };
-    Rejected::Invalid(format!("that is not the next step for datagram key {id}: {due}"))
+    Rejected::Invalid(format!("rotation step for datagram key {id} is out of order: {due}"))
 }

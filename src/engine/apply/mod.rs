@@ -2,6 +2,7 @@
 //!
 //! Every command checks its preconditions here, at its own place in the log, and changes nothing unless all of them
 //! hold. No clock, chance or host is read: times are what the proposer stamped, and never decide safety.
+//! Text that is composed here and stored is frozen for released levels: see `engine::wording`.
 //!
 //! - `step`: one entry being applied: its stamps, its facts for the keepers, its lines in the ledger.
 //! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: wishes that cannot all be. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 
 use super::contradiction::without_room;
 use super::step::{Line, Step, clip};
-use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces, contested_sentence};
+use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::maintenance::Directive;
 use crate::engine::state::Watchdog;
-use crate::engine::{NodeId, Rejected, Reply, WallMillis};
-use crate::package::wishes::{CAPACITY_RULE, is_capacity};
+use crate::engine::{NodeId, Rejected, Reply, WallMillis, wording};
+use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{NodeName, Package, addresses};
 
 /// A node's watchdog is as its keeper says; only news is kept in the ledger.
@@ -20,7 +20,7 @@ pub(super) fn say_watchdog(step: &mut Step, node: NodeId, said: Option<&Watchdog
         return Ok(Reply::Already);
     }
     let why = match &said {
-        Some(watchdog) => format!("{name} {}", watchdog.sentence()),
+        Some(watchdog) => format!("{name} {}", watchdog.sentence_at(step.state.level)),
         None => format!("{name} has no watchdog configured any more"),
     };
     match said {
@@ -72,7 +72,8 @@ pub(super) fn say_contested(step: &mut Step, node: NodeId, said: &ContestedAddre
         let has = |package: &Package| addresses(package).any(|(_, held)| held == *address);
         let package = step.state.packages.values().map(|entry| &entry.definition).find(|package| has(package));
         let package = package.map(|package| package.name.clone());
-        let mut line = Line::new("contested", contested_sentence(*address, by, &name)).node(Some(name.clone()));
+        let why = wording::address_conflict(step.state.level, address, by, &name);
+        let mut line = Line::new("contested", why).node(Some(name.clone()));
         line.package = package;
         step.record(line);
     }
@@ -91,7 +92,7 @@ pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>)
     if before.is_some_and(|before| before.until == until) {
         return Ok(Reply::Already);
     }
-    let why = format!("{node} is drained: what it has moves away, and it is given nothing");
+    let why = wording::node_drained(step.state.level, node);
     step.state.drained.insert(id, drained);
     step.record(Line::new("drained", why).node(Some(node.clone())));
     Ok(Reply::Done)
@@ -104,7 +105,7 @@ pub(super) fn undrain(step: &mut Step, node: &NodeName) -> Result<Reply, Rejecte
         return Ok(Reply::Already);
     }
     step.state.well_since.insert(id, step.wall);
-    step.record(Line::new("undrained", format!("{node} is given packages again")).node(Some(node.clone())));
+    step.record(Line::new("undrained", wording::node_undrained(step.state.level, node)).node(Some(node.clone())));
     Ok(Reply::Done)
 }
 
@@ -116,7 +117,7 @@ pub(super) fn set_capacities(
 ) -> Result<Reply, Rejected> {
     let id = step.named(node)?;
     if let Some(bad) = capacities.keys().find(|name| !is_capacity(name)) {
-        return Err(Rejected::Invalid(format!("'{}' is no name for a capacity: {CAPACITY_RULE}", clip(bad))));
+        return Err(Rejected::Invalid(format!("'{}' is not a valid capacity name: {CAPACITY_RULE}", clip(bad))));
     }
     let before = step.state.capacities.get(&id).cloned().unwrap_or_default();
     let mut after = before.clone();
@@ -127,7 +128,7 @@ pub(super) fn set_capacities(
         };
     }
     if after.len() > CAPACITIES_MAX {
-        return Err(Rejected::Invalid(format!("a node has at most {CAPACITIES_MAX} capacities")));
+        return Err(Rejected::Invalid(format!("a node can have at most {CAPACITIES_MAX} capacities")));
     }
     if after == before {
         return Ok(Reply::Already);
@@ -138,7 +139,9 @@ pub(super) fn set_capacities(
     keep_capacities(step, id, after);
     if let Some((_, why)) = without_room(step.state, node).into_iter().find(|(name, _)| !homeless.contains_key(name)) {
         keep_capacities(step, id, before);
-        return Err(Rejected::Invalid(format!("{why}. {node} has what it had; change the package's file first")));
+        return Err(Rejected::Invalid(format!(
+            "{why}. The capacities of {node} are unchanged; update the package file first"
+        )));
     }
     step.record(Line::new("capacities", format!("{node} has {has}")).node(Some(node.clone())));
     Ok(Reply::Done)

@@ -3,14 +3,16 @@
 use super::step::{Line, Step};
 use crate::engine::command::PACKAGES_MAX;
 use crate::engine::operator::{ClientName, Grant, OPERATORS_MAX, Operator, Role};
-use crate::engine::{Rejected, Reply};
+use crate::engine::{Rejected, Reply, wording};
 use crate::package::PackageName;
 
 /// Lets an operator in, before its certificate is signed. A revoked name is not given again: a certificate says a name
 /// and no more, so an old one would open the door with the new one.
 pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -> Result<Reply, Rejected> {
     if grant.is_some_and(|grant| grant.packages.len() > PACKAGES_MAX) {
-        return Err(Rejected::Invalid(format!("an operator has {PACKAGES_MAX} packages at most; name none for all")));
+        return Err(Rejected::Invalid(format!(
+            "an operator can be limited to at most {PACKAGES_MAX} packages; omit the list to allow all packages"
+        )));
     }
     match step.state.operators.get(name) {
         Some(Operator { revoked: None, grant: now, .. }) => {
@@ -23,8 +25,9 @@ pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -
         None => {}
     }
     if step.state.operators.len() >= OPERATORS_MAX {
-        let why =
-            format!("{OPERATORS_MAX} operators had a certificate, revoked ones included; no more names are taken");
+        let why = format!(
+            "cannot add an operator: the limit of {OPERATORS_MAX} names, including revoked ones, has been reached"
+        );
         return Err(Rejected::Invalid(why));
     }
     let (grant, by) = (grant.cloned().unwrap_or_default(), &step.by);
@@ -37,8 +40,7 @@ pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -
 
 /// What it may do is asked at every request, so that certificates from before change with it.
 fn change(step: &mut Step, name: &ClientName, grant: Grant) -> Reply {
-    let line =
-        Line::new("operator", format!("operator {name} is {} from now on; {} said so", in_words(&grant), step.by));
+    let line = Line::new("operator", wording::role_changed(step.state.level, name, in_words(&grant), step.by));
     if let Some(operator) = step.state.operators.get_mut(name) {
         operator.grant = grant;
     }
@@ -63,6 +65,6 @@ pub(super) fn revoke(step: &mut Step, name: &ClientName) -> Result<Reply, Reject
         return Ok(Reply::Already);
     }
     operator.revoked = Some(wall);
-    step.record(Line::new("revoked", format!("the certificates of operator {name} are void; {} said so", step.by)));
+    step.record(Line::new("revoked", wording::operator_revoked(step.state.level, name, step.by)));
     Ok(Reply::Done)
 }

@@ -7,7 +7,7 @@ use crate::engine::event::{ResourceStep, forced_stop};
 use crate::engine::reason::Reason;
 use crate::engine::retry::Failures;
 use crate::engine::state::{Eligibility, Ownership, Phase, PhaseReport, ResourceReport, Switchover};
-use crate::engine::{Level, NodeId, Rejected, Reply, SessionId, Token};
+use crate::engine::{Level, NodeId, Rejected, Reply, SessionId, Token, wording};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// A planned switchover: the owner sees `moving_to`, stops, and its release hands the package over.
@@ -25,7 +25,7 @@ pub(super) fn switch(
     }
     let name = step.may_own(package, to)?;
     if live_session_of(step, to).is_none() {
-        let why = "its keeper is not up (it has no live session)".to_owned();
+        let why = "its keeper is not up".to_owned();
         return Err(Rejected::NotEligible { package: package.clone(), node: name, why });
     }
     if let Some(owner) = &mut step.package_mut(package)?.owner {
@@ -111,7 +111,7 @@ fn end_ownership(
         ReleaseOutcome::Stopped if was_forced && step.state.level >= Level::THIRD => {
             Line::new("released", format!("{holder} has stopped it by force"))
         }
-        ReleaseOutcome::Stopped => Line::new("released", format!("{holder} has stopped it in good order")),
+        ReleaseOutcome::Stopped => Line::new("released", wording::stopped_gracefully(step.state.level, holder)),
         ReleaseOutcome::Failed { reason } => Line::new("failed", format!("failed on {holder}: {reason}")),
     };
     let cause = step.cause(&line.why.to_string());
@@ -141,7 +141,7 @@ fn end_ownership(
         && !entry.eligibility.values().any(|eligibility| *eligibility == Eligibility::Eligible);
     step.record(line.steps(steps).package(package).node(Some(holder.clone())));
     if is_last {
-        let why = "every node that may have it has failed it; it is tried again and again";
+        let why = wording::failed_everywhere(step.state.level);
         step.record(Line::new("failed_everywhere", why).package(package));
     }
     Ok(())

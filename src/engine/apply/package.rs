@@ -6,7 +6,7 @@ use super::contradiction::contradictions;
 use super::step::{Line, Step, listed};
 use crate::engine::command::{PACKAGES_MAX, StopScope};
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
-use crate::engine::{LogIndex, NodeId, Rejected, Reply, Token};
+use crate::engine::{LogIndex, NodeId, Rejected, Reply, Token, wording};
 use crate::package::{NodeName, On, Package, PackageName, addresses, conflicts};
 
 /// Stores a new definition, halted, or replaces one at a given revision.
@@ -125,7 +125,7 @@ fn check_nodes(step: &Step, definition: &Package, problems: &mut Vec<String>) {
     let witnesses = step.state.nodes.values().filter(|node| node.witness && definition.nodes.contains(&node.name));
     for witness in witnesses {
         problems.push(format!(
-            "package '{name}' lists {}, a witness, which only votes: take it out of `nodes`",
+            "package '{name}' lists {}, a witness, which cannot run packages; remove it from `nodes`",
             witness.name
         ));
     }
@@ -135,8 +135,9 @@ fn check_nodes(step: &Step, definition: &Package, problems: &mut Vec<String>) {
     }
     let owner = step.state.packages.get(name).and_then(|entry| entry.owner.as_ref());
     if let Some(owner) = owner.and_then(|o| step.name(o.node)).filter(|owner| !listed.contains(owner)) {
-        problems
-            .push(format!("{owner} owns package '{name}' and is not in the new node list; `pkgctl move {name}` first"));
+        problems.push(format!(
+            "{owner} owns package '{name}' and is not in the new node list; run `pkgctl move {name}` first"
+        ));
     }
 }
 
@@ -159,8 +160,8 @@ fn check_addresses(step: &Step, definition: &Package, problems: &mut Vec<String>
         }
         if let Some(node) = step.state.node_at(address) {
             problems.push(format!(
-                "{address} of resource '{resource}' is the address of node {} itself; a floating address is one that \
-                 no machine has",
+                "{address} of resource '{resource}' is the address of node {} itself; choose a floating address that \
+                 is not assigned to any machine",
                 node.name
             ));
         }
@@ -185,7 +186,8 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     }
     if let Some(other) = entry.needed_by.first() {
         return Err(Rejected::Invalid(format!(
-            "'{other}' needs package '{package}' to run; nothing was changed: take it out of its file, or delete '{other}' first"
+            "cannot delete package '{package}': '{other}' depends on it; remove the dependency or delete '{other}' \
+             first"
         )));
     }
     super::fence::check_waits_for_nobody(step, package)?;
@@ -196,7 +198,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     });
     step.state.was_unenforced.remove(package);
     step.state.containment.remove(package);
-    step.record(Line::new("deleted", "its definition is forgotten").package(package));
+    step.record(Line::new("deleted", wording::package_deleted(step.state.level)).package(package));
     Ok(Reply::Done)
 }
 
@@ -208,8 +210,8 @@ pub(super) fn run(step: &mut Step, package: &PackageName, node: Option<&NodeName
     check_maintenance(step, package)?;
     let nodes = listed(&step.package(package)?.definition.nodes);
     let why = match node {
-        Some(node) => format!("should run; {node} may own it"),
-        None => format!("should run; every node of its list may own it: {nodes}"),
+        Some(node) => wording::run_on_node(step.state.level, node),
+        None => wording::run_anywhere(step.state.level, nodes),
     };
     let cause = step.cause(&why);
     let entry = step.package_mut(package)?;
@@ -281,7 +283,7 @@ fn withdraw(step: &mut Step, package: &PackageName, node: &NodeName) -> Result<R
     if let Some(owner) = &mut entry.owner {
         owner.moving_to.take_if(|m| Some(m.to) == id);
     }
-    let why = format!("stopped on {node} by {}; {node} stays out until `run`", step.by);
+    let why = wording::stopped_on_node(step.state.level, node, step.by);
     step.record(Line::new("stopped", why).package(package).node(Some(node.clone())));
     Ok(Reply::Done)
 }
@@ -289,7 +291,7 @@ fn withdraw(step: &mut Step, package: &PackageName, node: &NodeName) -> Result<R
 /// A failed node may be tried again.
 pub(super) fn clear_failure(step: &mut Step, package: &PackageName, node: &NodeName) -> Result<Reply, Rejected> {
     check_listed(step, package, node)?;
-    let why = format!("its failure on {node} is cleared; {node} may be tried again");
+    let why = wording::failure_cleared(step.state.level, node);
     let cause = step.cause(&why);
     let entry = step.package_mut(package)?;
     match entry.eligibility.get(node) {

@@ -4,7 +4,7 @@ use super::step::{Line, Step};
 use crate::engine::command::{TTL_MAX, TTL_MIN};
 use crate::engine::lease::Fact;
 use crate::engine::state::{Ending, Session, VoterLife};
-use crate::engine::{Incarnation, Level, LogIndex, NodeId, Nonce, Rejected, Reply, SessionId};
+use crate::engine::{Incarnation, Level, LogIndex, NodeId, Nonce, Rejected, Reply, SessionId, wording};
 use crate::package::Millis;
 
 /// A voter's keeper began a new life, or forgets its fences. Every entry gives a new incarnation, so that agreements
@@ -14,9 +14,7 @@ pub(super) fn voter_up(step: &mut Step, voter: NodeId, nonce: Nonce) -> Result<R
     let incarnation = Incarnation::from(step.index);
     let before = step.state.voter_lives.insert(voter, VoterLife { nonce, incarnation });
     let why = match before {
-        Some(life) if life.nonce == nonce => {
-            format!("the keeper of {name} forgets which expiries it agreed to; they were abandoned")
-        }
+        Some(life) if life.nonce == nonce => wording::expiry_votes_discarded(step.state.level, &name),
         Some(_) | None => format!("the keeper of {name} is up and counts as voter"),
     };
     step.record(Line::new("voter_up", why).node(Some(name)));
@@ -40,7 +38,9 @@ pub(super) fn register(
         return Err(Rejected::NodeLeaving { name });
     }
     if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
-        return Err(Rejected::Invalid(format!("a lease time of {ttl} is not within {TTL_MIN} to {TTL_MAX}")));
+        return Err(Rejected::Invalid(format!(
+            "the lease duration must be between {TTL_MIN} and {TTL_MAX}, not {ttl}"
+        )));
     }
     let mut of_node = step.state.sessions.iter().filter(|(_, s)| s.node == node);
     let live = of_node.next().map(|(id, s)| (*id, *s));
@@ -55,7 +55,7 @@ pub(super) fn register(
         supersede(step, old, session, node);
     }
     // Registered by a keeper that has made sure of it, whether or not there was a session to supersede (rules 4 and 5).
-    let clean = format!("the keeper of {name} has come back, and nothing of its sessions before is left there");
+    let clean = wording::keeper_returned(step.state.level, &name);
     super::fence::end_waits(step, node, session, &clean);
     step.state.down.remove(&node);
     step.state.sessions.insert(session, Session { node, nonce, ttl });
@@ -63,7 +63,7 @@ pub(super) fn register(
         step.state.well_since.insert(node, step.wall);
     }
     step.fact(Fact::Registered { session, node, nonce, ttl });
-    let why = format!("the keeper of {name} has session {session} with leases of {ttl}");
+    let why = wording::keeper_registered(step.state.level, &name, session, ttl);
     step.record(Line::new("session", why).node(Some(name)));
     Ok(Reply::Session(session))
 }
@@ -73,10 +73,12 @@ pub(super) fn register(
 pub(super) fn retime(step: &mut Step, session: SessionId, ttl: Millis, after: LogIndex) -> Result<Reply, Rejected> {
     let node = step.live(session)?;
     if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
-        return Err(Rejected::Invalid(format!("a lease time of {ttl} is not within {TTL_MIN} to {TTL_MAX}")));
+        return Err(Rejected::Invalid(format!(
+            "the lease duration must be between {TTL_MIN} and {TTL_MAX}, not {ttl}"
+        )));
     }
     if step.state.timed(session) != after {
-        return Err(Rejected::Invalid(format!("session {session} has been given another lease time meanwhile")));
+        return Err(Rejected::Invalid(format!("the lease duration was changed concurrently (session {session})")));
     }
     let nonce = {
         let Some(live) = step.state.sessions.get_mut(&session) else {
@@ -89,14 +91,14 @@ pub(super) fn retime(step: &mut Step, session: SessionId, ttl: Millis, after: Lo
     step.fact(Fact::Registered { session, node, nonce, ttl });
     let name = step.name(node);
     let of = name.as_ref().map(ToString::to_string).unwrap_or_default();
-    step.record(Line::new("session", format!("the leases of {of} are {ttl} long from now on")).node(name));
+    step.record(Line::new("session", wording::lease_duration_changed(step.state.level, of, ttl)).node(name));
     Ok(Reply::Done)
 }
 
 /// Rule 5: the keeper has made sure that nothing of its node's old session is left, so no agreements are needed.
 fn supersede(step: &mut Step, old: SessionId, new: SessionId, node: NodeId) {
     let name = step.name(node);
-    let why = format!("session {old} is superseded by {new} of the same node; nothing of it is left there");
+    let why = wording::lease_replaced(step.state.level, step.state.name_of(node), old, new);
     let owned = step.end_session(old, &why);
     step.record(Line::new("expired", why.clone()).node(name.clone()));
     for package in &owned {
@@ -123,11 +125,11 @@ pub(super) fn say_ending(step: &mut Step, session: SessionId, stops: Option<bool
     let why = match stops {
         Some(stops) => {
             step.state.ending.insert(session, Ending { since: step.wall, stops });
-            format!("{name} is about to end: what it has moves away, and it is given nothing")
+            wording::shutting_down(step.state.level, &name)
         }
         None => {
             step.state.ending.remove(&session);
-            format!("{name} was about to end and is still there: it takes part again")
+            wording::shutdown_cancelled(step.state.level, &name)
         }
     };
     step.record(Line::new("ending", why).node(Some(name)));

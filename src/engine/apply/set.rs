@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::step::{Line, Step};
 use crate::engine::command::LEASE_SET_MAX;
 use crate::engine::lease::Fact;
-use crate::engine::{NodeId, Rejected, Reply, SetId};
+use crate::engine::{NodeId, Rejected, Reply, SetId, wording};
 
 /// A new lease set: of Raft's voters (rule 14: adding goes Raft first), each of which has been up, beside at most one
 /// other (rule 15).
@@ -28,7 +28,7 @@ pub(super) fn add(step: &mut Step, members: &BTreeSet<NodeId>, after: Option<Set
     let set = SetId::from(step.index);
     step.state.lease_sets.insert(set, members.clone());
     step.fact(Fact::SetAdded { set, members: members.clone() });
-    let why = format!("leases are now promised by {}; they follow Raft's voters", names(step, members));
+    let why = wording::lease_voters_added(step.state.level, names(step, members));
     step.record(Line::new("lease_set", why));
     Ok(Reply::Set(set))
 }
@@ -41,10 +41,12 @@ fn check_members(step: &Step, members: &BTreeSet<NodeId>) -> Result<(), Rejected
     for member in members {
         let name = step.member(*member)?;
         if !step.state.raft_voters.contains(member) {
-            return Err(Rejected::Invalid(format!("{name} is no Raft voter yet; a lease set follows Raft's voters")));
+            return Err(Rejected::Invalid(format!("{name} cannot grant leases: it is not a Raft voter yet")));
         }
         if !step.state.voter_lives.contains_key(member) {
-            return Err(Rejected::Invalid(format!("the keeper of {name} has never been up as voter")));
+            return Err(Rejected::Invalid(format!(
+                "{name} cannot grant leases: its keeper has never been up as a voter"
+            )));
         }
     }
     Ok(())
@@ -58,7 +60,7 @@ pub(super) fn retire(step: &mut Step, set: SetId) -> Result<Reply, Rejected> {
     }
     let Some(members) = step.state.lease_sets.remove(&set) else { return Ok(Reply::Already) };
     step.fact(Fact::SetRetired { set });
-    let why = format!("the lease set of {} is retired; a majority of it knows the newer one", names(step, &members));
+    let why = wording::lease_voters_retired(step.state.level, names(step, &members));
     step.record(Line::new("lease_set", why));
     Ok(Reply::Done)
 }

@@ -3,14 +3,14 @@
 use super::step::{Line, Step, clip};
 use crate::engine::fence::FenceAction;
 use crate::engine::standalone::{Confirmation, Standalone};
-use crate::engine::{NodeId, Rejected, Reply};
+use crate::engine::{NodeId, Rejected, Reply, wording};
 use crate::package::NodeName;
 
 /// An operator answers for former members of that name being off. Returns whether there were any.
 pub(super) fn confirm(step: &mut Step, name: &NodeName) -> bool {
     let found = step.state.standalone.iter().flat_map(Standalone::unconfirmed);
     let found: Vec<NodeId> = found.filter(|(_, former)| former.name == *name).map(|(id, _)| id).collect();
-    let why = format!("{} has confirmed that {name} is off and acts no more under the old cluster", step.by);
+    let why = wording::former_confirmed(step.state.level, step.by, name);
     for id in &found {
         say_off(step, *id, &why);
     }
@@ -41,7 +41,7 @@ fn say_off(step: &mut Step, node: NodeId, how: &str) {
 
 /// An operator answers for there being nobody else.
 pub(super) fn confirm_unlisted(step: &mut Step) -> Result<Reply, Rejected> {
-    let how = format!("{} has confirmed that no other machine acts under the old cluster", step.by);
+    let how = wording::unlisted_confirmed(step.state.level, step.by);
     let word = Confirmation { at: step.wall, how: clip(&how) };
     let standalone = step.state.standalone.as_mut().ok_or(Rejected::NotAlone)?;
     if standalone.unlisted.is_some() {
@@ -57,7 +57,8 @@ pub(super) fn check_order(step: &Step, node: NodeId, action: FenceAction) -> Res
     let former = step.state.standalone.as_ref().is_some_and(|standalone| standalone.formers.contains_key(&node));
     match action {
         FenceAction::Reboot if former && !step.state.nodes.contains_key(&node) => Err(Rejected::Invalid(
-            "a node of the old cluster would come back with its old store; switch it off instead".to_owned(),
+            "cannot reboot a node of the old cluster: it would restart with its old state; power it off instead"
+                .to_owned(),
         )),
         FenceAction::Reboot | FenceAction::Off => Ok(()),
     }
@@ -78,7 +79,7 @@ pub(super) fn end_standalone(step: &mut Step) -> Result<Reply, Rejected> {
     if let Some(why) = standalone.wait() {
         return Err(Rejected::FormersLeft { why });
     }
-    let why = format!("{} says that cluster {} is gone for good; this one is whole", step.by, standalone.from);
+    let why = wording::standalone_ended(step.state.level, step.by, standalone.from);
     step.state.standalone = None;
     let nodes = &step.state.nodes;
     step.state.fence_devices.retain(|node, _| nodes.contains_key(node));

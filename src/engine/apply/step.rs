@@ -12,7 +12,7 @@ use crate::engine::lease::{Fact, Rules};
 use crate::engine::placement::{eligible, stays};
 use crate::engine::reason::Reason;
 use crate::engine::state::{Cause, Desired, Ownership, PackageEntry};
-use crate::engine::{Applied, LogIndex, NodeId, Rejected, Reply, SessionId, State, Token, WallMillis};
+use crate::engine::{Applied, LogIndex, NodeId, Rejected, Reply, SessionId, State, Token, WallMillis, wording};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// An entry at its place in the log.
@@ -149,7 +149,7 @@ impl<'a> Step<'a> {
             Desired::Halted => return Err(refuse("the package is halted".to_owned())),
         }
         if let Some(node) = self.state.maintenance.nodes.get(&node) {
-            return Err(refuse(format!("it is in maintenance by {}", node.word.by)));
+            return Err(refuse(format!("it was put in maintenance by {}", node.word.by)));
         }
         eligible(entry, &name).and_then(|()| stays(self.state, node)).map_err(|why| refuse(format!("it {why}")))?;
         Ok(name)
@@ -175,8 +175,7 @@ impl<'a> Step<'a> {
         };
         let for_good: Vec<&PackageName> = lost.iter().filter(|name| !waits(name)).collect();
         for name in for_good {
-            let cause = self
-                .cause(&format!("its node was lost, and it does not start by itself; `pkgctl run {name}` starts it"));
+            let cause = self.cause(&wording::autostart_disabled(self.state.level, name));
             let Some(entry) = self.state.packages.get_mut(name) else { continue };
             let is_left_alone = self.state.maintenance.of(name).is_some();
             if !entry.definition.wishes.autostart && entry.desired == Desired::Running && !is_left_alone {

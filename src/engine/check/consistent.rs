@@ -36,7 +36,7 @@ fn lease_sets(state: &State) -> Check {
         must(!members.is_empty(), || format!("lease set {set} is empty"))?;
         must(set.0 <= state.applied.0, || format!("lease set {set} comes from beyond the log"))?;
         for member in members {
-            must(state.nodes.contains_key(member), || format!("lease set {set} has the stranger {member}"))?;
+            must(state.nodes.contains_key(member), || format!("lease set {set} contains unknown node {member}"))?;
         }
     }
     Ok(())
@@ -47,12 +47,12 @@ fn sessions(state: &State) -> Check {
     let mut nodes = BTreeSet::new();
     for (id, session) in &state.sessions {
         must(id.0 <= state.applied.0, || format!("session {id} comes from beyond the log"))?;
-        must(state.nodes.contains_key(&session.node), || format!("session {id} is of a stranger"))?;
+        must(state.nodes.contains_key(&session.node), || format!("session {id} belongs to an unknown node"))?;
         must(nodes.insert(session.node), || format!("node {} has two live sessions", session.node))?;
     }
     for node in state.down.keys() {
         let without = state.nodes.contains_key(node) && !nodes.contains(node);
-        must(without, || format!("node {node} is down, and is a stranger or has a live session"))?;
+        must(without, || format!("node {node} is marked down, but is unknown or has a live session"))?;
     }
     Ok(())
 }
@@ -60,7 +60,7 @@ fn sessions(state: &State) -> Check {
 fn voters(state: &State) -> Check {
     let known = |node: &NodeId| state.nodes.contains_key(node);
     for (voter, life) in &state.voter_lives {
-        must(known(voter), || format!("the stranger {voter} is up as voter"))?;
+        must(known(voter), || format!("unknown node {voter} is up as a voter"))?;
         let within = life.incarnation.0 <= state.applied.0;
         must(within, || format!("the incarnation of {voter} comes from beyond the log"))?;
     }
@@ -72,7 +72,7 @@ fn package(state: &State, name: &PackageName, entry: &PackageEntry) -> Check {
     must(entry.last_token.0 <= state.applied.0, || format!("'{name}' has a token from beyond the log"))?;
     let listed: BTreeSet<_> = entry.definition.nodes.iter().collect();
     let judged: BTreeSet<_> = entry.eligibility.keys().collect();
-    must(listed == judged, || format!("'{name}' judges other nodes than it lists"))?;
+    must(listed == judged, || format!("the eligibility of '{name}' does not match its node list"))?;
     match &entry.owner {
         Some(owner) => owned(state, name, entry, owner),
         None => must(entry.report.is_none(), || format!("'{name}' has no owner and a report")),
@@ -97,13 +97,13 @@ fn fencing(state: &State) -> Check {
     for (package, awaiting) in &state.awaiting {
         let owner = state.packages.get(package).map(|entry| entry.owner.is_some());
         must(owner == Some(false), || format!("'{package}' waits for a fencing, and is owned or unknown"))?;
-        must(state.nodes.contains_key(&awaiting.node), || format!("'{package}' waits for a stranger"))?;
+        must(state.nodes.contains_key(&awaiting.node), || format!("'{package}' waits for an unknown node"))?;
         let over = state.sessions.contains_key(&awaiting.session);
         must(!over, || format!("'{package}' waits because of session {}, which is live", awaiting.session))?;
     }
     let named = state.fence_devices.keys().chain(state.fencing.keys()).chain(state.fenced.keys());
     for node in named {
-        must(state.member_or_former(*node).is_some(), || format!("the stranger {node} can be fenced"))?;
+        must(state.member_or_former(*node).is_some(), || format!("unknown node {node} can be fenced"))?;
     }
     Ok(())
 }
@@ -125,7 +125,7 @@ fn keys(state: &State) -> Check {
     must(rotation.coming.is_none() || rotation.coming == last, || "the coming key is not the newest".to_owned())?;
     must(rotation.changed <= state.applied, || "the datagram keys come from beyond the log".to_owned())?;
     for node in rotation.confirmed.keys() {
-        must(state.nodes.contains_key(node), || format!("the stranger {node} goes by the datagram keys"))?;
+        must(state.nodes.contains_key(node), || format!("unknown node {node} has confirmed the datagram keys"))?;
     }
     Ok(())
 }

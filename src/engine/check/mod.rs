@@ -27,3 +27,7 @@ pub struct Violation {
 fn violated(invariant: &'static str, what: String) -> Result<(), Violation> {
     Err(Violation { invariant, what })
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use ActivityPeriod as Claim;

@@ -79,9 +79,9 @@ impl FenceSaid {
     pub fn expect(&self, action: &str, wanted: i32) -> Result<(), String> {
         match self {
             FenceSaid::Ran { code, .. } if *code == wanted => Ok(()),
-            FenceSaid::Ran { code, output } if output.is_empty() => Err(format!("'{action}' ended with {code}")),
-            FenceSaid::Ran { code, output } => Err(format!("'{action}' ended with {code}: {}", quoted(output))),
-            FenceSaid::Absent => Err("the agent is not installed".to_owned()),
+            FenceSaid::Ran { code, output } if output.is_empty() => Err(format!("'{action}' exited with code {code}")),
+            FenceSaid::Ran { code, output } => Err(format!("'{action}' exited with code {code}: {}", quoted(output))),
+            FenceSaid::Absent => Err("the fence agent is not installed".to_owned()),
             FenceSaid::Failed { why } => Err(format!("'{action}' failed: {why}")),
         }
     }

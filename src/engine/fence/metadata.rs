@@ -1,7 +1,8 @@
-//! What a fence agent says of itself: the parameters it takes, the actions it knows. Read from its XML by a scanner that
-//! looks at tags and attributes only, because that is all that is needed, and takes anything for an answer.
+//! The parameters and actions in a fence agent's XML metadata.
 
 use std::collections::BTreeSet;
+
+use roxmltree::Document;
 
 use super::{FenceAction, FenceDevice};
 use crate::package::file::suggest::{choice, nearest};
@@ -10,6 +11,7 @@ use crate::package::file::suggest::{choice, nearest};
 pub const METADATA_MAX_BYTES: usize = 256 << 10;
 /// Parameters read at most.
 const PARAMETERS_MAX: usize = 500;
+const END: &str = "</resource-agent>";
 
 /// What an agent says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,9 +38,12 @@ pub struct Parameter {
 impl Metadata {
     /// Reads what an agent printed; none when that is no metadata.
     pub fn read(text: &str) -> Option<Self> {
+        // The output can include warnings before and after the document.
+        let xml = text.get(text.find("<resource-agent")?..text.rfind(END)? + END.len())?;
+        let document = Document::parse(xml).ok()?;
         let mut metadata = Self::default();
-        for tag in tags(text) {
-            match tag.name {
+        for tag in document.descendants() {
+            match tag.tag_name().name() {
                 "parameter" if metadata.parameters.len() < PARAMETERS_MAX => {
                     let name = tag.attribute("name")?.to_owned();
                     let required = tag.attribute("required") == Some("1") && tag.attribute("deprecated") != Some("1");
@@ -65,7 +70,7 @@ impl Metadata {
         for name in device.options.keys().filter(|name| !known.contains(&name.as_str())) {
             let remedy = match nearest(name, &known) {
                 Some(near) => format!("did you mean '{near}'?"),
-                None => format!("it takes {}", choice(&known)),
+                None => format!("it accepts {}", choice(&known)),
             };
             problems.push(format!("{} has no option '{name}'; {remedy}", device.agent));
         }
@@ -81,43 +86,10 @@ impl Metadata {
             FenceAction::Reboot => &["reboot"],
         };
         for action in needed.iter().filter(|action| !self.actions.contains(**action)) {
-            problems.push(format!("{} does not know the action '{action}'", device.agent));
+            problems.push(format!("{} does not support the action '{action}'", device.agent));
         }
         problems
     }
-}
-
-/// A tag with its attributes as written.
-struct Tag<'t> {
-    name: &'t str,
-    attributes: &'t str,
-}
-
-impl Tag<'_> {
-    /// An attribute's value; entities stay as they are, because names have none.
-    fn attribute(&self, name: &str) -> Option<&str> {
-        let mut rest = self.attributes;
-        loop {
-            let (key, after) = rest.split_once('=')?;
-            let after = after.trim_start();
-            let quote = after.chars().next().filter(|c| matches!(c, '"' | '\''))?;
-            let (value, further) = after[1..].split_once(quote)?;
-            if key.trim() == name {
-                return Some(value);
-            }
-            rest = further;
-        }
-    }
-}
-
-/// The opening tags of a text, in order.
-fn tags(text: &str) -> impl Iterator<Item = Tag<'_>> {
-    text.split('<').skip(1).filter_map(|piece| {
-        let inside = piece.split_once('>').map_or(piece, |(inside, _)| inside).trim_end_matches('/');
-        let end = inside.find(|c: char| c.is_ascii_whitespace()).unwrap_or(inside.len());
-        let (name, attributes) = inside.split_at(end);
-        (!name.is_empty() && !name.starts_with(['/', '?', '!'])).then_some(Tag { name, attributes })
-    })
 }
 
 #[cfg(test)]
@@ -146,7 +118,7 @@ mod tests {
 
     #[test]
     fn parameters_and_actions_are_read() {
-        let read = Metadata::read(SOME).unwrap();
+        let read = Metadata::read(&format!("<stdin>: warning\n{SOME}\nanother warning")).unwrap();
         let names: Vec<&str> = read.parameters.iter().map(|p| p.name.as_str()).collect();
         assert_eq!(names, ["action", "ip", "ipaddr", "username", "plug"]);
         assert!(read.parameters[1].required && !read.parameters[1].has_default && read.parameters[4].has_default);

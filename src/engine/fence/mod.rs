@@ -87,26 +87,26 @@ impl FenceDevice {
             problems.push("the agent must be an absolute path, like /usr/sbin/fence_ipmilan".to_owned());
         }
         if self.options.len() > OPTIONS_MAX {
-            problems.push(format!("{} options; {OPTIONS_MAX} are allowed", self.options.len()));
+            problems.push(format!("too many options: {}; the limit is {OPTIONS_MAX}", self.options.len()));
         }
         for (name, value) in &self.options {
             let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
             if name.is_empty() || name.len() > OPTION_MAX_BYTES || !name.chars().all(plain) {
-                problems.push(format!("'{}' cannot be the name of an option", name.escape_debug()));
+                problems.push(format!("'{}' is not a valid option name", name.escape_debug()));
             }
             if value.len() > OPTION_MAX_BYTES || value.contains(['\n', '\r', '\0']) {
                 problems.push(format!("the value of '{name}' must be one line of at most {OPTION_MAX_BYTES} bytes"));
             }
             if matches!(name.as_str(), "action" | "nodename") {
-                problems.push(format!("'{name}' is given by pkgctl itself; leave it out"));
+                problems.push(format!("option '{name}' is set by pkgctl; remove it"));
             }
         }
         if !(TIMEOUT_MIN..=TIMEOUT_MAX).contains(&self.timeout) {
             let given = self.timeout;
-            problems.push(format!("the timeout must lie between {TIMEOUT_MIN} and {TIMEOUT_MAX}, and is {given}"));
+            problems.push(format!("the timeout must be between {TIMEOUT_MIN} and {TIMEOUT_MAX}, not {given}"));
         }
         if self.delay > TIMEOUT_MAX {
-            problems.push(format!("the delay may be {TIMEOUT_MAX} at most, and is {}", self.delay));
+            problems.push(format!("the delay must be at most {TIMEOUT_MAX}, not {}", self.delay));
         }
         problems
     }
@@ -165,9 +165,9 @@ impl Fencing {
     pub fn failed(&self) -> Option<String> {
         let why = self.failure.as_ref()?;
         Some(match self.failures {
-            _ if self.by_order => format!("the order failed: {why}"),
+            _ if self.by_order => format!("manual fencing failed: {why}"),
             1 => format!("failed once: {why}"),
-            failures => format!("failed {failures} times, at last: {why}"),
+            failures => format!("failed {failures} times, last error: {why}"),
         })
     }
 
@@ -231,17 +231,17 @@ impl State {
         let awaiting = self.awaiting.get(package)?;
         let node = self.name_of(awaiting.node);
         let stands = match self.fencing.get(&awaiting.node) {
-            _ if !self.fence_devices.contains_key(&awaiting.node) => "it has no fence device any more".to_owned(),
-            Some(fencing) if fencing.under_way => "which is under way".to_owned(),
+            _ if !self.fence_devices.contains_key(&awaiting.node) => "its fence device was deleted".to_owned(),
+            Some(fencing) if fencing.under_way => "in progress".to_owned(),
             Some(Fencing { by_order: true, failure: Some(why), .. }) => {
-                format!("an operator's order failed: {why}; attempts go on by themselves")
+                format!("manual fencing failed: {why}; automatic attempts continue")
             }
             Some(Fencing { failures, failure: Some(why), .. }) => format!("attempt {failures} failed: {why}"),
-            Some(_) | None => "which is about to begin".to_owned(),
+            Some(_) | None => "about to start".to_owned(),
         };
         Some(format!(
-            "waiting until {node} is fenced ({stands}); if you have made sure that {node} is off: `pkgctl fence confirm \
-             {node}`"
+            "waiting until {node} is fenced ({stands}); if you have verified that {node} is off, run `pkgctl fence \
+             confirm {node}`"
         ))
     }
 }
@@ -296,8 +296,8 @@ mod tests {
             Fencing { failures, by_order, failure: Some("x".to_owned()), ..Fencing::default() }.failed().unwrap()
         };
         assert_eq!(failed(1, false), "failed once: x");
-        assert_eq!(failed(2, false), "failed 2 times, at last: x");
-        assert_eq!(failed(2, true), "the order failed: x");
+        assert_eq!(failed(2, false), "failed 2 times, last error: x");
+        assert_eq!(failed(2, true), "manual fencing failed: x");
         assert_eq!(Fencing::default().failed(), None);
     }
 

@@ -65,7 +65,9 @@ impl FromStr for Compare {
 
     fn from_str(given: &str) -> Result<Self, String> {
         let found = Self::SIGNS.iter().find(|(sign, _)| *sign == given);
-        found.map(|(_, compare)| *compare).ok_or_else(|| format!("'{given}' compares nothing: use = != < <= > or >="))
+        found
+            .map(|(_, compare)| *compare)
+            .ok_or_else(|| format!("'{given}' is not a comparison operator: use = != < <= > or >="))
     }
 }
 

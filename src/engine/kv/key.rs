@@ -15,7 +15,7 @@ pub struct Key(Arc<str>);
 
 /// Why a key was refused; the text says what to write instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{given}' is not a key: {why}")]
+#[error("'{given}' is not a valid key: {why}")]
 pub struct BadKey {
     /// What was written, cut where it gets long.
     pub given: String,
@@ -47,19 +47,19 @@ impl Key {
 
 fn check(path: &str) -> Result<(), String> {
     if path.is_empty() {
-        return Err("write at least one name, such as app/url".to_owned());
+        return Err("specify at least one name, such as app/url".to_owned());
     }
     if path.len() > KEY_MAX_BYTES {
-        return Err(format!("it has {} bytes; at most {KEY_MAX_BYTES} are taken", path.len()));
+        return Err(format!("it has {} bytes; the limit is {KEY_MAX_BYTES}", path.len()));
     }
     if path.chars().any(char::is_control) {
-        return Err("leave away line breaks and other control characters".to_owned());
+        return Err("line breaks and other control characters are not allowed".to_owned());
     }
     if path.split('/').any(str::is_empty) {
-        return Err("write one / between two names and none at the end".to_owned());
+        return Err("use one / between two names and none at the end".to_owned());
     }
     if path.split('/').any(|name| name == "." || name == "..") {
-        return Err("'.' and '..' are no names: HTTP clients take them out of an address".to_owned());
+        return Err("'.' and '..' are not allowed as names, because HTTP clients remove them from URLs".to_owned());
     }
     Ok(())
 }

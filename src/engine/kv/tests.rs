@@ -38,7 +38,7 @@ fn a_key_is_a_path_of_names_and_a_leading_slash_is_dropped() {
         ("/", "at least one name"),
         ("a//b", "one / between two names"),
         ("a/", "none at the end"),
-        ("a/../b", "no names"),
+        ("a/../b", "not allowed as names"),
         ("a\nb", "control characters"),
         (&"k".repeat(1025), "1025 bytes"),
     ] {
@@ -167,7 +167,7 @@ fn what_is_too_large_is_refused_whole() {
     let many = (0..=TXN_STEPS_MAX).map(|at| put(&format!("k{at}"), "")).collect();
     for (changes, why) in [
         (vec![put("k", "2"), put("l", &large)], "the value of 'l' has 131073 bytes"),
-        (vec![put("k", &half), put("l", &half)], "at most 196608 are taken at once"),
+        (vec![put("k", &half), put("l", &half)], "the limit is 196608"),
         (many, "257 conditions and changes"),
     ] {
         let said = tree.carry_out(&then(changes), LogIndex(5)).unwrap_err();
@@ -191,7 +191,7 @@ fn a_full_tree_takes_no_more_and_stays_as_it_was_but_can_be_emptied() {
             break said;
         }
     };
-    assert!(said.contains("`pkgctl kv unset` makes room") && tree.bytes() <= TREE_MAX_BYTES, "{said}");
+    assert!(said.contains("free space with `pkgctl kv unset`") && tree.bytes() <= TREE_MAX_BYTES, "{said}");
     assert!(tree.bytes() + VALUE_MAX_BYTES as u64 + ITEM_COST_BYTES > TREE_MAX_BYTES - 100);
     let gone = Change::Delete { key: key("k0001") };
     tree.carry_out(&then(vec![gone, put("k9999", &value)]), LogIndex(index)).unwrap();

@@ -93,8 +93,8 @@ impl Tree {
         if let Some(before) = before.filter(|before| self.bytes() > TREE_MAX_BYTES && self.bytes() > before.bytes()) {
             let bytes = std::mem::replace(self, before).bytes();
             return Err(format!(
-                "the tree would hold {bytes} bytes, {ITEM_COST_BYTES} beside key and value for each key; at most \
-                 {TREE_MAX_BYTES} are taken. Nothing was changed; `pkgctl kv unset` makes room"
+                "the key/value store would hold {bytes} bytes, including {ITEM_COST_BYTES} of overhead per key; the \
+                 limit is {TREE_MAX_BYTES}. Nothing was changed; free space with `pkgctl kv unset`"
             ));
         }
         let outcome = Outcome { unmet, changed, revision: index };
@@ -171,7 +171,7 @@ fn by_ref(bound: &Bound<String>) -> Bound<&str> {
 pub fn check_size(txn: &Txn) -> Result<u64, String> {
     let steps = txn.when.len() + txn.then.len() + txn.otherwise.len();
     if steps > TXN_STEPS_MAX {
-        return Err(format!("the transaction has {steps} conditions and changes; at most {TXN_STEPS_MAX} are taken"));
+        return Err(format!("the transaction has {steps} conditions and changes; the limit is {TXN_STEPS_MAX}"));
     }
     let puts = txn.then.iter().chain(&txn.otherwise).filter_map(|change| match change {
         Change::Put { key, value } => Some((key, value)),
@@ -181,12 +181,12 @@ pub fn check_size(txn: &Txn) -> Result<u64, String> {
     for (key, value) in puts {
         let length = value.bytes().len();
         if length > VALUE_MAX_BYTES {
-            return Err(format!("the value of '{key}' has {length} bytes; at most {VALUE_MAX_BYTES} are taken"));
+            return Err(format!("the value of '{key}' has {length} bytes; the limit is {VALUE_MAX_BYTES}"));
         }
         bytes += size(key, value);
     }
     if bytes > TXN_MAX_BYTES as u64 {
-        return Err(format!("the transaction puts {bytes} bytes; at most {TXN_MAX_BYTES} are taken at once"));
+        return Err(format!("the transaction writes {bytes} bytes; the limit is {TXN_MAX_BYTES}"));
     }
     Ok(bytes + ITEM_COST_BYTES * steps as u64)
 }

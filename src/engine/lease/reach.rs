@@ -90,25 +90,28 @@ impl fmt::Display for Missing {
         match self {
             Missing::Newcomer { name } => write!(
                 f,
-                "the keeper of {name}, which is new in it, is not ready to promise leases: see that pkgctl runs on {name}, \
-                 or give it up with `pkgctl cluster remove {name}`"
+                "the keeper of the new voter {name} is not ready to grant leases; check that pkgctl is running on \
+                 {name}, or remove the node with `pkgctl cluster remove {name}`"
             ),
             Missing::Majority { ready, needed, others } => {
                 let (short, others) = (needed - ready, others.join(", "));
                 write!(
                     f,
-                    "of its members {ready} are ready to promise leases, and {needed} must be: bring at least {short} of \
+                    "only {ready} of the required {needed} voters can grant leases; bring at least {short} of \
                      {others} back"
                 )
             }
             Missing::Host { name, reached, needed, others } => write!(
                 f,
-                "{name} reaches {reached} of its members that are ready, and needs {needed}: see that udp is open between \
+                "{name} reaches only {reached} of the required {needed} ready voters; check that UDP is open between \
                  {name} and {}",
                 others.join(", ")
             ),
             Missing::Word { name } => {
-                write!(f, "{name} has not said which keepers it reaches: see that pkgctl-agent runs on {name}")
+                write!(
+                    f,
+                    "{name} has not reported which keepers it can reach; check that pkgctl-agent is running on {name}"
+                )
             }
         }
     }
@@ -190,7 +193,7 @@ mod tests {
         let missing = ask(&state, &[1, 2, 3, 4], &[1, 2]).unwrap_err();
         assert_eq!(
             missing.to_string(),
-            "of its members 2 are ready to promise leases, and 3 must be: bring at least 1 of node 3, node 4 back"
+            "only 2 of the required 3 voters can grant leases; bring at least 1 of node 3, node 4 back"
         );
     }
 
@@ -222,7 +225,7 @@ mod tests {
         let missing = may_add(&state, &members, &ready, &reach(&[1, 2, 4])).unwrap_err();
         assert_eq!(
             missing.to_string(),
-            "node 2 reaches 2 of its members that are ready, and needs 3: see that udp is open between node 2 and node 3"
+            "node 2 reaches only 2 of the required 3 ready voters; check that UDP is open between node 2 and node 3"
         );
         let one = BTreeMap::from([(NodeId(1), nodes(&[1, 2, 3]))]);
         assert_eq!(may_add(&state, &members, &ready, &one), Err(Missing::Word { name: "node 2".to_owned() }));

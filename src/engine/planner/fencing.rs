@@ -55,11 +55,11 @@ fn reason(state: &State, node: NodeId, fencing: &Fencing) -> String {
     let name = state.name_of(node);
     let waiting: Vec<&str> = state.waiting_for(node).into_iter().map(PackageName::as_str).collect();
     if fencing.ordered.is_some() {
-        return format!("an operator ordered {name} to be fenced");
+        return format!("an operator requested fencing of {name}");
     }
-    let why = format!("nothing else ends what {name} may still do for {}", waiting.join(", "));
+    let why = format!("only fencing can ensure that {name} no longer runs {}", waiting.join(", "));
     match fencing.failures {
         0 => why,
-        failures => format!("{why}; attempt {} after {failures} that failed", failures + 1),
+        failures => format!("{why}; attempt {} ({failures} failed)", failures + 1),
     }
 }

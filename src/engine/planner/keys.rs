@@ -12,11 +12,9 @@ pub(super) fn rotate(state: &State, plan: &mut Plan) {
             plan.decisions.push(Decision { step: Step::AddKey { id }, why });
             return;
         }
-        Some(KeyStep::Use { id }) => {
-            (ChangeStep::UseKey, Command::UseKey { id }, "every keeper that is there accepts it")
-        }
+        Some(KeyStep::Use { id }) => (ChangeStep::UseKey, Command::UseKey { id }, "all running keepers accept it"),
         Some(KeyStep::Drop { keep }) => {
-            (ChangeStep::DropKeys, Command::DropKeys { keep }, "no keeper that is there seals with an older one")
+            (ChangeStep::DropKeys, Command::DropKeys { keep }, "no running keeper uses an older key")
         }
     };
     let waited = state.keys_wait_for();
@@ -26,8 +24,8 @@ pub(super) fn rotate(state: &State, plan: &mut Plan) {
     }
     let names: Vec<String> = waited.iter().map(|node| state.name_of(*node)).collect();
     let why = format!(
-        "the key of the datagrams is replaced once the keepers of {} have said that they know it: see that agent and \
-         keeper run there, both of this version",
+        "datagram key rotation is waiting for the keepers of {} to confirm the key; check that the agent and keeper \
+         are running there, both at this version",
         names.join(", ")
     );
     plan.waits.get_or_insert(Waits { step: wait, why });

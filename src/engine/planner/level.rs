@@ -11,7 +11,7 @@ use crate::engine::{Command, Level, NodeId, State};
 pub(super) fn raise(state: &State, seen: &Observations, plan: &mut Plan) {
     let all = lowest(state, &seen.programs);
     if let Some(to) = all.filter(|level| *level > state.level) {
-        let why = format!("every member can read it: they run {} or later", to.release());
+        let why = format!("all members run {} or later", to.release());
         plan.decisions.push(Decision { step: Step::Propose(Command::RaiseLevel { to }), why });
     }
     if let Some(why) = behind(state, seen) {
@@ -39,12 +39,12 @@ fn behind(state: &State, seen: &Observations) -> Option<String> {
     let (names, release) = (names.join(", "), newest.release());
     Some(match state.level < newest {
         true => format!(
-            "what is new in {release} is not used before every member runs it: {names}. Install it there and restart the \
-             agent"
+            "the new features of {release} are disabled until every member runs it: {names}. Install it there and \
+             restart the agent"
         ),
         false => format!(
-            "{names}, which cannot read what this cluster writes, and takes part in nothing: install {release} or later \
-             there and restart the agent"
+            "{names}, which cannot read this cluster's data and cannot participate; install {release} or later there \
+             and restart the agent"
         ),
     })
 }
@@ -53,6 +53,6 @@ fn named(state: &State, seen: &Observations, node: NodeId) -> String {
     let name = state.name_of(node);
     match seen.programs.get(&node) {
         Some(program) => format!("{name} runs pkgctl {}", program.version),
-        None => format!("{name} has not said what it runs"),
+        None => format!("{name} has not reported its version"),
     }
 }

@@ -36,16 +36,16 @@ fn waits(state: &State, seen: &Observations) -> Option<Waits> {
         Sets::Two { old, .. } if seen.retirable != Some(old) => {
             let keepers = state.lease_sets.get(&old).map(names).unwrap_or_default();
             let why = format!(
-                "the lease set before ({keepers}) is retired when a majority of its keepers has known the newer one for \
-                 the longest lease time: see that these run and that udp is open between them"
+                "waiting until a majority of the previous lease voters ({keepers}) has known the new voters for the \
+                 longest lease duration; check that their keepers are running and that UDP is open between them"
             );
             (ChangeStep::Retire, why)
         }
         Sets::Two { .. } => return None,
         Sets::Current | Sets::Behind if seen.raft_changing => {
             let why = format!(
-                "Raft's own change of members is being committed, by a majority of the voters ({}) before and after it: \
-                 see that their agents run and that tcp is open between them",
+                "the Raft membership change needs a majority of both the old and the new voters ({}); check that \
+                 their agents are running and that TCP is open between them",
                 names(&state.raft_voters)
             );
             (ChangeStep::Raft, why)
@@ -54,7 +54,7 @@ fn waits(state: &State, seen: &Observations) -> Option<Waits> {
         Sets::Behind => {
             let members = &staying(state);
             let missing = may_add(state, members, &seen.ready, &seen.reach).err().filter(|_| !members.is_empty())?;
-            (ChangeStep::Add, format!("the next lease set ({}) must wait: {missing}", names(members)))
+            (ChangeStep::Add, format!("cannot change the lease voters to {} yet: {missing}", names(members)))
         }
     };
     Some(Waits { step, why })
@@ -68,7 +68,7 @@ fn draining(state: &State, seen: &Observations) -> Option<Waits> {
         let placement = place(state, entry, &seen.barred());
         Some(match entry.report.as_ref().map(|report| report.phase) {
             Some(Phase::Held) => {
-                format!("{package} is held on {from}: `pkgctl status {package}` shows why and the way out")
+                format!("{package} is held on {from}: `pkgctl status {package}` shows the cause and the remedy")
             }
             _ if matches!(entry.desired, Desired::Halted) => format!("{package} is being stopped on {from}"),
             _ if placement.candidates.is_empty() => format!(
@@ -76,14 +76,14 @@ fn draining(state: &State, seen: &Observations) -> Option<Waits> {
                 placement.reasons()
             ),
             Some(Phase::Starting | Phase::Running | Phase::Stopping) | None => {
-                format!("{package} moves away from {from}")
+                format!("{package} is moving off {from}")
             }
         })
     });
     let fenced = state.leaving.iter().flat_map(|node| {
         let name = state.name_of(*node);
         let why = move |package: &PackageName| {
-            format!("nobody gets {package} before {name} is fenced, or `pkgctl fence confirm {name}`")
+            format!("{package} cannot start until {name} is fenced or confirmed off with `pkgctl fence confirm {name}`")
         };
         state.waiting_for(*node).into_iter().map(why)
     });
@@ -116,7 +116,7 @@ fn step_down(state: &State, seen: &Observations) -> Option<Decision> {
     let others = state.raft_voters.difference(&state.leaving).any(|id| *id != me);
     let leaves = state.leaving.contains(&me) || !state.raft_voters.contains(&me);
     let name = state.name_of(me);
-    let why = || format!("{name} leads and is being removed, or has no vote any more");
+    let why = || format!("the leader {name} is being removed or is no longer a voter");
     (others && leaves).then(|| Decision { step: Step::StepDown, why: why() })
 }
 
@@ -139,7 +139,7 @@ fn witness_leads(state: &State, seen: &Observations) -> Option<Decision> {
 
 /// A change of voters has two steps, and its leader may be gone between them.
 fn finish(seen: &Observations) -> Option<Decision> {
-    let why = "an earlier leader began a change of Raft's voters and did not end it".to_owned();
+    let why = "a previous leader left a Raft membership change unfinished".to_owned();
     seen.raft_half_changed.then_some(Decision { step: Step::FinishChange, why })
 }
 
@@ -161,10 +161,10 @@ fn remove(state: &State, seen: &Observations) -> Option<Decision> {
     let node = *state.leaving.iter().find(|node| given_up(state, **node))?;
     let name = state.name_of(node);
     if state.raft_voters.contains(&node) || seen.learners.contains(&node) {
-        let why = format!("{name} is being removed, and no lease set needs it any more");
+        let why = format!("{name} is being removed and is no longer needed to grant leases");
         return Some(Decision { step: Step::Remove(node), why });
     }
-    let why = format!("{name} is being removed, and has no vote any more");
+    let why = format!("{name} is being removed and is no longer a voter");
     Some(Decision { step: Step::Propose(Command::ForgetNode { node }), why })
 }
 
@@ -186,8 +186,8 @@ fn next_set(state: &State, seen: &Observations) -> Option<Decision> {
     }
     match may_add(state, members, &seen.ready, &seen.reach) {
         Ok(()) => {
-            let why =
-                "lease sets follow Raft's voters; who is new in it is ready, and every host reaches a ready majority";
+            let why = "lease voters follow the Raft voters; the new voters are ready, and every node reaches a ready \
+                 majority";
             let after = state.lease_sets.last_key_value().map(|(id, _)| *id);
             let command = Command::AddLeaseSet { members: members.clone(), after };
             Some(Decision { step: Step::Propose(command), why: why.to_owned() })
@@ -195,7 +195,7 @@ fn next_set(state: &State, seen: &Observations) -> Option<Decision> {
         Err(_) => {
             // Members are asked too: in a new cluster no host has a session yet, and somebody must find them ready.
             let hosts = state.sessions.values().map(|s| s.node).chain(members.iter().copied()).collect();
-            let why = "the next lease set must wait until it is known to work".to_owned();
+            let why = "the new lease voters must be ready and reachable first".to_owned();
             Some(Decision { step: Step::AskReach { members: members.clone(), hosts }, why })
         }
     }

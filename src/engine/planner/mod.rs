@@ -8,13 +8,13 @@
 //! - `keys`: the key of the datagrams is replaced. `level`: what all members can read is written from then on.
 //! - `packages`: silent sessions expire, packages without an owner get one.
 
+mod constraints;
 mod decision;
 mod fencing;
 mod keys;
 mod level;
 mod membership;
 mod packages;
-mod wishes;
 
 pub use decision::{ChangeStep, Decision, Note, Plan, Step, Waits};
 
@@ -108,10 +108,10 @@ pub fn plan(state: &State, seen: &Observations) -> Plan {
         packages::expire_silent(&mut draft, &mut plan);
         packages::forget_old_failures(state, seen, &mut plan);
         packages::keep_who_stays(state, seen, &mut plan);
-        wishes::end_directives(state, seen, &mut plan);
+        constraints::end_directives(state, seen, &mut plan);
         packages::drain(&mut draft, &mut plan);
         packages::assign_unowned(&mut draft, &mut plan);
-        wishes::go_home(&mut draft, &mut plan);
+        constraints::go_home(&mut draft, &mut plan);
         fencing::fence(state, seen, &mut plan);
         membership::follow(state, seen, &mut plan);
         keys::rotate(state, &mut plan);
@@ -164,3 +164,7 @@ impl<'s> Draft<'s> {
         self.wanted.clone()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "applies only at level 1; see `engine::retry`")]
+pub const FAILURE_LASTS_MS: u64 = FAILURE_LASTS.0;

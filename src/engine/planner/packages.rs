@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::wishes::make_room;
+use super::constraints::make_room;
 use super::{Decision, Draft, ENDING_LASTS, FAILURE_LASTS, Note, Observations, Plan, Step};
 use crate::engine::command::Takeover;
 use crate::engine::dependencies::{bases, companions, is_leaving, lack, survives};
@@ -25,8 +25,8 @@ const RETURNS_WITHIN: Millis = Millis(5_000);
 /// How many packages at least have to leave nodes for want of answers, and within which time, before others wait.
 const BRAKE_MIN: usize = 4;
 const BRAKE: Millis = Millis(60_000);
-const BRAKED: &str = "more than half of all packages have moved within a minute because clients got no answer: it looks like the \
-                      network, and no more are moved for that until it has been quiet for a minute";
+const BRAKED: &str = "more than half of all packages moved within a minute because their nodes could not serve clients, which \
+     suggests a network fault; such moves are suspended until a minute has passed without one";
 
 /// A session that is silent is asked about; once enough voters agreed it expires, and its packages move in that entry.
 pub(super) fn expire_silent(draft: &mut Draft<'_>, plan: &mut Plan) {
@@ -37,7 +37,7 @@ pub(super) fn expire_silent(draft: &mut Draft<'_>, plan: &mut Plan) {
             plan.decisions.push(Decision { step: Step::Collect(*session), why: silence });
             continue;
         };
-        let why = format!("{silence} and a majority of voters let its lease end");
+        let why = format!("{silence} and a majority of voters agreed that its lease expired");
         let command = Command::ExpireSession {
             session: *session,
             agreed: agreement.agreed.clone(),
@@ -56,7 +56,7 @@ fn unheard_port(state: &State, seen: &Observations, node: NodeId) -> Option<u16>
 /// That a node's keeper is not heard.
 fn silence(state: &State, seen: &Observations, node: NodeId) -> String {
     let name = state.name_of(node);
-    unheard_port(state, seen, node).map_or_else(|| format!("{name} is silent"), |port| unheard(&name, port))
+    unheard_port(state, seen, node).map_or_else(|| format!("{name} is unresponsive"), |port| unheard(&name, port))
 }
 
 fn takeovers(draft: &mut Draft<'_>, session: SessionId) -> Vec<Takeover> {
@@ -187,7 +187,7 @@ pub(super) fn keep_who_stays(state: &State, seen: &Observations, plan: &mut Plan
     for (session, ending) in &state.ending {
         if is_over(ENDING_LASTS, ending.since, seen.wall) {
             let command = Command::SayEnding { session: *session, ends: false, stops: false };
-            let why = format!("it said {ENDING_LASTS} ago that its node is about to end");
+            let why = format!("the node announced a shutdown {ENDING_LASTS} ago and is still up");
             plan.decisions.push(Decision { step: Step::Propose(command), why });
         }
     }
@@ -220,12 +220,15 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
         }
         let placement = draft.place(entry);
         if let Some(awaited) = awaited(draft, entry, &placement) {
-            let why = format!("{awaited} has only just come up: it is given there in a moment, if it can be");
+            let why =
+                format!("{awaited} has only just come up; the package starts there shortly if the node is eligible");
             plan.notes.push(Note { package: name.clone(), why });
             continue;
         }
         if let Some(coming) = coming(entry, &placement, seen.wall) {
-            let why = format!("what runs on every node is starting on {coming}; it is given to where that is up");
+            let why = format!(
+                "the every-node resources are starting on {coming}; the package starts on a node where they are up"
+            );
             plan.notes.push(Note { package: name.clone(), why });
             continue;
         }
@@ -236,7 +239,7 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
                     present.put(entry, to.node);
                     plan.decisions.push(assign(name, entry, to));
                 } else {
-                    let why = format!("others are about to stop on {}, where it goes then", to.name);
+                    let why = format!("waiting for other packages to stop on {} before starting there", to.name);
                     plan.notes.push(Note { package: name.clone(), why });
                 }
             }

@@ -138,7 +138,8 @@ fn reason_to_yield(state: &State, node: NodeId, entry: &PackageEntry) -> Option<
 
 /// Why its owner has to stop it, for its own sake or for what it needs.
 pub fn reason_to_stop(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
-    let parted = || parted(state, entry, node).map(|base| format!("it runs with '{base}', which is not here"));
+    let parted =
+        || parted(state, entry, node).map(|base| format!("it must run with '{base}', which is not on this node"));
     let lacks = || lack(state, entry).or_else(parted).filter(|_| !is_worked_on(state, entry));
     reason_to_leave(state, node, entry).or_else(lacks)
 }
@@ -162,7 +163,7 @@ pub fn reason_to_leave(state: &State, node: NodeId, entry: &PackageEntry) -> Opt
         return Some(format!("{name} is shutting down during maintenance"));
     }
     if stops && place(state, entry, &Barred::default()).candidates.is_empty() {
-        return Some(format!("{name} is about to end, and nobody else can take it"));
+        return Some(format!("{name} is shutting down, and no other node can take over"));
     }
     eligible(entry, name).err().map(|why| format!("{name} {why}"))
 }

@@ -3,8 +3,8 @@
 use std::fmt;
 
 /// What a program is to do that ended well, but not because anybody asked it to.
-const REMEDY: &str = "a program must stay in the foreground: give it its option for that (`-f`, `--foreground`, \
-                      `--nodaemon`; nginx: `-g 'daemon off;'`)";
+const REMEDY: &str = "a program must stay in the foreground: add its foreground option (`-f`, `--foreground`, `--nodaemon`; nginx: \
+     `-g 'daemon off;'`)";
 
 /// How a program ended by itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Ended {
 
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let others = if self.is_in_background() { " and left others running in the background" } else { "" };
+        let others = if self.is_in_background() { " and left processes running in the background" } else { "" };
         write!(f, "{}{others}", self.how)
     }
 }

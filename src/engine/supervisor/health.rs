@@ -85,14 +85,14 @@ impl Slot {
     /// Why its start has failed, if its first check has not passed in time.
     pub(super) fn failed_trial(&self, now: VoterTime) -> Option<String> {
         self.health.trial_ends.filter(|until| *until <= now)?;
-        let seen = self.health.seen.as_deref().unwrap_or("no check has ended");
-        Some(format!("it was not well within {}: {seen}", self.resource.start_timeout))
+        let seen = self.health.seen.as_deref().unwrap_or("no health check has completed");
+        Some(format!("it was not healthy within {}: {seen}", self.resource.start_timeout))
     }
 
     /// What there is to show: how it runs, and what is wrong with it.
     pub(super) fn shown(&self) -> String {
         match &self.health.seen {
-            Some(seen) if self.health.is_on_trial() => format!("{}; not well yet: {seen}", self.detail),
+            Some(seen) if self.health.is_on_trial() => format!("{}; not healthy yet: {seen}", self.detail),
             Some(_) | None => self.detail.clone(),
         }
     }
@@ -161,7 +161,7 @@ impl Supervisor {
                 slot.health.failed += 1;
                 // Most need a moment; what takes longer is said, once.
                 if slot.health.failed == SAID_AFTER && !slot.is_manual {
-                    let note = format!("{name} has started and is not well yet: {why}");
+                    let note = format!("{name} has started but is not healthy yet: {why}");
                     self.reports.push(work.report(note));
                 }
             }
@@ -182,24 +182,24 @@ impl Supervisor {
         if work.hands_off {
             let is_news = slot.resource.check.as_ref().is_some_and(|check| failed == 1 || failed == check.failures);
             if is_news {
-                self.reports.push(work.report(format!("{name} is ill: {why}; {HANDS_OFF}")));
+                self.reports.push(work.report(format!("{name} is unhealthy: {why}; {HANDS_OFF}")));
             }
             return;
         }
         slot.health.ill_since = slot.health.failing_since;
         let said = match failed {
-            1 => format!("{name} is ill: {why}"),
-            _ => format!("{name} is ill, as {failed} checks in a row have found: {why}"),
+            1 => format!("{name} is unhealthy: {why}"),
+            _ => format!("{name} is unhealthy: {failed} consecutive checks failed: {why}"),
         };
         // What others lie on cannot be taken from under them.
         let may_restart = matches!(slot.resource.kind.hold(), Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_));
         match slot.may_restart(now).filter(|_| may_restart) {
             Some(pause) => {
                 slot.health.is_ill = true;
-                slot.detail = format!("ill, and stopped and started again: {why}");
+                slot.detail = format!("unhealthy, restarting: {why}");
                 let count = slot.restarts.count();
                 let when = if pause.is_zero() { String::new() } else { format!(" in {}", Millis::from(pause)) };
-                let note = format!("{said}; restarting it in place{when} (restart {count} in its window)");
+                let note = format!("{said}; restarting it in place{when} (restart {count} in the restart window)");
                 work.is_unsettled();
                 self.reports.push(work.report(note));
             }

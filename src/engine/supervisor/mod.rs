@@ -471,7 +471,7 @@ impl Work {
     fn owe_stops(&mut self) {
         for slot in self.slots.iter_mut().filter(|slot| !slot.may_be_up()) {
             slot.state = ResourceState::Starting;
-            slot.detail = "may be on its way".to_owned();
+            slot.detail = "may still be starting".to_owned();
         }
     }
 

@@ -15,7 +15,7 @@ use crate::package::kind::Hold;
 use crate::package::{Millis, Package, ResourceName, restart_needed};
 
 /// What is said of what goes wrong while somebody works on the package.
-pub(super) const HANDS_OFF: &str = "nothing is done about it: the package is in maintenance";
+pub(super) const HANDS_OFF: &str = "no action is taken because the package is in maintenance";
 
 impl Supervisor {
     pub(super) fn adopt(&mut self, token: Token, up: &BTreeSet<ResourceName>, said: Option<Phase>, now: VoterTime) {
@@ -204,16 +204,16 @@ impl Supervisor {
         let remedy = ended.remedy(soon).filter(|_| is_program).map(|remedy| format!("; {remedy}")).unwrap_or_default();
         slot.state = ResourceState::Down;
         slot.health = Health::default();
-        slot.detail = format!("ended by itself with {ended}");
+        slot.detail = format!("terminated unexpectedly with {ended}");
         if !keep || work.giving_up.is_some() {
             return;
         }
         if work.hands_off {
-            return self.reports.push(work.report(format!("{name} ended with {ended}; {HANDS_OFF}")));
+            return self.reports.push(work.report(format!("{name} terminated with {ended}; {HANDS_OFF}")));
         }
         // Another start would end in the same way.
         if work.phase == Phase::Starting && ended.is_in_background() {
-            return work.give_up(format!("{name} ended with {ended}{remedy}"), &mut self.reports);
+            return work.give_up(format!("{name} terminated with {ended}{remedy}"), &mut self.reports);
         }
         if let Some(pause) = slot.may_restart(now) {
             let count = slot.restarts.count();
@@ -221,16 +221,17 @@ impl Supervisor {
                 "restarting it in place".to_owned()
             } else {
                 let pause = Millis::from(pause);
-                slot.detail = format!("ended by itself with {ended}; to be restarted {pause} later");
-                format!("it keeps ending soon after its start and is restarted in place in {pause}")
+                slot.detail = format!("terminated unexpectedly with {ended}; restarting after {pause}");
+                format!("it keeps exiting soon after starting and will be restarted in place in {pause}")
             };
             work.is_unsettled();
             // Once is enough.
             let remedy = if count == 1 { remedy } else { String::new() };
-            let note = format!("{name} ended with {ended}; {what} (restart {count} in its window){remedy}");
+            let note =
+                format!("{name} terminated with {ended}; {what} (restart {count} in the restart window){remedy}");
             self.reports.push(work.report(note));
         } else {
-            let why = format!("{name} ended with {ended} and may not be restarted here any more{remedy}");
+            let why = format!("{name} terminated with {ended} and has reached its restart limit on this node{remedy}");
             work.give_up(why, &mut self.reports);
         }
     }
@@ -318,7 +319,7 @@ impl Work {
         self.set(name, ResourceState::Down, why.clone());
         if is_lost {
             if is_news {
-                reports.push(self.report(format!("{name} cannot be started again yet: {why}")));
+                reports.push(self.report(format!("{name} cannot be restarted yet: {why}")));
             }
             return;
         }
@@ -341,11 +342,11 @@ impl Work {
         match slot.may_restart(now) {
             Some(_) => {
                 self.phase = Phase::Starting;
-                reports.push(self.report(format!("{said}; it is started again")));
+                reports.push(self.report(format!("{said}; restarting it")));
                 true
             }
             None => {
-                self.give_up(format!("{said}, once more after several restarts"), reports);
+                self.give_up(format!("{said}; the restart limit has been reached"), reports);
                 false
             }
         }
@@ -355,7 +356,7 @@ impl Work {
     pub(super) fn tell_if_again(&self, name: &ResourceName, reports: &mut Vec<Report>) {
         let up = self.slots.iter().any(|s| s.resource.name == *name && s.is_up());
         if up && self.phase == Phase::Running {
-            reports.push(self.report(format!("{name} runs again")));
+            reports.push(self.report(format!("{name} is running again")));
         }
     }
 
@@ -456,9 +457,9 @@ impl Work {
             } else if !self.is_up_told {
                 self.is_up_told = true;
                 let time = Millis::from(GOOD_RUN);
-                reports.push(
-                    self.report(format!("everything is up; it counts as running once that has lasted for {time}")),
-                );
+                reports.push(self.report(format!(
+                    "all resources are up; the package counts as running once they have stayed up for {time}"
+                )));
             }
         }
         None
@@ -471,7 +472,7 @@ impl Work {
             Phase::Stopping | Phase::Held => {
                 self.phase = Phase::Starting;
                 self.is_up_told = false;
-                reports.push(self.report("it is to run here after all".to_owned()));
+                reports.push(self.report("the stop was cancelled; starting again on this node".to_owned()));
             }
         }
     }
@@ -508,7 +509,7 @@ impl Work {
             self.phase = Phase::Stopping;
             let note = match duty {
                 Duty::Yield { why, .. } => why.clone(),
-                Duty::Own { .. } | Duty::None => "its ownership has ended".to_owned(),
+                Duty::Own { .. } | Duty::None => "this node no longer owns the package".to_owned(),
             };
             reports.push(self.report(note));
         }
@@ -533,5 +534,5 @@ impl Work {
 }
 
 fn held_note(name: &ResourceName, why: &str) -> String {
-    format!("{name} did not stop: {why}; nothing starts elsewhere, and the stop is tried again every 2 s")
+    format!("{name} did not stop: {why}; the package cannot start elsewhere, and the stop is retried every 2 s")
 }

@@ -10,8 +10,8 @@ use crate::engine::command::ReleaseOutcome;
 use crate::engine::state::{Phase, ResourceState};
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::{
-    FilesystemResource, IpResource, Kind, Millis, On, Package, PackageName, ProgramResource, Resource, ResourceName,
-    Wishes,
+    Constraints, FilesystemResource, IpResource, Kind, Millis, On, Package, PackageName, ProgramResource, Resource,
+    ResourceName,
 };
 
 const SESSION: SessionId = SessionId(7);
@@ -47,7 +47,7 @@ fn package(restarts: u32) -> Arc<Package> {
         name: PackageName::new("p").unwrap(),
         description: String::new(),
         nodes: vec![],
-        wishes: Wishes::default(),
+        wishes: Constraints::default(),
         resources: vec![resource("ip", Kind::Ip(ip)), resource("web", Kind::Program(program))],
     })
 }
@@ -110,7 +110,7 @@ impl Bench {
         assert_eq!(self.due(), "open ip");
     }
 
-    /// Carries out every action until nothing is due; openings end at once.
+    /// Carries out every action until no rotation is pending; openings end at once.
     fn settle(&mut self) -> Vec<String> {
         let mut actions = vec![];
         loop {
@@ -186,7 +186,7 @@ fn it_runs_once_its_programs_have_stayed_and_everything_that_is_up_is_said_befor
     bench.settle();
     let said = bench.supervisor.reports();
     let up = said.last().unwrap();
-    assert!(up.phase == Phase::Starting && up.note.starts_with("everything is up"), "{up:?}");
+    assert!(up.phase == Phase::Starting && up.note.starts_with("all resources are up"), "{up:?}");
     assert!(up.resources.iter().all(|resource| resource.state == ResourceState::Up));
     assert_eq!(bench.supervisor.wake(), Some(bench.now + GOOD_RUN));
     bench.runs_for(GOOD_RUN / 2);
@@ -216,7 +216,7 @@ fn a_program_that_goes_into_the_background_at_its_start_is_not_restarted_and_tol
     bench.settle();
     bench.ends(background());
     let last = bench.settle();
-    assert!(last[1].starts_with("release: web ended with exit code 0 and left others running"), "{last:?}");
+    assert!(last[1].starts_with("release: web terminated with exit code 0 and left processes running"), "{last:?}");
     assert!(last[1].contains("--foreground") && last[1].contains("daemon off;"), "{last:?}");
 
     let mut bench = Bench::new(own(&package(1000)));
@@ -237,7 +237,7 @@ fn a_program_that_ends_well_is_told_to_stay_in_the_foreground_if_that_was_soon_a
     assert_eq!(bench.settle(), ["start web"]);
     bench.ends(well());
     let last = bench.settle();
-    assert!(last[1].contains("may not be restarted here any more; a program must stay"), "{last:?}");
+    assert!(last[1].contains("has reached its restart limit on this node; a program must stay"), "{last:?}");
 
     let mut bench = Bench::new(own(&package(1)));
     bench.settle();
@@ -386,7 +386,7 @@ fn a_program_that_ends_is_restarted_alone_until_its_window_is_used_up() {
     bench.exit();
     let last = bench.settle();
     assert_eq!(last[0], "stop ip", "what has ended needs no stop");
-    assert!(last[1].starts_with("release: web ended with signal 9"), "{last:?}");
+    assert!(last[1].starts_with("release: web terminated with signal 9"), "{last:?}");
 }
 
 #[test]
@@ -484,7 +484,7 @@ fn an_end_heard_before_the_start_is_known_counts_once_it_is() {
         bench.done();
     }
     let last = bench.settle();
-    assert!(last[1].starts_with("release: web ended with signal 9"), "{last:?}");
+    assert!(last[1].starts_with("release: web terminated with signal 9"), "{last:?}");
 }
 
 #[test]
@@ -681,7 +681,7 @@ fn a_filesystem_that_is_lost_again_and_again_is_tried_elsewhere() {
     let last = bench.settle();
     assert_eq!(last[0], "stop data");
     assert!(
-        last[1].starts_with("release: data is lost: /srv/x was unmounted, once more after several restarts"),
+        last[1].starts_with("release: data is lost: /srv/x was unmounted; the restart limit has been reached"),
         "{last:?}"
     );
 }

@@ -165,7 +165,7 @@ impl Inspector for HostInspector {
             }
             let units = instance.evidence.units.iter().map(String::as_str);
             for unit in instance.resource.kind.hold().unit().into_iter().chain(units) {
-                tracing::info!(package = %instance.place.package, "stopping {unit}, which the lease does not end");
+                tracing::info!(package = %instance.place.package, "stopping {unit}, which runs outside the lease");
                 self.services.stop(unit, within).await.map_err(|why| format!("{unit}: {why}"))?;
             }
             if let Ok(ended) = timeout(within, self.signal_escaped(&instance, Signal::SIGTERM)).await {

@@ -15,7 +15,7 @@ pub enum StillThere {
     #[error("{0}")]
     Netlink(#[from] NetlinkError),
     /// Others would go with it.
-    #[error("{ip} cannot be deleted without the other addresses of its subnet: {path}: {why}")]
+    #[error("cannot delete {ip} without also deleting the other addresses in its subnet: {path}: {why}")]
     Others {
         /// Which address.
         ip: std::net::IpAddr,

@@ -268,7 +268,10 @@ impl Socket {
                 return Ok(found);
             }
         }
-        Err(NetlinkError::Malformed { what: what.into(), why: "changes kept interrupting the listing".into() })
+        Err(NetlinkError::Malformed {
+            what: what.into(),
+            why: "concurrent changes kept interrupting the listing".into(),
+        })
     }
 
     /// None when the dump was interrupted by a change.
@@ -300,7 +303,7 @@ impl Socket {
                 Ok(())
             })?;
             if !more && !done {
-                return Err(NetlinkError::Malformed { what: what.into(), why: "the listing has no end".into() });
+                return Err(NetlinkError::Malformed { what: what.into(), why: "the listing is incomplete".into() });
             }
         }
         Ok((!interrupted).then_some(found))
@@ -373,6 +376,10 @@ fn errno(e: &io::Error) -> Errno {
 fn transport(what: &str, act: &'static str, e: &io::Error) -> NetlinkError {
     NetlinkError::Transport { what: what.into(), act, errno: errno(e) }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use KernelMessage as Message;
 
 #[cfg(test)]
 mod tests {

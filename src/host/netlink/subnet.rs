@@ -139,7 +139,7 @@ impl Route {
                 if let RouteNetlinkMessage::NewRoute(route) = found
                     && route.header.protocol == RouteProtocol::Other(PROTOCOL)
                 {
-                    self.delete("delete a route of an earlier keeper", route)?;
+                    self.delete("delete a route left by a previous keeper", route)?;
                 }
             }
         }

@@ -79,7 +79,10 @@ impl BlockDevice {
             }
         }
         match device.paths.is_empty() {
-            true => Err(io::Error::new(io::ErrorKind::TimedOut, format!("none of its {} paths answers", nodes.len()))),
+            true => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("none of the device's {} paths responds", nodes.len()),
+            )),
             false => Ok(device),
         }
     }
@@ -109,7 +112,7 @@ impl BlockDevice {
     /// # Errors
     /// As the device says.
     pub fn is_registered(&self, key: ReservationKey) -> Result<bool, PrFault> {
-        let first = self.paths.first().ok_or_else(|| gone("ask for a registration"))?;
+        let first = self.paths.first().ok_or_else(|| gone("check a registration"))?;
         match first.nexus.register_again(key) {
             Ok(()) => Ok(true),
             Err(PrFault::Conflict { .. }) => Ok(false),
@@ -187,7 +190,7 @@ impl Reservations for BlockDevice {
 
 impl Gated for BlockDevice {
     fn bar(&mut self, path: usize) -> Result<(), PrFault> {
-        const WHAT: &str = "keep a path from being written over";
+        const WHAT: &str = "block writes on a path";
         let map = self.map;
         let path = self.at(path, WHAT)?;
         let failed = |why: String| PrFault::Failed { what: WHAT, why };
@@ -207,11 +210,11 @@ impl Gated for BlockDevice {
             // Nothing to be woken by.
             let _ = poll(&mut [], PollTimeout::try_from(Duration::from_millis(1)).unwrap_or(PollTimeout::ZERO));
         }
-        Err(failed("commands are under way over it, and do not end".to_owned()))
+        Err(failed("I/O in progress on the path did not complete".to_owned()))
     }
 
     fn admit(&mut self, path: usize) -> Result<(), PrFault> {
-        const WHAT: &str = "use a path again";
+        const WHAT: &str = "reinstate a path";
         let map = self.map;
         let path = self.at(path, WHAT)?;
         if path.claim.take().is_some() {

@@ -25,8 +25,8 @@ const KEYS_MAX: usize = 1024;
 /// first says what has happened ("unit attention"), once, and does nothing.
 const ATTENTION_RETRIES: u32 = 3;
 
-pub(super) const NO_RESERVATIONS: &str = "this device or its driver has no persistent reservations, so that nothing could keep an old owner from writing. Use a \
-     LUN of a storage array that has them, or a filesystem with unfenced = true";
+pub(super) const NO_RESERVATIONS: &str = "this device or its driver has no persistent reservations, so a previous owner cannot be fenced from it. Use a \
+     LUN from a storage array that supports them, or a filesystem with unfenced = true";
 
 /// `PR_FL_IGNORE_KEY`: whatever this node is registered under.
 const IGNORE_KEY: u32 = 1;
@@ -131,7 +131,7 @@ impl Nexus {
     pub(super) fn register_again(&self, key: ReservationKey) -> Result<(), PrFault> {
         let registration = Registration { old_key: key.0, new_key: key.0, flags: 0, pad: 0 };
         // SAFETY: as above.
-        self.command("ask for a registration", |fd| unsafe { call::register(fd, &registration) })
+        self.command("check a registration", |fd| unsafe { call::register(fd, &registration) })
     }
 
     pub(super) fn unregister(&self, key: ReservationKey) -> Result<(), PrFault> {
@@ -203,13 +203,13 @@ fn judge(what: &'static str, result: nix::Result<i32>) -> Result<(), PrFault> {
         Ok(0) => Ok(()),
         Ok(status) if is_conflict(status) => Err(PrFault::Conflict { what }),
         Ok(CHECK_CONDITION) => {
-            failed("the device does not accept it (check condition); see the kernel's log (dmesg)".to_owned())
+            failed("the device rejected the command (check condition); see the kernel log (dmesg)".to_owned())
         }
-        Ok(status) => failed(format!("the device answered with status {status:#x}; see the kernel's log (dmesg)")),
+        Ok(status) => failed(format!("the device returned status {status:#x}; see the kernel log (dmesg)")),
         Err(Errno::EOPNOTSUPP | Errno::ENOTTY) => unsupported(NO_RESERVATIONS),
         Err(Errno::EPERM) => unsupported(
-            "refused (EPERM): persistent reservations are for whole devices, and for a keeper that runs as root. Name \
-             the LUN itself, not a partition of it",
+            "not permitted (EPERM): persistent reservations require a whole device and a keeper that runs as root. \
+             Specify the LUN itself, not a partition",
         ),
         // What older kernels make of a conflict.
         Err(Errno::EBADE) => Err(PrFault::Conflict { what }),
@@ -222,12 +222,13 @@ fn is_conflict(status: i32) -> bool {
 }
 
 pub(super) fn too_many(what: &'static str, count: usize) -> PrFault {
-    let why = format!("{count} keys are registered, more than {KEYS_MAX}; see who they belong to with sg_persist");
+    let why =
+        format!("{count} keys are registered, above the limit of {KEYS_MAX}; identify their owners with sg_persist");
     PrFault::Failed { what, why }
 }
 
 pub(super) fn unknown_kind(kind: u32) -> PrFault {
-    PrFault::Failed { what: "read the reservation", why: format!("it is of an unknown type {kind}") }
+    PrFault::Failed { what: "read the reservation", why: format!("unknown reservation type {kind}") }
 }
 
 #[cfg(test)]

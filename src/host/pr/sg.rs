@@ -110,7 +110,7 @@ fn ask(device: &File, what: &'static str, action: u8, bytes: usize) -> Result<Ve
             Said::Attention => {}
         }
     }
-    Err(PrFault::Failed { what, why: "the device calls for attention again and again".to_owned() })
+    Err(PrFault::Failed { what, why: "the device keeps reporting UNIT ATTENTION".to_owned() })
 }
 
 /// Whether a path answers at all: a command that changes nothing, ready to be given by a child that may only make system calls.
@@ -176,8 +176,7 @@ fn ask_once(device: &File, what: &'static str, action: u8, answer: &mut [u8]) ->
     match done {
         Err(Errno::ENOTTY | Errno::EOPNOTSUPP | Errno::EINVAL) if is_nvme(device) => Err(PrFault::Unsupported {
             what,
-            why: "for NVMe this takes Linux 6.19: an older kernel cannot read back who has reserved a device"
-                .to_owned(),
+            why: "NVMe requires Linux 6.19 or later: older kernels cannot read a device's reservations".to_owned(),
         }),
         Err(Errno::ENOTTY | Errno::EOPNOTSUPP | Errno::EINVAL) => {
             Err(PrFault::Unsupported { what, why: NO_RESERVATIONS.to_owned() })
@@ -188,7 +187,7 @@ fn ask_once(device: &File, what: &'static str, action: u8, answer: &mut [u8]) ->
         Ok(_) if sense_key(&sense) == UNIT_ATTENTION => Ok(Said::Attention),
         Ok(_) if i32::from(io.status) == SCSI_CONFLICT => Err(PrFault::Conflict { what }),
         Ok(_) => failed(format!(
-            "the device answered with status {:#x}, sense key {:#x}; it may have no persistent reservations",
+            "the device returned status {:#x}, sense key {:#x}; it may not support persistent reservations",
             io.status,
             sense_key(&sense)
         )),

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use crate::keeper::unit::tag::Tag;
+use crate::host::units::tag::Tag;
 
 /// Where an administrator's settings of units lie; those in /run would be gone at the next boot, and the service with it free.
 const UNITS: &str = "/etc/systemd/system";

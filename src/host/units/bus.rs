@@ -127,8 +127,7 @@ pub(super) struct Bus {
 
 impl Bus {
     pub async fn open() -> UnitResult<Self> {
-        let none =
-            |error| format!("systemd cannot be asked over the system's bus ({error}): see `systemctl status dbus`");
+        let none = |error| format!("cannot reach systemd over D-Bus ({error}); see `systemctl status dbus`");
         let connection = Connection::system().await.map_err(none)?;
         let manager = UnitsProxy::builder(&connection).cache_properties(CacheProperties::No);
         let manager = manager.build().await.map_err(none)?;
@@ -190,7 +189,7 @@ impl Bus {
             match ended.recv().await {
                 Ok((of, result)) if of == job => return Ok(result),
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
-                Err(RecvError::Closed) => return Err("the system's bus has ended".to_owned()),
+                Err(RecvError::Closed) => return Err("the D-Bus connection was closed".to_owned()),
             }
         }
     }

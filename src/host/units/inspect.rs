@@ -7,7 +7,7 @@ use nix::unistd::Pid;
 use super::bus::{Bus, Loaded, UnitResult, said};
 use super::dependencies::private_services;
 use super::{Services, bond, can_be_held};
-use crate::keeper::unit::cgroup;
+use crate::host::units::cgroup;
 use crate::package::Millis;
 use crate::resource::launch::{Launch, daemon_problem};
 
@@ -33,7 +33,7 @@ pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Prefl
     }
     if let Some(first) = parts.first() {
         let remedy = match loaded.service.service_type().await.map_err(said)?.as_str() {
-            "oneshot" => format!("write unit = \"{}\" instead", first.trim_end_matches(".service")),
+            "oneshot" => format!("set unit = \"{}\" instead", first.trim_end_matches(".service")),
             _ => format!("add a systemd resource for {first}"),
         };
         let problem = format!("{unit} starts {}, which would run outside the lease", parts.join(", "));

@@ -6,9 +6,11 @@
 mod binding;
 pub(crate) mod bond;
 mod bus;
+pub mod cgroup;
 mod dependencies;
 pub(crate) mod inspect;
 mod stop;
+pub(crate) mod tag;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,7 +20,6 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use self::bus::{Bus, Loaded, UnitResult, Wanted, said};
-use crate::keeper::unit::cgroup;
 use crate::resource::Trouble;
 
 /// The services that packages name, and the way to them.
@@ -62,7 +63,7 @@ impl Services {
         leash: impl Future<Output = Result<(), Trouble>>,
         within: Duration,
     ) -> Result<String, Trouble> {
-        let late = |_| Err(format!("it was not up within {within:?}: see `systemctl status {unit}`"));
+        let late = |_| Err(format!("the unit did not start within {within:?}; see `systemctl status {unit}`"));
         let (say, open) = oneshot::channel();
         let leash = async { leash.await.map(|()| say.send(())) };
         // What systemd is asked before takes about as long as the leash.
@@ -71,7 +72,7 @@ impl Services {
             let loaded = bus.unit(unit).await?;
             can_be_held(&loaded, unit).await?.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
             self.bind(&bus, &loaded, unit).await?;
-            open.await.map_err(|_| "its leash was not opened".to_owned())?;
+            open.await.map_err(|_| "the unit's leash did not start".to_owned())?;
             begin(&bus, &loaded, unit).await
         };
         let (opened, begun) = futures::join!(leash, timeout(within, begin));
@@ -89,7 +90,7 @@ impl Services {
             if is_healthy(&state) {
                 return UnitResult::Ok(Ok(()));
             }
-            Ok(Err(format!("it is {state} ({})", how(&loaded, "it was stopped, or has ended by itself").await)))
+            Ok(Err(format!("the unit is {state} ({})", how(&loaded, "it was stopped or has exited").await)))
         };
         let answer = timeout(within, asked).await.unwrap_or_else(|_| Err("systemd did not answer".to_owned()));
         // An outage of D-Bus is not a failure of the service. Its lease unit runs for exactly as long as it does.
@@ -117,10 +118,13 @@ async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
     }
     let how = match result.as_str() {
         // Its start has succeeded, and with it everything that it does.
-        "done" => how(loaded, "it ended at once, with exit code 0; a package holds what goes on running").await,
-        other => how(loaded, &format!("the job ended as {other}")).await,
+        "done" => {
+            how(loaded, "it exited immediately with exit code 0, but a package needs a service that keeps running")
+                .await
+        }
+        other => how(loaded, &format!("job result: {other}")).await,
     };
-    Err(format!("it did not start ({how}): see `journalctl -u {unit}`"))
+    Err(format!("the unit did not start ({how}); see `journalctl -u {unit}`"))
 }
 
 /// Whether a package could hold a service here.
@@ -128,16 +132,16 @@ async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
 /// # Errors
 /// What is in the way, and what to do.
 pub async fn examine(unit: &str) -> Result<(), (String, String)> {
-    let asked = |why: String| (why, "start the agent where systemd runs".to_owned());
+    let asked = |why: String| (why, "run the agent on a host with systemd".to_owned());
     let bus = Bus::open().await.map_err(asked)?;
     let loaded = bus.unit(unit).await.map_err(asked)?;
     can_be_held(&loaded, unit).await.map_err(asked)??;
     if bus.is_enabled(unit).await {
-        let remedy = format!("`systemctl disable --now {unit}` on every node of the package");
-        return Err((format!("{unit} is started at boot too"), remedy));
+        let remedy = format!("run `systemctl disable --now {unit}` on every node of the package");
+        return Err((format!("{unit} is enabled, so systemd also starts it at boot"), remedy));
     }
     if !loaded.is_bound(unit).await.map_err(asked)? && loaded.is_active().await.map_err(asked)? {
-        return Err((format!("{unit} runs there already, without the package"), format!("`systemctl stop {unit}`")));
+        return Err((format!("{unit} is already running without the package"), format!("run `systemctl stop {unit}`")));
     }
     inspect::active_trigger(&bus, unit).await.map_err(asked)?.map_or(Ok(()), Err)
 }
@@ -151,11 +155,14 @@ async fn can_be_held(loaded: &Loaded, unit: &str) -> UnitResult<Result<(), (Stri
     };
     Ok(match load_state.as_str() {
         _ if id != unit => {
-            Err((format!("{unit} is another name of {id}"), format!("write unit = \"{id}\" in the package file")))
+            Err((format!("{unit} is an alias of {id}"), format!("set unit = \"{id}\" in the package file")))
         }
         "loaded" => Ok(()),
         "masked" => Err((format!("{unit} is masked"), format!("run `systemctl unmask {unit}`"))),
-        _ => Err((format!("there is no {unit}"), format!("install it, see `systemctl status {unit}`"))),
+        _ => Err((
+            format!("systemd cannot find or load {unit}"),
+            format!("install the unit, or see `systemctl status {unit}`"),
+        )),
     })
 }
 

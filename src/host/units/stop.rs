@@ -10,7 +10,7 @@ use super::bus::{Bus, UnitResult, Wanted, said};
 use super::{Services, blocking};
 use crate::engine::fence::call::FenceSaid;
 use crate::host::fence_agent::{self, Keep};
-use crate::keeper::unit::cgroup;
+use crate::host::units::cgroup;
 use crate::package::kind::systemd::SCHEMA;
 
 /// Time for systemd to answer a query before `systemctl` is used instead.
@@ -43,7 +43,7 @@ impl Services {
             }
             wait_for_tagged_processes(unit).await
         };
-        timeout(within, stopped).await.unwrap_or_else(|_| Err(format!("it did not stop within {within:?}")))
+        timeout(within, stopped).await.unwrap_or_else(|_| Err(format!("the unit did not stop within {within:?}")))
     }
 }
 

@@ -58,7 +58,8 @@ pub fn tell_options(file: &str, addresses: &[&Directive], imported: &mut Importe
         }
     }
     if let Some(line) = first {
-        let why = "an address has its prefix and interface here, and no label: have what looks for `eth0:1` look for the address";
+        let why = "pkgctl sets only the prefix and interface of an address, and no label: change anything that looks for \
+             `eth0:1` to look for the address";
         imported.note((file, line), ImportOutcome::LeftOut, &told.join(", "), why);
     }
 }

@@ -12,7 +12,7 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
         let at = (file, instance.line);
         match first.addresses().find(|(_, known)| known.is_same(address)) {
             None => {
-                let why = format!("only this file has it: add it to {package}, or drop it");
+                let why = format!("the address appears only in this file: add it to {package}, or drop it");
                 imported.note(at, ImportOutcome::ToFillIn, &format!("virtual_ipaddress {}", address.text), why);
             }
             Some((_, known)) => {
@@ -20,7 +20,8 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
                     && device != known
                 {
                     let why = format!(
-                        "it is {known} in {}: a package's interface has one name on all its nodes. Give it one, and correct {package}",
+                        "the interface is {known} in {}, but a package needs the same interface name on all its \
+                         nodes. Use one name and correct {package}",
                         made_of.file
                     );
                     imported.note(at, ImportOutcome::ToFillIn, &format!("interface {device}"), why);
@@ -28,11 +29,16 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
             }
         }
     }
-    let other = format!("{} has another or none, and {package} is made of that", made_of.file);
+    let other = format!("this is different or missing in {}, from which {package} was generated", made_of.file);
     for tracked in &group.tracked {
         if !first.tracked.iter().any(|known| known.is_same(tracked)) {
             let at = (file, tracked.line);
-            imported.note(at, ImportOutcome::LeftOut, &format!("{} as it is here", tracked.name), other.as_str());
+            imported.note(
+                at,
+                ImportOutcome::LeftOut,
+                &format!("{} as defined in this file", tracked.name),
+                other.as_str(),
+            );
         }
     }
     for (line, script) in &group.on_master {

@@ -134,7 +134,8 @@ impl Instance {
 fn interfaces(file: &str, directive: &Directive, own: &[&str], imported: &mut Imported) {
     for other in directive.listed("track_interface").filter(|line| !own.contains(&line.keyword())) {
         let what = format!("track_interface {}", other.keyword());
-        let why = "only the interface of an address is watched: have a check ask what is behind this one";
+        let why = "pkgctl monitors only the interface that carries the address: add a health check that probes a host \
+             behind this interface";
         imported.note((file, other.line), ImportOutcome::LeftOut, &what, why);
     }
 }

@@ -18,7 +18,7 @@ use self::machine::{Group, Machine};
 use self::tracked::Tracked;
 use super::command::{ServiceAction, takes_over};
 use super::draft::{Draft, ImportOutcome, Imported, Made, Part, name_of, unlike};
-use super::{Source, Unread, Wishes};
+use super::{ImportOptions, Source, Unread};
 use crate::package::NodeName;
 
 /// What only keepalived's files begin lines with.
@@ -35,7 +35,7 @@ pub const BLOCKS: &[&str] = &[
 /// The `router_id` of the file that everybody begins with.
 const SAMPLE_ID: &str = "LVS_DEVEL";
 
-pub fn import(sources: &[Source], wishes: &Wishes) -> Result<Imported, Unread> {
+pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
     let mut imported = Imported::default();
     let mut machines = Vec::new();
     for (index, source) in sources.iter().enumerate() {
@@ -69,7 +69,7 @@ pub fn import(sources: &[Source], wishes: &Wishes) -> Result<Imported, Unread> {
 }
 
 /// For which machines a file is read: for its own, or, where it is the only one and has lines for several, for each of them.
-fn read_for(hosts: &[(usize, &str)], index: usize, sources: &[Source], wishes: &Wishes) -> Vec<String> {
+fn read_for(hosts: &[(usize, &str)], index: usize, sources: &[Source], wishes: &ImportOptions) -> Vec<String> {
     let own = wishes.nodes.get(index).map_or_else(|| of_file(&sources[index].name).to_owned(), ToString::to_string);
     if hosts.is_empty() || sources.len() > 1 {
         return vec![own];
@@ -91,7 +91,8 @@ fn strangers(sources: &[Source], machines: &[Machine], imported: &mut Imported) 
         let all = hosts.iter().map(|(_, host)| *host).collect::<Vec<_>>().join(",");
         for (line, host) in hosts.iter().filter(|(_, host)| !is_known(host)) {
             let why = format!(
-                "no machine is called {host} here, and its lines are left out: name them all as the file does, --nodes {all}"
+                "no node is named {host}, so its lines are skipped: use the node names from the file with --nodes \
+                 {all}"
             );
             imported.note((&source.name, *line), ImportOutcome::ToFillIn, &format!("@{host}"), why);
         }
@@ -99,7 +100,7 @@ fn strangers(sources: &[Source], machines: &[Machine], imported: &mut Imported) 
 }
 
 /// What each machine is called here.
-fn names(machines: &[Machine], wishes: &Wishes, imported: &mut Imported) -> Vec<String> {
+fn names(machines: &[Machine], wishes: &ImportOptions, imported: &mut Imported) -> Vec<String> {
     let ids: Vec<Option<&str>> = machines.iter().map(|machine| machine.id.as_deref()).collect();
     let mut names: Vec<String> = Vec::new();
     for (index, machine) in machines.iter().enumerate() {
@@ -115,7 +116,7 @@ fn names(machines: &[Machine], wishes: &Wishes, imported: &mut Imported) -> Vec<
     }
     let is_wished = |name: &str| wishes.nodes.iter().any(|node| node.to_string() == name);
     for (machine, name) in machines.iter().zip(&names).filter(|(_, name)| !is_wished(name)) {
-        let why = format!("taken for this node's name; to name it otherwise, --nodes {}", names.join(","));
+        let why = format!("assumed to be this node's name; to change it, edit and pass --nodes {}", names.join(","));
         imported.note((&machine.file, 1), ImportOutcome::Differs, name, why);
     }
     let known = names.len().max(wishes.nodes.len());
@@ -124,15 +125,15 @@ fn names(machines: &[Machine], wishes: &Wishes, imported: &mut Imported) -> Vec<
     let at = (machines[0].file.as_str(), 1);
     match speaking.filter(|speaking| *speaking > known.max(2)) {
         Some(speaking) => {
-            let why = format!("{known} of them known: give the file of each, or name all by --nodes");
+            let why = format!("only {known} of them known: pass each machine's file, or list all nodes with --nodes");
             imported.note(at, ImportOutcome::ToFillIn, &format!("unicast_peer: {speaking} machines"), why);
         }
         None if known == 2 => imported.two_machines(at),
         None => {}
     }
     if known == 1 {
-        let why = "give the other machine's file too, or name both by --nodes: a package needs a standby";
-        imported.note(at, ImportOutcome::ToFillIn, "one machine alone", why);
+        let why = "a package needs a standby: pass the other machine's file too, or list both nodes with --nodes";
+        imported.note(at, ImportOutcome::ToFillIn, "only one machine", why);
     }
     names
 }
@@ -152,7 +153,7 @@ fn of_file(path: &str) -> &str {
 }
 
 /// The nodes of those addresses: the highest priority first, as keepalived has it.
-fn order(machines: &[Machine], names: &[String], group: &Group<'_>, wishes: &Wishes) -> Vec<String> {
+fn order(machines: &[Machine], names: &[String], group: &Group<'_>, wishes: &ImportOptions) -> Vec<String> {
     let mut having: Vec<(i64, &String)> = Vec::new();
     for (machine, name) in machines.iter().zip(names) {
         let same = machine
@@ -195,7 +196,7 @@ fn asked<'t>(file: &str, all: &[&'t Tracked], started: &[&'t str], imported: &mu
             continue;
         };
         if asked.checks.iter().any(|(known, _)| *known == service) {
-            let why = format!("{service} has a check already, and only one can: have one script ask both");
+            let why = format!("{service} already has a health check and can have only one: combine both in one script");
             imported.note((file, tracked.line), ImportOutcome::ToFillIn, &tracked.name, why);
         } else if let Some(check) = tracked.check_of(file, service, imported) {
             asked.checks.push((service, check));
@@ -204,7 +205,7 @@ fn asked<'t>(file: &str, all: &[&'t Tracked], started: &[&'t str], imported: &mu
     asked
 }
 
-fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &Wishes, imported: &mut Imported) {
+fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &ImportOptions, imported: &mut Imported) {
     let Group { name, instances, tracked, on_master } = group;
     let takeovers: Vec<_> = on_master.iter().map(|(line, script)| (*line, script, takes_over(script))).collect();
     let started = takeovers.iter().filter_map(|(.., does)| match does {
@@ -219,8 +220,8 @@ fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &Wi
                 resources.push(tracked::runs_everywhere(service));
                 asked.push(*service);
             }
-            let why = "it runs on every machine already, and goes on as it does; it is not told of the address. Have it listen on all \
-                       addresses, or set net.ipv4.ip_nonlocal_bind=1";
+            let why = "the service already runs on every node and is not restarted or notified when the address moves. \
+                 Make it listen on all addresses, or set net.ipv4.ip_nonlocal_bind=1";
             imported.note((&machine.file, *line), ImportOutcome::Differs, &format!("notify_master {script}"), why);
         }
     }
@@ -230,8 +231,9 @@ fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &Wi
             resources.push(Part::ip("ip", address.text.as_str(), device));
         }
         if !instance.stays {
-            let what = format!("vrrp_instance {} takes its address back", instance.name);
-            let why = "here a package stays where it runs; `pkgctl move` brings it home";
+            let what = format!("vrrp_instance {} uses preemption", instance.name);
+            let why = "the imported package does not fail back: set `failback = \"automatic\"` to return it to its preferred node \
+                 automatically, or use `pkgctl move`";
             imported.note((&machine.file, instance.line), ImportOutcome::Differs, &what, why);
         }
     }
@@ -241,7 +243,8 @@ fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &Wi
             Some(ServiceAction::Starts(unit)) => {
                 if let Some(other) = imported.packages.iter().find(|package| package.has_unit(unit)) {
                     let why = format!(
-                        "package {} has {unit} already, and only one can: take it out of one of them",
+                        "package {} already contains {unit}, and a unit can belong to only one package: remove it \
+                         from one of them",
                         other.name
                     );
                     imported.note(at, ImportOutcome::ToFillIn, &what, why);
@@ -254,11 +257,12 @@ fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &Wi
             Some(ServiceAction::Restarts(_)) => {}
             None => {
                 let mut why =
-                    "what it starts belongs into the package: a systemd, program or script resource below the address"
+                    "add what this script starts to the package, as a systemd, program or script resource below the \
+                     address"
                         .to_owned();
                 if !tracked.is_empty() {
-                    why +=
-                        ". A script above that asks for it becomes its check: where it does not run, that always fails";
+                    why += ". If a tracking script above tests that service, make it the health check of the new \
+                         resource; otherwise it always fails on a standby";
                 }
                 imported.note(at, ImportOutcome::LeftOut, &what, why);
             }

@@ -44,11 +44,11 @@ pub fn read(file: &str, text: &str, host: &str) -> Result<Vec<Directive>, Unread
     for (line, tokens) in lines(text, host) {
         let mut is_new = true;
         for token in tokens {
-            let inner = open.last_mut().ok_or_else(|| broken(line, "a brace is closed that was never opened"))?;
+            let inner = open.last_mut().ok_or_else(|| broken(line, "unmatched closing brace"))?;
             match token {
                 Token::Open => {
                     if inner.is_empty() {
-                        return Err(broken(line, "this block belongs to nothing"));
+                        return Err(broken(line, "this block has no keyword before it"));
                     }
                     open.push(Vec::new());
                     is_new = true;
@@ -56,7 +56,7 @@ pub fn read(file: &str, text: &str, host: &str) -> Result<Vec<Directive>, Unread
                 Token::Close => {
                     let block = open.pop().unwrap_or_default();
                     let owner = open.last_mut().and_then(|outer| outer.last_mut());
-                    owner.ok_or_else(|| broken(line, "a brace is closed that was never opened"))?.block.extend(block);
+                    owner.ok_or_else(|| broken(line, "unmatched closing brace"))?.block.extend(block);
                     is_new = true;
                 }
                 Token::Word(word) if is_new => {

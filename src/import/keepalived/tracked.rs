@@ -43,7 +43,7 @@ pub fn read(file: &str, tracking: &Directive, all: &[Directive], imported: &mut 
                 (file, line.line),
                 ImportOutcome::LeftOut,
                 name,
-                format!("no {block} of that name is in the file"),
+                format!("the file has no {block} with that name"),
             );
             continue;
         };
@@ -100,19 +100,22 @@ impl Tracked {
             return None;
         }
         if lists_processes(&self.script) {
-            let why = format!("whether {service} runs is seen by itself. If this asks more, write that as its check");
+            let why = format!(
+                "pkgctl already monitors whether {service} is running. If this script tests more than that, add the \
+                 rest as a health check"
+            );
             imported.note((file, self.line), ImportOutcome::Differs, &self.name, why);
             return None;
         }
         let user =
-            self.user.as_ref().map(|user| format!(" It ran as {user}, and is asked as root.")).unwrap_or_default();
+            self.user.as_ref().map(|user| format!(" It ran as {user} and now runs as root.")).unwrap_or_default();
         let why = format!(
-            "it is the check of {service}, which only the owner runs.{user} If it asks about the machine and not about {service}, make it \
-             a program resource with on = \"every-node\""
+            "imported as the health check of {service}, which runs only on the owner.{user} If it tests the machine \
+             rather than {service}, make it a program resource with on = \"every-node\""
         );
         imported.note((file, self.line), ImportOutcome::Differs, &self.name, why);
         self.tell_process(file, imported);
-        self.tell_weight(file, "the package leaves a node where this fails. Delete the check", imported);
+        self.tell_weight(file, "the package fails over when this check fails. Delete the check", imported);
         Some(self.check(words(&self.script)))
     }
 
@@ -122,7 +125,7 @@ impl Tracked {
         let command = match service {
             Some(service) => {
                 let why = format!(
-                    "asked as `systemctl is-active {service}`: correct the name if its unit is called otherwise"
+                    "checked with `systemctl is-active {service}`: correct the name if the unit has a different one"
                 );
                 imported.note((file, self.line), ImportOutcome::Differs, &self.name, why);
                 is_active(service)
@@ -132,7 +135,7 @@ impl Tracked {
                 words(&self.script)
             }
         };
-        self.tell_weight(file, "the address leaves a node where this fails. Delete the resource", imported);
+        self.tell_weight(file, "the address fails over when this check fails. Delete the resource", imported);
         let command = match (self.is_reversed, service) {
             (false, _) => command,
             (true, Some(_)) => words(&format!("! {}", command.join(" "))),
@@ -153,15 +156,15 @@ impl Tracked {
 
     fn tell_process(&self, file: &str, imported: &mut Imported) {
         if let Some(whether) = looks_for_some_process(&self.script) {
-            let why =
-                "have it ask a port or `systemctl is-active`: it is run where only this package's processes are seen";
+            let why = "make it probe a port or use `systemctl is-active`: a health check sees only the processes of its \
+                 own package";
             imported.note((file, self.line), ImportOutcome::Differs, &self.name, format!("{whether}, {why}"));
         }
     }
 
     fn tell_weight(&self, file: &str, here: &str, imported: &mut Imported) {
         if let Some(weight) = &self.weight {
-            let why = format!("weight {weight} changed a priority; here {here} if it must not");
+            let why = format!("weight {weight} only changed a priority; in pkgctl {here} if you do not want that");
             imported.note((file, self.line), ImportOutcome::Differs, &self.name, why);
         }
     }
@@ -177,7 +180,11 @@ pub fn runs_everywhere(service: &str) -> Part {
 fn standing(name: &str, user: Option<String>, check: toml::Table) -> Part {
     let idle = ["/usr/bin/sleep", "infinity"].map(str::to_owned).to_vec();
     let part = Part::new("program", name).with("command", idle).with_some("user", user).with("check", check);
-    Part { every_node: true, remark: "Only its check counts: the address goes where that passes.", ..part }
+    Part {
+        every_node: true,
+        remark: "This resource exists only for its health check: the address runs on a node where the check passes.",
+        ..part
+    }
 }
 
 /// Within what a check may have.

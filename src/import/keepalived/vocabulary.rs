@@ -8,14 +8,14 @@ use crate::import::command::{ServiceAction, stops, takes_over};
 use crate::import::draft::{ImportOutcome, Imported};
 
 /// What to do where a mail was sent.
-const NO_MAIL: &str = "pkgctl sends no mail: have your monitoring ask `pkgctl status --json`";
+const NO_MAIL: &str = "mail settings are not imported: add a [[notify]] target with a mail command to agent.toml";
 const NO_NAMESPACE: &str = "addresses are set in the machine's own network namespace";
-const NO_BALANCER: &str = "pkgctl balances no load: keep keepalived for that, or use a balancer";
-const AT_BOOT: &str = "it goes with keepalived: set it at boot on this machine";
-const NO_NOTICE: &str = "what it starts or stops belongs into the package as a resource. To be told, have your monitoring ask \
-                         `pkgctl status --json`";
-const OWN_MAC: &str = "an address keeps the interface's own hardware address, and is announced";
-const WOULD_STAY: &str = "a route would outlast the lease: set it at boot on every node";
+const NO_BALANCER: &str = "pkgctl does not do load balancing: keep keepalived for that, or use a load balancer";
+const AT_BOOT: &str = "this is removed when keepalived stops: configure it at boot on this machine";
+const NO_NOTICE: &str = "add what this starts or stops to the package as a resource. For notifications, add a [[notify]] target to \
+     agent.toml";
+const OWN_MAC: &str = "pkgctl uses the interface's own MAC address and announces the IP address when it moves";
+const WOULD_STAY: &str = "a route would remain after the lease expires: configure it at boot on every node";
 
 /// The words of one kind of block. One that ends in `*` stands for all that begin so.
 struct Vocabulary {
@@ -106,8 +106,8 @@ const GLOBAL: Vocabulary = Vocabulary {
         ("notification_email", NO_MAIL),
         ("notify_fifo", NO_NOTICE),
         ("notify_fifo_script", NO_NOTICE),
-        ("startup_script", "have systemd run it at boot"),
-        ("shutdown_script", "have systemd run it when the machine stops"),
+        ("startup_script", "run it from a systemd unit at boot"),
+        ("shutdown_script", "run it from a systemd unit at shutdown"),
         ("vrrp_notify_fifo", NO_NOTICE),
         ("vrrp_notify_fifo_script", NO_NOTICE),
     ],
@@ -162,12 +162,16 @@ const INSTANCE: Vocabulary = Vocabulary {
         ("lvs_sync_daemon_interface", NO_BALANCER),
         (
             "no_accept",
-            "here the owner answers at the address: what must not be reached there needs a rule of your firewall",
+            "in pkgctl the owner accepts traffic for the address: block unwanted traffic with a firewall rule",
         ),
         ("notify*", NO_NOTICE),
         ("smtp_alert", NO_MAIL),
-        ("track_bfd", "nothing here speaks BFD: have a check ask what is behind that neighbour"),
-        ("track_file", "have a check read that file: a program with on = \"every-node\", like those of scripts"),
+        ("track_bfd", "pkgctl does not support BFD: add a health check that probes a host behind that neighbour"),
+        (
+            "track_file",
+            "read that file in the health check of a program with on = \"every-node\", as for imported tracking \
+             scripts",
+        ),
         ("use_ipvlan", OWN_MAC),
         ("use_vmac", OWN_MAC),
         ("use_vmac_addr", OWN_MAC),
@@ -266,7 +270,7 @@ pub fn tell_protocol(machines: &[Machine], imported: &mut Imported) {
     let first = machines.iter().find_map(|machine| Some((machine.file.as_str(), machine.protocol.first()?.0)));
     if let Some(at) = first {
         let what = words.into_iter().collect::<Vec<_>>().join(", ");
-        let why = "settings of VRRP and of keepalived itself, which mean nothing here";
+        let why = "VRRP and keepalived settings that do not apply to pkgctl";
         imported.note(at, ImportOutcome::LeftOut, &what, why);
     }
 }
@@ -288,7 +292,7 @@ fn look<'d>(
 ) {
     let (at, what) = ((file, line.line), line.words.join(" "));
     if line.keyword() == "include" {
-        let why = "it is not followed: put the text of those files in its place, and import the whole";
+        let why = "included files are not read: replace this line with their contents and import again";
         return imported.note(at, ImportOutcome::ToFillIn, &what, why);
     }
     match known.meaning(line.keyword()) {

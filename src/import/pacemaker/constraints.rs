@@ -101,8 +101,10 @@ impl<'d> Constraints<'d> {
                 self.apart.extend(members.windows(2).map(|pair| (pair[0], pair[1])));
                 None
             }
-            score if score < 0 => Some("apart always or not at all: `apart_from` keeps packages apart"),
-            _ => Some("together or not at all: `with` has one package run where another is"),
+            score if score < 0 => {
+                Some("advisory anti-colocation is not supported: `apart_from` always keeps packages on different nodes")
+            }
+            _ => Some("advisory colocation is not supported: `with` always runs a package on the same node as another"),
         }
     }
 
@@ -110,7 +112,7 @@ impl<'d> Constraints<'d> {
         let mut members = self.members(constraint, ["first", "then"]);
         let is_between = members.windows(2).any(|pair| self.package[pair[0]] != self.package[pair[1]]);
         if is_between && score(constraint) < ALWAYS {
-            return Some("packages wait for one another always or not at all: `after` has one wait");
+            return Some("optional ordering is not supported: `after` always makes a package wait for another");
         }
         // An order of stops is that of starts, reversed.
         if constraint.attribute("first-action") == Some("stop") {
@@ -126,7 +128,8 @@ impl<'d> Constraints<'d> {
         }
         let Some(top) = constraint.attribute("rsc").and_then(|name| self.find(name)) else {
             let is_fence = constraint.attribute("rsc").is_some();
-            return (!is_fence).then_some("patterns of names are not read: order `nodes` in the packages");
+            return (!is_fence)
+                .then_some("resource name patterns are not imported: set the order of `nodes` in each package");
         };
         if let Some(node) = constraint.attribute("node") {
             *self.scores.entry((top, node)).or_default() += score(constraint);
@@ -142,7 +145,9 @@ impl<'d> Constraints<'d> {
                 _ => None,
             };
             let Some(node) = node else {
-                return Some("rules are not carried over: what they ask for may be a check of the package");
+                return Some(
+                    "rules are not imported: a health check in the package may be able to test the same condition",
+                );
             };
             *self.scores.entry((top, node)).or_default() += score(rule);
         }

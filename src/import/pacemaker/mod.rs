@@ -10,7 +10,7 @@ use roxmltree::{Document, Node};
 
 use self::constraints::Constraints;
 use super::draft::{Draft, FenceDraft, ImportOutcome, Imported, Made, name_of};
-use super::{Source, Unread, Wishes};
+use super::{ImportOptions, Source, Unread};
 
 /// Fence agents that end no machine: they take its registrations off the LUNs.
 const GUARD_STORAGE: [&str; 2] = ["fence_scsi", "fence_mpath"];
@@ -45,7 +45,7 @@ pub(super) fn pairs<'d>(node: Node<'d, 'd>, set: &'static str) -> impl Iterator<
     sets.flat_map(|set| set.descendants()).filter_map(|pair| Some((pair.attribute("name")?, pair.attribute("value")?)))
 }
 
-pub fn import(sources: &[Source], wishes: &Wishes) -> Result<Imported, Unread> {
+pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
     let mut imported = Imported::default();
     for source in sources {
         let document = Document::parse(&source.text).map_err(|error| Unread::Broken {
@@ -58,7 +58,7 @@ pub fn import(sources: &[Source], wishes: &Wishes) -> Result<Imported, Unread> {
     Ok(imported)
 }
 
-fn read(cib: &Cib<'_, '_>, wishes: &Wishes, imported: &mut Imported) {
+fn read(cib: &Cib<'_, '_>, wishes: &ImportOptions, imported: &mut Imported) {
     let nodes: Vec<String> = match wishes.nodes.is_empty() {
         true => cib.elements("node").filter_map(|node| node.attribute("uname")).map(str::to_owned).collect(),
         false => wishes.nodes.iter().map(ToString::to_string).collect(),
@@ -92,7 +92,8 @@ fn read(cib: &Cib<'_, '_>, wishes: &Wishes, imported: &mut Imported) {
             continue;
         }
         if !moves {
-            let why = "it runs on every node and nothing moves with it: the unit of the distribution, enabled at boot, does that";
+            let why = "it runs on every node and no other resource moves with it: enable the distribution's systemd unit \
+                 at boot instead";
             imported.note((cib.file, line), ImportOutcome::LeftOut, name, why);
             continue;
         }
@@ -124,7 +125,10 @@ fn standbys(cib: &Cib<'_, '_>, imported: &mut Imported) {
         };
         for (word, value) in pairs(node, "instance_attributes").filter(is_set) {
             let name = node.attribute("uname").unwrap_or_default();
-            let why = format!("{name} takes part here: `pkgctl stop PACKAGE --node {name}` keeps a package off it");
+            let why = format!(
+                "this setting is not imported, so {name} can run packages: `pkgctl node drain {name}` keeps them off \
+                 it"
+            );
             imported.note((cib.file, cib.line(node)), ImportOutcome::Differs, &format!("{name} {word}={value}"), why);
         }
     }
@@ -154,14 +158,15 @@ fn fence(cib: &Cib<'_, '_>, device: Node<'_, '_>, nodes: &[String], imported: &m
     };
     let at = (cib.file, cib.line(device));
     if GUARD_STORAGE.contains(&agent) {
-        let why = "a `lun` above the filesystem does that here; it takes no LUN that has the keys of another manager: with nothing \
-                   of it in use, `sg_persist --out --clear --param-rk=KEY DEVICE`";
+        let why = "use a `lun` resource above the filesystem instead. It refuses a LUN that has another cluster manager's \
+             reservation keys: while the LUN is not in use, clear them with `sg_persist --out --clear --param-rk=KEY \
+             DEVICE`";
         return imported.note(at, ImportOutcome::LeftOut, &format!("{agent} {}", id(device)), why);
     }
     if !agent.starts_with("fence_") || hosts.is_empty() {
         let why = match agent.starts_with("fence_") {
-            true => "it names no host that it switches off: `pkgctl fence set NODE` for each",
-            false => "pkgctl calls fence agents (fence-agents-all), and has a watchdog of its own",
+            true => "the device lists no hosts to fence: run `pkgctl fence set NODE` for each node",
+            false => "pkgctl uses standard fence agents (fence-agents-all) and has built-in watchdog support",
         };
         return imported.note(at, ImportOutcome::LeftOut, &format!("{agent} {}", id(device)), why);
     }
@@ -175,7 +180,7 @@ fn fence(cib: &Cib<'_, '_>, device: Node<'_, '_>, nodes: &[String], imported: &m
                 at,
                 ImportOutcome::LeftOut,
                 &what,
-                "a node has one fence device here, and another is imported for it",
+                "pkgctl supports one fence device per node, and another was already imported for this node",
             );
             continue;
         }
@@ -191,9 +196,12 @@ fn properties(cib: &Cib<'_, '_>, imported: &mut Imported) {
     for pair in cib.elements("crm_config").flat_map(|config| config.descendants()) {
         let why = match (pair.attribute("name"), pair.attribute("value")) {
             (Some("no-quorum-policy"), Some("ignore")) => {
-                "without a majority nothing can be proved to run once: three voters, or two and a witness, keep one"
+                "pkgctl needs quorum to prevent split-brain: use three voters, or two and a witness"
             }
-            (Some("maintenance-mode"), Some("true")) => "packages begin halted; `pkgctl run` starts them",
+            (Some("maintenance-mode"), Some("true")) => {
+                "imported packages are halted until `pkgctl run` starts them; use `pkgctl maintenance` for \
+                 maintenance mode"
+            }
             _ => continue,
         };
         let what =
@@ -201,8 +209,12 @@ fn properties(cib: &Cib<'_, '_>, imported: &mut Imported) {
         imported.note((cib.file, cib.line(pair)), ImportOutcome::Differs, &what, why);
     }
     for tag in ["rsc_ticket", "acls", "alerts", "fencing-topology"] {
+        let why = match tag {
+            "alerts" => "alerts are not imported: add [[notify]] targets to agent.toml",
+            _ => "pkgctl has no equivalent",
+        };
         for element in cib.elements(tag) {
-            imported.note((cib.file, cib.line(element)), ImportOutcome::LeftOut, tag, "pkgctl has nothing like it");
+            imported.note((cib.file, cib.line(element)), ImportOutcome::LeftOut, tag, why);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use roxmltree::Node;
 
 use super::{Cib, id, pairs};
-use crate::import::Wishes;
+use crate::import::ImportOptions;
 use crate::import::draft::{ImportOutcome, Imported, Part};
 use crate::package::Millis;
 use crate::package::kind::ocf::not_here::NOT_HERE;
@@ -15,8 +15,9 @@ use crate::package::kind::program::{RESTART_WINDOW_MAX, RESTART_WINDOW_MIN, REST
 const NEVER: &str = "INFINITY";
 
 /// What to do where a package's data is on DRBD.
-const DRBD: &str = "DRBD needs one node promoted, and nobody is promoted here: leave this service and its DRBD in Pacemaker, or put its \
-                    data on a LUN that every node reaches, and name that here. Neither a `lun` nor `unfenced = true` promotes DRBD";
+const DRBD: &str = "DRBD must be promoted on one node, and pkgctl has no promotable resources: leave this service and its DRBD in \
+     Pacemaker, or move its data to a shared LUN and specify that here. Neither a `lun` nor `unfenced = true` \
+     promotes DRBD";
 
 /// Whether DRBD's agent is in it.
 pub fn is_drbd(top: Node<'_, '_>) -> bool {
@@ -33,13 +34,16 @@ pub fn lies_on_drbd(part: &mut Part) {
 }
 
 /// Everything in a primitive, a group or a clone, in its order.
-pub fn parts(cib: &Cib<'_, '_>, top: Node<'_, '_>, wishes: &Wishes, imported: &mut Imported) -> Vec<Part> {
+pub fn parts(cib: &Cib<'_, '_>, top: Node<'_, '_>, wishes: &ImportOptions, imported: &mut Imported) -> Vec<Part> {
     let tag = top.tag_name().name();
     let meta: BTreeMap<_, _> = pairs(top, "meta_attributes").collect();
     if tag == "master" || meta.get("promotable").is_some_and(|value| *value == "true") {
         let why = match is_drbd(top) {
             true => DRBD,
-            false => "pkgctl promotes nobody: replication that elects its own primary can run with on = \"every-node\"",
+            false => {
+                "pkgctl has no promotable resources: a replicated service that elects its own primary can run with \
+                 on = \"every-node\""
+            }
         };
         imported.note((cib.file, cib.line(top)), ImportOutcome::LeftOut, id(top), why);
         return Vec::new();
@@ -51,7 +55,7 @@ pub fn parts(cib: &Cib<'_, '_>, top: Node<'_, '_>, wishes: &Wishes, imported: &m
         let Some(mut part) = part(cib, primitive, wishes, imported) else { continue };
         part.every_node = is_everywhere;
         if is_everywhere && !matches!(part.kind, "program" | "script" | "ocf" | "systemd") {
-            let why = "it cannot be on every node at once here";
+            let why = "pkgctl cannot run this kind of resource on every node";
             imported.note((cib.file, cib.line(primitive)), ImportOutcome::LeftOut, id(primitive), why);
             continue;
         }
@@ -112,7 +116,7 @@ impl<'d> Primitive<'d> {
     }
 }
 
-fn part(cib: &Cib<'_, '_>, node: Node<'_, '_>, wishes: &Wishes, imported: &mut Imported) -> Option<Part> {
+fn part(cib: &Cib<'_, '_>, node: Node<'_, '_>, wishes: &ImportOptions, imported: &mut Imported) -> Option<Part> {
     let primitive = Primitive::read(cib, node);
     let (at, name) = ((cib.file, cib.line(node)), id(node));
     tell_conduct(at, name, &primitive, imported);
@@ -162,12 +166,7 @@ fn part(cib: &Cib<'_, '_>, node: Node<'_, '_>, wishes: &Wishes, imported: &mut I
                 .with_some("parameters", (!parameters.is_empty()).then_some(parameters))
         }
         (class, agent) => {
-            imported.note(
-                at,
-                ImportOutcome::LeftOut,
-                &format!("{name} ({class}:{agent})"),
-                "pkgctl has nothing like it",
-            );
+            imported.note(at, ImportOutcome::LeftOut, &format!("{name} ({class}:{agent})"), "pkgctl has no equivalent");
             return None;
         }
     };
@@ -183,7 +182,7 @@ fn tell_rest(at: (&str, usize), name: &str, primitive: &Primitive<'_>, used: &[&
     let rest = primitive.parameters.iter().filter(|(name, _)| !used.contains(name) && !NEEDLESS.contains(name));
     let rest: Vec<String> = rest.map(|(name, value)| format!("{name}={value}")).collect();
     if !rest.is_empty() {
-        let why = "the resource is carried over without it: pkgctl has nothing like it";
+        let why = "the resource is imported without this setting: pkgctl has no equivalent";
         imported.note(at, ImportOutcome::LeftOut, &format!("{name} {}", rest.join(" ")), why);
     }
 }
@@ -193,18 +192,19 @@ fn tell_conduct(at: (&str, usize), name: &str, primitive: &Primitive<'_>, import
     let is = |key, value| primitive.meta.get(key).is_some_and(|given| given.eq_ignore_ascii_case(value));
     for (key, value) in [("is-managed", "false"), ("maintenance", "true")] {
         if is(key, value) {
-            let why =
-                "here what is in a package is started, watched and moved: `pkgctl halt` it while somebody works on it";
+            let why = "pkgctl starts, monitors and moves every resource in a package: use `pkgctl maintenance` while you \
+                 work on the package, or `pkgctl halt` to stop it";
             imported.note(at, ImportOutcome::Differs, &format!("{name} {key}={value}"), why);
         }
     }
     for (operation, what) in &primitive.on_fail {
         let why = match *what {
             "fence" => {
-                "no node is switched off for it: it is restarted, then the package moves, and what is left of it is killed"
+                "a resource failure does not fence the node: pkgctl restarts the resource, then fails the package \
+                 over and kills its remaining processes"
             }
-            "ignore" => "here a failure counts: it is restarted, then the package moves",
-            _ => "it is restarted, then the package moves",
+            "ignore" => "failures are not ignored: pkgctl restarts the resource, then fails the package over",
+            _ => "pkgctl restarts the resource, then fails the package over",
         };
         imported.note(at, ImportOutcome::Differs, &format!("{name} {operation} on-fail={what}"), why);
     }

@@ -34,7 +34,7 @@ fn whatever_the_other_machine_has_otherwise_is_told() {
     for what in ["virtual_ipaddress 192.0.2.10/24", "interface ens3"] {
         noted(&imported, ImportOutcome::ToFillIn, "b.conf", what);
     }
-    for what in ["up as it is here", master.split_once('"').unwrap().0] {
+    for what in ["up as defined in this file", master.split_once('"').unwrap().0] {
         noted(&imported, ImportOutcome::LeftOut, "b.conf", what);
     }
     let alike = read(&[("a.conf", &a), ("b.conf", &format!("\n\n{a}"))], &["a", "b"]);
@@ -142,7 +142,7 @@ fn what_asks_a_service_of_the_owner_is_its_check_and_no_condition_elsewhere() {
     }
     let listed = tracking("ps ax | grep -q [s]hop", "");
     assert!(!package(&listed, "v").contains("check"), "no check sees the unit's processes");
-    told(&listed, ImportOutcome::Differs, "chk", "seen by itself");
+    told(&listed, ImportOutcome::Differs, "chk", "already monitors");
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn read(files: &[(&str, &str)], nodes: &[&str]) -> Imported {
     let sources: Vec<Source> =
         files.iter().map(|(name, text)| Source { name: (*name).to_owned(), text: (*text).to_owned() }).collect();
     let nodes = nodes.iter().map(|node| NodeName::new(*node).unwrap()).collect();
-    let imported = import(&sources, &Wishes { nodes, device: None }).unwrap();
+    let imported = import(&sources, &ImportOptions { nodes, device: None }).unwrap();
     for package in imported.packages.iter().filter(|package| !lacks(&imported, &package.name)) {
         parse(&package.name, &package.text).unwrap_or_else(|problems| panic!("{problems}\n{}", package.text));
     }
@@ -168,7 +168,7 @@ fn what_pacemaker_s_whole_cluster_says_counts_for_each_and_nothing_is_lost_in_si
 #[test]
 fn a_package_of_serviceguard_keeps_its_order_and_its_times() {
     let sources = [Source { name: "pkg1.conf".to_owned(), text: include_str!("serviceguard.conf").to_owned() }];
-    let imported = import(&sources, &Wishes { nodes: Vec::new(), device: Some("bond0".to_owned()) }).unwrap();
+    let imported = import(&sources, &ImportOptions { nodes: Vec::new(), device: Some("bond0".to_owned()) }).unwrap();
     let expected = r#"name = "orders"
 description = "Order entry"
 nodes = ["hpa", "hpb"]
@@ -207,12 +207,13 @@ stop_timeout = "300s"
 
 #[test]
 fn what_nobody_wrote_and_what_is_broken_is_refused_with_its_place() {
-    let one =
-        |text: &str| import(&[Source { name: "f".to_owned(), text: text.to_owned() }], &Wishes::default()).unwrap_err();
+    let one = |text: &str| {
+        import(&[Source { name: "f".to_owned(), text: text.to_owned() }], &ImportOptions::default()).unwrap_err()
+    };
     assert_eq!(one("hello\n"), Unread::Unknown("f".to_owned()));
     assert!(matches!(one("vrrp_instance a {\n"), Unread::Broken { line: 1, .. }));
     assert!(matches!(one("<cib>\n<configuration>\n</cib>"), Unread::Broken { line: 3, .. }));
     let two = [("a", "vrrp_instance a {\n}\n"), ("b", "package_name x\n")]
         .map(|(name, text)| Source { name: name.to_owned(), text: text.to_owned() });
-    assert_eq!(import(&two, &Wishes::default()).unwrap_err(), Unread::Mixed("a".to_owned(), "b".to_owned()));
+    assert_eq!(import(&two, &ImportOptions::default()).unwrap_err(), Unread::Mixed("a".to_owned(), "b".to_owned()));
 }

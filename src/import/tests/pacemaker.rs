@@ -32,9 +32,9 @@ fn what_pacemaker_does_about_a_resource_and_pkgctl_does_not_is_told() {
     let monitor = "<operations><op name=\"monitor\" interval=\"9s\" on-fail=\"fence\"/></operations>";
     let imported = cib(&primitive("front", "heartbeat:IPaddr2", &format!("{address}{meta}{monitor}")), "");
     for (what, why) in [
-        ("front is-managed=false", "halt"),
-        ("front monitor on-fail=fence", "no node is switched off"),
-        ("west standby=on", "--node west"),
+        ("front is-managed=false", "pkgctl maintenance"),
+        ("front monitor on-fail=fence", "does not fence the node"),
+        ("west standby=on", "pkgctl node drain west"),
         ("two machines", "third"),
     ] {
         told(&imported, ImportOutcome::Differs, what, why);
@@ -76,5 +76,5 @@ fn packages_that_wait_for_one_another_or_stay_apart_do_so_here() {
     );
     let wishes = |name: &str| package(&imported, name).lines().nth(2).unwrap_or_default().to_owned();
     assert_eq!([wishes("one"), wishes("three")], ["apart_from = [\"two\"]", "after = [\"one\"]"]);
-    told(&imported, ImportOutcome::LeftOut, "c", "always or not at all");
+    told(&imported, ImportOutcome::LeftOut, "c", "optional ordering is not supported");
 }

@@ -30,7 +30,7 @@ fn a_time_counts_wherever_its_line_stands() {
         "no_timeout",
         "stop_timeout",
     );
-    told(&one("fs_type ext4"), ImportOutcome::LeftOut, "fs_type ext4", "nothing in this file");
+    told(&one("fs_type ext4"), ImportOutcome::LeftOut, "fs_type ext4", "no resource in this file");
 }
 
 #[test]
@@ -70,11 +70,11 @@ fn where_packages_go_and_what_they_depend_on_is_carried_over() {
                 dependency_name c\ndependency_condition far = up\ndependency_location different_node\n\
                 service_name till\nservice_cmd /opt/till\n";
     let sources = [Source { name: "shop.conf".to_owned(), text: text.to_owned() }];
-    let imported = import(&sources, &Wishes::default()).unwrap();
+    let imported = import(&sources, &ImportOptions::default()).unwrap();
     let text = package(&imported, "shop");
     for line in ["nodes = [\"*\"]", "placement = \"fewest\"", "after = [\"DB\"]", "apart_from = [\"test\"]"] {
         assert!(text.contains(line), "{line}: {text}");
     }
-    told(&imported, ImportOutcome::LeftOut, "failback_policy automatic", "no node is home");
+    told(&imported, ImportOutcome::LeftOut, "failback_policy automatic", "no preferred node");
     told(&imported, ImportOutcome::LeftOut, "dependency_condition far = up", "`after`");
 }

@@ -5,7 +5,7 @@ use super::outbox::Outbox;
 use super::ports::{AddressEvent, Effect};
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
-use crate::keeper::protocol::{OperationOutcome, Place, RunningKind};
+use crate::keeper_protocol::{OperationOutcome, Place, RunningKind};
 use crate::package::IpResource;
 
 /// An address.
@@ -90,14 +90,14 @@ impl Address {
                 let waiting = self.waiting(until);
                 if waiting.len() >= WAITERS_MAX {
                     return Some(OperationOutcome::Refused {
-                        why: "too many operations wait for this start".to_owned(),
+                        why: "too many operations are waiting for this resource to start".to_owned(),
                     });
                 }
                 waiting.push(waiter);
                 None
             }
             (Phase::Stopping | Phase::Stuck { .. }, Until::Set | Until::Up) => Some(OperationOutcome::Failed {
-                why: "it is still being given up; start it again when it is gone".to_owned(),
+                why: "the address is still being removed; retry when that has finished".to_owned(),
             }),
         }
     }
@@ -105,7 +105,9 @@ impl Address {
     /// An agent gives it up; the answer, if there is nothing to wait for.
     pub fn stop(&mut self, place: &Place, waiter: Waiter, out: &mut Outbox) -> Option<OperationOutcome> {
         if self.stops.len() >= WAITERS_MAX {
-            return Some(OperationOutcome::Refused { why: "too many operations wait for this stop".to_owned() });
+            return Some(OperationOutcome::Refused {
+                why: "too many operations are waiting for this resource to stop".to_owned(),
+            });
         }
         self.stops.push(waiter);
         match self.phase {
@@ -177,12 +179,15 @@ impl Address {
     fn down(&mut self, out: &mut Outbox) -> ItemState {
         let stops = std::mem::take(&mut self.stops);
         let answered = stops.iter().any(|waiter| out.is_current(*waiter));
-        self.answer_starts(&OperationOutcome::Failed { why: "it was given up while it started".to_owned() }, out);
+        self.answer_starts(
+            &OperationOutcome::Failed { why: "the address was removed while it was starting".to_owned() },
+            out,
+        );
         out.answer_all(stops, &OperationOutcome::Ok);
         match self.lapsed.take() {
             _ if answered => ItemState::Gone,
             Some(why) => ItemState::Lapsed(why),
-            None => ItemState::Lapsed("an earlier agent gave it up".to_owned()),
+            None => ItemState::Lapsed("a previous agent process removed the address".to_owned()),
         }
     }
 

@@ -6,7 +6,7 @@ use super::ports::{Effect, Now};
 use super::{Core, operations};
 use crate::engine::HolderTime;
 use crate::engine::lease::Learn;
-use crate::keeper::protocol::{Configuration, FromKeeper, OLDEST_VERSION, ToKeeper, VERSION, Welcome};
+use crate::keeper_protocol::{Configuration, FromKeeper, OLDEST_VERSION, ToKeeper, VERSION, Welcome};
 use crate::package::Millis;
 
 /// What is known of the agent's fitness.
@@ -59,7 +59,7 @@ impl Core {
     pub(super) fn frame(&mut self, frame: ToKeeper, now: Now) {
         match frame {
             ToKeeper::Hello { version, program } => self.hello(version, &program, now),
-            _ if !self.out.is_attached() => self.disconnect("its first frame was not a Hello"),
+            _ if !self.out.is_attached() => self.disconnect("the first message was not a Hello"),
             ToKeeper::Configure(configuration) => self.configure(configuration, now),
             ToKeeper::Learn(step) => self.learn(step, now),
             ToKeeper::Alive => self.agent.heard = now.holder,
@@ -85,12 +85,12 @@ impl Core {
 
     fn hello(&mut self, version: u32, program: &str, now: Now) {
         if self.out.is_attached() {
-            return self.disconnect("it said Hello twice");
+            return self.disconnect("received a second Hello message");
         }
         if version < OLDEST_VERSION {
             return self.disconnect(&format!(
-                "agent {program} speaks protocol {version}, this keeper {OLDEST_VERSION} to {VERSION}: install one \
-                 version of pkgctl for both, drain this node and restart the keeper"
+                "agent {program} uses protocol {version}, but this keeper supports {OLDEST_VERSION} to {VERSION}; \
+                 install the same version of pkgctl for both, drain this node and restart the keeper"
             ));
         }
         self.out.attach();
@@ -149,12 +149,15 @@ impl Core {
 
     /// No more renewals from now on, and an orderly end of everything within what is left of the lease.
     fn retire(&mut self, why: String, now: Now) {
-        self.out.note(None, format!("retiring: {why}. Everything here is stopped and the lease is not renewed"));
+        self.out.note(
+            None,
+            format!("taking this node out of service: {why}; stopping its packages and no longer renewing the lease"),
+        );
         self.agent.retired = Some(why);
         // The agent has done its part.
         self.leave_alone();
         if self.tenure.held().is_some() && !self.tenure.has_lease() {
-            self.end_session("the agent retired before a lease began", now);
+            self.end_session("the agent took this node out of service before it acquired a lease", now);
         }
     }
 }

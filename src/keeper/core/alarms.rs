@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::HolderTime;
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 
 /// At most one time for each place.
 #[derive(Clone, Debug, Default)]

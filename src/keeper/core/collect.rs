@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::limits::{ASK_REPEAT_MIN, ASKED_MAX, COLLECTIONS_MAX};
 use crate::engine::lease::{Knowledge, Message};
 use crate::engine::{Incarnation, NodeId, SessionId, VoterTime};
-use crate::keeper::protocol::FromKeeper;
+use crate::keeper_protocol::FromKeeper;
 use crate::package::Millis;
 
 /// Every expiry being collected.
@@ -38,10 +38,15 @@ impl Collections {
         now: VoterTime,
     ) -> Result<(), String> {
         if voters.len() > ASKED_MAX {
-            return Err(format!("session {session}: {} voters to ask, at most {ASKED_MAX} allowed", voters.len()));
+            return Err(format!(
+                "cannot expire the lease of session {session}: {} voters exceed the limit of {ASKED_MAX}",
+                voters.len()
+            ));
         }
         if !self.0.contains_key(&session) && self.0.len() >= COLLECTIONS_MAX {
-            return Err(format!("session {session}: {COLLECTIONS_MAX} expiries are being collected already"));
+            return Err(format!(
+                "cannot expire the lease of session {session}: {COLLECTIONS_MAX} expiry votes are already in progress"
+            ));
         }
         let since = self.0.get(&session).map_or(now, |old| old.since);
         let voters = voters.into_iter().collect();

@@ -5,7 +5,7 @@ use super::limits::LEAVE_WAIT;
 use super::ports::{Effect, Now, Settings};
 use super::tenure::KeeperLife;
 use crate::engine::{HolderTime, VoterTime};
-use crate::keeper::protocol::FromKeeper;
+use crate::keeper_protocol::FromKeeper;
 use crate::package::Millis;
 
 /// Whether this process is to end.
@@ -60,7 +60,7 @@ impl Core {
     /// Why nothing may start here, if so.
     pub(super) fn why_no_starts(&self) -> Option<String> {
         match (&self.agent.retired, self.leaving) {
-            (Some(why), _) => Some(format!("this node is retiring: {why}")),
+            (Some(why), _) => Some(format!("this node is going out of service: {why}")),
             (None, Leaving::No) => None,
             (None, Leaving::Asked { .. } | Leaving::Alone | Leaving::Gone) => {
                 Some("this node's keeper is being stopped".to_owned())
@@ -98,7 +98,7 @@ impl Core {
             self.end_session(&why, now);
         }
         if self.leash_deadline().is_some_and(|deadline| deadline <= now.holder) {
-            self.holdings.leased.lapse_programs("its lease came to its end", now.holder, &mut self.out);
+            self.holdings.leased.lapse_programs("the node's lease expired", now.holder, &mut self.out);
         }
         if self.holdings.leased.is_empty() && self.tenure.nothing_left() {
             self.agent.retired = None;
@@ -118,9 +118,9 @@ impl Core {
     /// Why a lease is not renewed, or runs out although it is.
     fn silence(&self) -> &'static str {
         match (&self.agent.retired, self.agent.is_silent()) {
-            (Some(_), _) => "the node is retiring",
-            (None, true) => "the agent was silent or unfit, so that it was not renewed",
-            (None, false) => "no majority of voters answered in time",
+            (Some(_), _) => "the node is going out of service",
+            (None, true) => "renewals stopped because the agent was unresponsive or unhealthy",
+            (None, false) => "quorum was lost (no majority of voters answered in time)",
         }
     }
 
@@ -128,7 +128,7 @@ impl Core {
     pub(super) fn end_session(&mut self, why: &str, now: Now) {
         let ttl = self.tenure.ttl();
         self.tenure.end();
-        self.out.note(None, format!("{why}; everything under it is ended, and a new session follows"));
+        self.out.note(None, format!("{why}; terminating all resources that depend on the lease"));
         self.out.push(Effect::Lease { until: None, ttl });
         self.holdings.leased.lapse_all(why, now.holder, &mut self.out);
         self.tell_lease(now);
@@ -179,11 +179,12 @@ impl Core {
             return;
         }
         let text = if fit {
-            "the agent is fit again; renewals go on".to_owned()
+            "the agent is healthy again; resuming lease renewals".to_owned()
         } else {
             let grace = Millis::from(self.settings.agent_grace);
             format!(
-                "the agent has been silent or unfit for {grace}: the lease is not renewed, and what runs here ends with it"
+                "the agent has been unresponsive or unhealthy for {grace}: the lease is no longer renewed, and this \
+                 node's packages will be killed when it expires"
             )
         };
         self.out.note(None, text);
@@ -197,7 +198,7 @@ impl Core {
         }
         if self.leaving != Leaving::Alone {
             if self.agent.retired.is_some() {
-                self.holdings.leased.tear_down("the node is retiring", now.holder, &mut self.out);
+                self.holdings.leased.tear_down("the node is going out of service", now.holder, &mut self.out);
             }
         } else if self.holdings.tear_down("the keeper is being stopped", now.holder, &mut self.out) {
             self.leaving = Leaving::Gone;

@@ -5,7 +5,7 @@ use super::inventory::Inventory;
 use super::outbox::Outbox;
 use super::snapshot::UpItem;
 use crate::engine::HolderTime;
-use crate::keeper::protocol::{Place, Running};
+use crate::keeper_protocol::{Place, Running};
 
 /// Both.
 #[derive(Clone, Debug, Default)]

@@ -16,8 +16,8 @@ use super::storage::Storage;
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
 use crate::engine::lane::Lane;
-use crate::keeper::protocol::{FromKeeper, OperationOutcome, Place, ProgramSpec, Running};
 use crate::keeper::storage::Task;
+use crate::keeper_protocol::{FromKeeper, OperationOutcome, Place, ProgramSpec, Running};
 use crate::package::{IpResource, Millis, PackageName};
 
 /// What is up.
@@ -156,7 +156,7 @@ impl Inventory {
                     self.program_event(&place, ProgramEvent::Gone { by_deadline: false }, false, out);
                 }
                 Some(Body::Storage(_)) => {
-                    let why = "it was given up before it began".to_owned();
+                    let why = "the start was cancelled before it began".to_owned();
                     self.storage_event(&place, StorageEvent::Unbegun { why }, now, out);
                 }
                 // The guard is told to give it up, and answers that it has none.
@@ -177,7 +177,10 @@ impl Inventory {
         });
         match falling {
             None => Ok(()),
-            Some(item) => Err(format!("'{}' is being given up, and nothing starts on top of it", item.place.resource)),
+            Some(item) => Err(format!(
+                "resource '{}' is stopping, so resources that depend on it cannot start",
+                item.place.resource
+            )),
         }
     }
 
@@ -191,11 +194,17 @@ impl Inventory {
 
     fn add(&mut self, place: &Place, body: Body, waiter: Waiter, out: &mut Outbox) -> bool {
         if let Some(other) = self.items.find(place) {
-            out.answer(waiter, refused(format!("it is still here under token {}; stop that first", other.place.token)));
+            out.answer(
+                waiter,
+                refused(format!(
+                    "the resource is still active on this node with fencing token {}; stop it first",
+                    other.place.token
+                )),
+            );
             return false;
         }
         if self.items.len() >= ITEMS_MAX {
-            out.answer(waiter, refused(format!("{ITEMS_MAX} resources are up on this node, and no more are allowed")));
+            out.answer(waiter, refused(format!("this node has reached the limit of {ITEMS_MAX} active resources")));
             return false;
         }
         self.last_number += 1;
@@ -293,7 +302,10 @@ impl Inventory {
             return None;
         };
         if item.place != *place {
-            let why = format!("what is here runs under token {}, not {}", item.place.token, place.token);
+            let why = format!(
+                "the resource is active on this node with fencing token {}, not {}",
+                item.place.token, place.token
+            );
             out.answer(waiter, refused(why));
             return None;
         }
@@ -513,7 +525,7 @@ fn changing<'i>(
 }
 
 fn is_another(place: &Place, body: &Body) -> OperationOutcome {
-    refused(format!("'{}' is {} here", place.resource, body.word()))
+    refused(format!("resource '{}' is {} on this node", place.resource, body.word()))
 }
 
 fn refused(why: String) -> OperationOutcome {

@@ -7,7 +7,7 @@ use super::program::Program;
 use super::snapshot::{Up, UpItem};
 use super::storage::Storage;
 use crate::engine::HolderTime;
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 use crate::package::{PackageName, ResourceName};
 
 /// Every item.

@@ -7,7 +7,7 @@ use super::limits::SOUGHT_LASTS;
 use super::ports::{Effect, Now};
 use crate::engine::lease::{Message, Notice};
 use crate::engine::{HolderTime, NodeId};
-use crate::keeper::protocol::FromKeeper;
+use crate::keeper_protocol::FromKeeper;
 use crate::net::datagram::JOINER;
 use crate::package::Millis;
 

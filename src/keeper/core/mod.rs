@@ -57,7 +57,7 @@ use self::voter::Voter;
 use self::watchdog::Watchdog;
 use crate::engine::lease::{Knowledge, Message};
 use crate::engine::{HolderTime, LogIndex, NodeId};
-use crate::keeper::protocol::{Configuration, FromKeeper, LeaseView};
+use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView};
 use crate::package::Millis;
 
 /// The state of one keeper's life.
@@ -212,12 +212,12 @@ impl Core {
             (None, Some(ppm)) => self.out.note(
                 None,
                 format!(
-                    "this node's clock is being slewed by {:.1} %: deadlines are shortened, so that leases may lapse \
-                     early. See what sets the clock (chronyc tracking, timedatectl)",
+                    "this node's clock is being slewed by {:.1} %: deadlines are shortened to compensate, so leases \
+                     may expire early; check time synchronization (chronyc tracking, timedatectl)",
                     f64::from(ppm.unsigned_abs()) / 10_000.0
                 ),
             ),
-            (Some(_), None) => self.out.note(None, "this node's clock runs evenly again".to_owned()),
+            (Some(_), None) => self.out.note(None, "this node's clock rate is back to normal".to_owned()),
             (None, None) | (Some(_), Some(_)) => {}
         }
         if before.is_some() != ppm.is_some() {

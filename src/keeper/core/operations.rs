@@ -7,8 +7,8 @@ use super::ports::{Effect, Now};
 use super::survey::Subject;
 use super::waiter::Waiter;
 use crate::engine::{NodeId, Token};
-use crate::keeper::protocol::{Op, OperationOutcome, Place, Storage};
 use crate::keeper::storage::Task;
+use crate::keeper_protocol::{Op, OperationOutcome, Place, Storage};
 use crate::package::{IpResource, Millis, PackageName};
 use crate::resource::reservation::ReservationKey;
 
@@ -29,7 +29,7 @@ impl Core {
             Op::Run { place, command, within } => {
                 let begun = match self.holdings.at(&place).has_program(&place) {
                     true => self.runs.begin(place, command, within, waiter, now.holder),
-                    false => Err("no program of this resource is up here, beside which it could run".to_owned()),
+                    false => Err("cannot run the command: the resource is not running on this node".to_owned()),
                 };
                 match begun {
                     Ok(effect) => self.out.push(effect),
@@ -83,7 +83,8 @@ impl Core {
             Storage::Filesystem(filesystem) => Ok(Task::Filesystem(filesystem)),
             Storage::VolumeGroup(group) => Ok(Task::VolumeGroup(group)),
             Storage::Lun(lun) => {
-                let own = self.configuration.as_ref().ok_or("this keeper does not know its cluster yet")?;
+                let own =
+                    self.configuration.as_ref().ok_or("the keeper has not received the cluster configuration yet")?;
                 let key = ReservationKey::of(own.cluster, own.node, place.token).map_err(|e| e.to_string())?;
                 Ok(Task::Lun { lun, key })
             }
@@ -100,13 +101,16 @@ impl Core {
         if let Some(why) = self.why_no_starts() {
             return Err(why);
         }
-        let held = self.tenure.held().ok_or("this node holds no session now")?;
+        let held = self.tenure.held().ok_or("this node holds no lease")?;
         if held != place.session {
-            return Err(format!("the ownership is of session {}, this node's session is {held}", place.session));
+            return Err(format!(
+                "the package was assigned under a different lease (session {}) than this node holds (session {held})",
+                place.session
+            ));
         }
-        let deadline = self.leash_deadline().ok_or_else(|| format!("session {held} has no lease yet"))?;
+        let deadline = self.leash_deadline().ok_or_else(|| format!("this node has no lease yet (session {held})"))?;
         if deadline <= now.holder {
-            return Err(format!("the lease of session {held} is about to run out"));
+            return Err(format!("this node's lease is about to expire (session {held})"));
         }
         self.holdings.leased.admit(place)?;
         self.tokens.admit(&place.package, place.token)
@@ -115,7 +119,9 @@ impl Core {
     /// Rule 20: recorded with everything of the package down.
     fn release(&mut self, package: &PackageName, token: Token) -> OperationOutcome {
         if self.holdings.leased.has_any_of(package) {
-            let why = format!("something of '{package}' is still up here; stop it first, nothing was released");
+            let why = format!(
+                "cannot release '{package}': some of its resources are still active on this node; stop them first"
+            );
             return OperationOutcome::Refused { why };
         }
         self.tokens.release(package, token);

@@ -2,7 +2,7 @@
 
 use super::ports::Effect;
 use super::waiter::Waiter;
-use crate::keeper::protocol::{FromKeeper, OperationOutcome};
+use crate::keeper_protocol::{FromKeeper, OperationOutcome};
 use crate::package::PackageName;
 
 /// Effects in order, for one input.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::engine::lease::{Message, Rules};
 use crate::engine::{HolderTime, NodeId, Nonce, VoterTime};
-use crate::keeper::protocol::{Configuration, Exit, FromKeeper, Place, ProgramSpec, ToKeeper};
 use crate::keeper::storage::Task;
+use crate::keeper_protocol::{Configuration, Exit, FromKeeper, Place, ProgramSpec, ToKeeper};
 use crate::package::{IpResource, Millis, PackageName};
 
 /// One reading of the node's clocks, made right before the input is handed in. Sends happen after it, so its `holder`

@@ -8,7 +8,7 @@ use super::outbox::Outbox;
 use super::ports::{Effect, ProgramEvent};
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
-use crate::keeper::protocol::{Exit, OperationOutcome, Place, RunningKind, kill_note};
+use crate::keeper_protocol::{Exit, OperationOutcome, Place, RunningKind, kill_note};
 use crate::package::Millis;
 
 /// A program.
@@ -123,10 +123,10 @@ impl Program {
                 self.starts.push(waiter);
                 None
             }
-            Phase::Starting => Some(refused("too many operations wait for this start")),
+            Phase::Starting => Some(refused("too many operations are waiting for this resource to start")),
             Phase::Up { pid } => Some(OperationOutcome::Started { pid }),
             Phase::Asked { .. } | Phase::Dying { .. } | Phase::Untold { .. } => {
-                let why = "its last process is not gone yet; start it again when it is";
+                let why = "the resource's previous processes have not exited yet; retry when they have";
                 Some(OperationOutcome::Failed { why: why.to_owned() })
             }
         }
@@ -149,7 +149,7 @@ impl Program {
     ) -> Option<OperationOutcome> {
         match asker {
             Asker::Agent(_) if self.stops.len() >= WAITERS_MAX => {
-                return Some(refused("too many operations wait for this stop"));
+                return Some(refused("too many operations are waiting for this resource to stop"));
             }
             Asker::Agent(waiter) => self.stops.push(waiter),
             Asker::Keeper { why } => {
@@ -229,7 +229,7 @@ impl Program {
             (Some(Fate::Failed(_)), _) => End::Answered,
             (Some(Fate::Lapsed(why)), _) => End::Lapsed(why),
             (None, Some(exit)) => End::Exited { exit, left_others: self.left_others },
-            (None, None) if by_deadline => End::Lapsed("its lease came to its end".to_owned()),
+            (None, None) if by_deadline => End::Lapsed("the node's lease expired".to_owned()),
             (None, None) => End::Exited { exit: Exit::Signal(SIGKILL), left_others: false },
         }
     }
@@ -239,7 +239,7 @@ impl Program {
         match &self.fate {
             Some(Fate::Failed(why)) => OperationOutcome::Failed { why: why.clone() },
             Some(Fate::Lapsed(why)) => OperationOutcome::Refused { why: why.clone() },
-            None => OperationOutcome::Failed { why: "it was ended while it started".to_owned() },
+            None => OperationOutcome::Failed { why: "the program was terminated while it was starting".to_owned() },
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::ports::Effect;
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
-use crate::keeper::protocol::{Exit, OperationOutcome, Place, ProgramSpec};
+use crate::keeper_protocol::{Exit, OperationOutcome, Place, ProgramSpec};
 use crate::package::Millis;
 
 /// Most of them at a time.
@@ -41,7 +41,7 @@ impl Runs {
         now: HolderTime,
     ) -> Result<Effect, String> {
         if self.all.len() >= RUNS_MAX {
-            return Err(format!("{RUNS_MAX} commands run here already"));
+            return Err(format!("this node has reached the limit of {RUNS_MAX} concurrent commands"));
         }
         self.last += 1;
         let run = Run { place: place.clone(), waiter, within, ends_at: now + within.duration(), is_killed: false };
@@ -74,7 +74,7 @@ impl Runs {
         let Run { waiter, within, is_killed, .. } = self.all.remove(&number)?;
         let outcome = match how {
             _ if is_killed => {
-                OperationOutcome::Failed { why: format!("it did not end within {within} and was killed") }
+                OperationOutcome::Failed { why: format!("the command timed out after {within} and was killed") }
             }
             Ok(exit) => OperationOutcome::Ran { exit, said },
             Err(why) => OperationOutcome::Failed { why },

@@ -16,8 +16,8 @@ use super::voter::Voter;
 use super::{Core, Now, Settings};
 use crate::engine::lease::Knowledge;
 use crate::engine::{HolderTime, Nonce, SessionId, Token};
-use crate::keeper::protocol::{Ceiling, Configuration, Place};
 use crate::keeper::storage::Task;
+use crate::keeper_protocol::{Ceiling, Configuration, Place};
 use crate::package::{IpResource, Millis, PackageName};
 
 /// A core at rest.

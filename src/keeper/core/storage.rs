@@ -11,8 +11,8 @@ use super::ports::{Effect, StorageEvent};
 use super::program::Asker;
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
-use crate::keeper::protocol::{OperationOutcome, Place, RunningKind};
 use crate::keeper::storage::Task;
+use crate::keeper_protocol::{OperationOutcome, Place, RunningKind};
 use crate::package::Millis;
 
 /// A LUN or filesystem.
@@ -86,17 +86,19 @@ impl Storage {
     pub fn start_again(&mut self, waiter: Waiter) -> Option<OperationOutcome> {
         match self.phase {
             Phase::Up => Some(OperationOutcome::Ok),
-            Phase::Starting if self.starts.len() >= WAITERS_MAX => {
-                Some(OperationOutcome::Refused { why: "too many operations wait for this start".to_owned() })
-            }
+            Phase::Starting if self.starts.len() >= WAITERS_MAX => Some(OperationOutcome::Refused {
+                why: "too many operations are waiting for this resource to start".to_owned(),
+            }),
             Phase::Starting => {
                 self.starts.push(waiter);
                 None
             }
             Phase::Killed | Phase::Doomed | Phase::Stopping | Phase::Stuck { .. } => {
                 let held_up = self.said.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-                let why =
-                    format!("what is left of it is still being given up{held_up}; it is started again when it is gone");
+                let why = format!(
+                    "the storage is still being released{held_up}; it will be started again when that has \
+                         finished"
+                );
                 Some(OperationOutcome::Refused { why })
             }
         }
@@ -113,7 +115,9 @@ impl Storage {
     ) -> Option<OperationOutcome> {
         match asker {
             Asker::Agent(_) if self.stops.len() >= WAITERS_MAX => {
-                return Some(OperationOutcome::Refused { why: "too many operations wait for this stop".to_owned() });
+                return Some(OperationOutcome::Refused {
+                    why: "too many operations are waiting for this resource to stop".to_owned(),
+                });
             }
             Asker::Agent(waiter) => {
                 self.stops.push(waiter);
@@ -186,7 +190,7 @@ impl Storage {
                 if news && matches!(self.fate, Some(Fate::Lapsed(_) | Fate::Lost(_))) {
                     out.note(Some(&place.package), format!("{}: {why}", place.resource));
                 }
-                let failed = self.start_failure(&format!("; and it could not be undone: {why}"));
+                let failed = self.start_failure(&format!("; cleanup also failed: {why}"));
                 out.answer_all(std::mem::take(&mut self.starts), &failed);
                 out.answer_all(std::mem::take(&mut self.stops), &OperationOutcome::Failed { why });
             }
@@ -211,7 +215,7 @@ impl Storage {
             _ if answered => ItemState::Gone,
             Some(Fate::Lost(_)) => ItemState::Gone,
             Some(Fate::Failed(why) | Fate::Lapsed(why)) => ItemState::Lapsed(why),
-            None => ItemState::Lapsed("it was given up".to_owned()),
+            None => ItemState::Lapsed("the storage was released".to_owned()),
         }
     }
 
@@ -219,7 +223,7 @@ impl Storage {
         match &self.fate {
             Some(Fate::Failed(why)) => OperationOutcome::Failed { why: format!("{why}{left}") },
             Some(Fate::Lapsed(why) | Fate::Lost(why)) => OperationOutcome::Refused { why: format!("{why}{left}") },
-            None => OperationOutcome::Failed { why: format!("it was given up while it started{left}") },
+            None => OperationOutcome::Failed { why: format!("the storage was stopped while it was starting{left}") },
         }
     }
 
@@ -232,8 +236,8 @@ impl Storage {
         }
         if self.patience.is_some_and(|until| until <= now) {
             self.patience = None;
-            let why = "it has not been given up yet: the system call that does so has not come back. Nothing is \
-                       released; see the kernel's log (dmesg), and which device does not answer";
+            let why = "the storage has not stopped yet: a system call is blocked. Nothing is released; check the kernel \
+                 log (dmesg) for an unresponsive device";
             out.answer_all(std::mem::take(&mut self.stops), &OperationOutcome::Failed { why: why.to_owned() });
         }
     }

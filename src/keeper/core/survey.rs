@@ -7,7 +7,7 @@ use super::limits::{ASKED_MAX, SURVEY_REPEAT, SURVEY_WAIT, SURVEYS_MAX};
 use super::waiter::Waiter;
 use crate::engine::lease::Message;
 use crate::engine::{NodeId, Nonce, SetId, VoterTime};
-use crate::keeper::protocol::OperationOutcome;
+use crate::keeper_protocol::OperationOutcome;
 
 /// Every survey under way, by the nonce of its questions.
 #[derive(Clone, Debug, Default)]
@@ -59,10 +59,10 @@ impl Surveys {
         now: VoterTime,
     ) -> Result<(), String> {
         if nodes.len() > ASKED_MAX {
-            return Err(format!("{} nodes to ask, at most {ASKED_MAX} allowed", nodes.len()));
+            return Err(format!("cannot query {} nodes: the limit is {ASKED_MAX}", nodes.len()));
         }
         if self.under_way.len() >= SURVEYS_MAX {
-            return Err(format!("{SURVEYS_MAX} surveys are under way already; ask again when one has ended"));
+            return Err(format!("{SURVEYS_MAX} node queries are already in progress; retry when one has finished"));
         }
         self.last_nonce = self.last_nonce.wrapping_add(1);
         let answers = match subject {

@@ -10,7 +10,7 @@ use super::snapshot::HeldSession;
 use crate::engine::lease::knowledge::KnownSession;
 use crate::engine::lease::{Ending, Holder, Knowledge, Message, Rules};
 use crate::engine::{HolderTime, LogIndex, NodeId, Nonce, SessionId};
-use crate::keeper::protocol::{Ceiling, LeaseView};
+use crate::keeper_protocol::{Ceiling, LeaseView};
 use crate::package::Millis;
 
 /// The stages of a keeper's sessions.
@@ -137,12 +137,12 @@ impl Tenure {
     pub fn doom(&self, knowledge: &Knowledge, silence: &str, now: HolderTime) -> Option<String> {
         let Stage::Held(held) = &self.stage else { return None };
         let session = held.holder.session();
-        let lapsed = || Some(format!("the lease of session {session} ran out: {silence}"));
+        let lapsed = || Some(format!("the node's lease expired: {silence}"));
         match held.holder.ending() {
-            Some(Ending::Expired) => Some(format!("session {session} was ended in the log, says a voter")),
+            Some(Ending::Expired) => Some("a voter reports that the cluster revoked this node's lease".to_owned()),
             Some(Ending::Lapsed) => lapsed(),
             None if held.holder.deadline().is_some_and(|deadline| deadline <= now) => lapsed(),
-            None => knowledge.has_ended(session).then(|| format!("session {session} was ended in the log")),
+            None => knowledge.has_ended(session).then(|| "the cluster revoked this node's lease".to_owned()),
         }
     }
 

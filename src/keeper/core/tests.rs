@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::engine::lease::{Fact, Learn, Rules};
 use crate::engine::{ClusterId, HolderTime, Incarnation, LogIndex, Nonce, Profile, SessionId, SetId, Token, VoterTime};
-use crate::keeper::protocol::{
+use crate::keeper_protocol::{
     Exit, LeaseView, Op, OperationOutcome, Place, ProgramSpec, Storage, ToKeeper, VERSION, Welcome,
 };
 use crate::package::{FilesystemResource, IpResource, LunResource, Millis, PackageName, ResourceName};

@@ -32,10 +32,14 @@ impl Tokens {
     /// The sentence that says which tokens stand against it.
     pub fn admit(&mut self, package: &PackageName, token: Token) -> Result<(), String> {
         if let Some(released) = self.released.get(package).filter(|released| token <= **released) {
-            return Err(format!("token {token} of '{package}' is not above {released}, which was released here"));
+            return Err(format!(
+                "fencing token {token} of '{package}' is stale: this node has already released token {released}"
+            ));
         }
         if let Some(largest) = self.largest.get(package).filter(|largest| token < **largest) {
-            return Err(format!("token {token} of '{package}' is below {largest}, which was seen here"));
+            return Err(format!(
+                "fencing token {token} of '{package}' is stale: this node has already seen token {largest}"
+            ));
         }
         self.largest.insert(package.clone(), token);
         Ok(())

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::engine::lease::{Knowledge, Message, Notice, Promiser, Rules};
 use crate::engine::{NodeId, Nonce, SessionId, VoterTime};
 
-/// Wishes for a new incarnation are spread over this much, by the keeper's nonce (rule 11).
+/// Constraints for a new incarnation are spread over this much, by the keeper's nonce (rule 11).
 const JITTER_MAX_MS: u64 = 500;
 
 /// The voter of one keeper life.

@@ -61,7 +61,7 @@ impl Watchdog {
                 self.check_length(now, out);
             }
             WatchdogEvent::Unusable { why } => {
-                out.note(None, format!("{why}. This node goes on without a watchdog"));
+                out.note(None, format!("{why}. This node continues without a watchdog"));
                 self.stage = Stage::Unusable(why);
             }
         }
@@ -84,11 +84,11 @@ impl Watchdog {
             *pet_at = now;
         } else {
             let why = format!(
-                "the watchdog's timeout of {timeout} is shorter than {least}, {WATCHDOG_TTLS} times the lease time: write \
-                 watchdog_timeout = \"{least}\" or more"
+                "the watchdog timeout of {timeout} is shorter than {least} ({WATCHDOG_TTLS} times the lease \
+                 duration); set watchdog_timeout = \"{least}\" or more"
             );
             out.push(Effect::Watchdog(WatchdogOrder::Disarm));
-            out.note(None, format!("{why}. It is disarmed, and this node goes on without it"));
+            out.note(None, format!("{why}. The watchdog is disarmed, and this node continues without it"));
             self.stage = Stage::Unusable(why);
         }
     }
@@ -108,19 +108,19 @@ impl Watchdog {
         match (&mut self.stage, starve) {
             (Stage::Armed { timeout, is_chosen, .. }, Some(left)) => {
                 let (timeout, is_chosen, grace) = (*timeout, *is_chosen, Millis::from(WATCHDOG_GRACE));
-                let why = format!("the lease ended more than {grace} ago, and here there is still {left}");
+                let why = format!("the lease expired more than {grace} ago, but resources are still active: {left}");
                 out.note(
                     None,
                     format!(
-                        "the watchdog is not petted any more: {why}. This machine resets within {timeout}, unless that \
-                         goes away first"
+                        "watchdog keepalives stopped: {why}. This machine will reset within {timeout} unless those \
+                         resources stop first"
                     ),
                 );
                 self.stage = Stage::Starved { timeout, is_chosen, why };
                 true
             }
             (Stage::Starved { timeout, is_chosen, .. }, None) => {
-                out.note(None, "what had to be down is down: the watchdog is petted again".to_owned());
+                out.note(None, "the remaining resources have stopped; resuming watchdog keepalives".to_owned());
                 out.push(Effect::Watchdog(WatchdogOrder::Pet));
                 let (timeout, is_chosen) = (*timeout, *is_chosen);
                 self.stage = Stage::Armed { timeout, is_chosen, pet_at: now + every(timeout) };

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use crate::engine::HolderTime;
 use crate::keeper::core::{AddressEvent, Input};
 use crate::keeper::ip::{AddressAction, IpEvent, IpWorker, Lease, Order};
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 use crate::package::{IpResource, Millis};
 
 /// The worker, or why there is none.
@@ -44,7 +44,7 @@ impl Addresses {
     /// Announces every address held.
     pub fn announce(&self) {
         if let Err(why) = self.order(Order::Announce) {
-            tracing::warn!("addresses were not announced: {why}");
+            tracing::warn!("cannot announce floating addresses: {why}");
         }
     }
 
@@ -54,7 +54,7 @@ impl Addresses {
         if let Err(why) = self.order(Order::Watch(devices))
             && !nothing
         {
-            tracing::warn!("nobody looks whether this node's interfaces carry anything: {why}");
+            tracing::warn!("cannot monitor the link state of this node's interfaces: {why}");
         }
     }
 

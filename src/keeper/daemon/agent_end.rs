@@ -11,7 +11,7 @@ use nix::sys::stat::{Mode, umask};
 use super::{KeeperError, RUN_MODE, file};
 use crate::engine::frame::{self, FrameError, Frames};
 use crate::host::own_files;
-use crate::keeper::protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper};
+use crate::keeper_protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper};
 use crate::net::socket_path::{Found, SocketFile, look};
 
 /// What may wait to be read by an agent; one that falls further behind is disconnected.
@@ -55,7 +55,7 @@ pub enum Lost {
     #[error("{0}")]
     Io(#[from] io::Error),
     /// It does not read what it is told.
-    #[error("it has not read {OUT_MAX_BYTES} bytes of what it was told")]
+    #[error("the agent has left {OUT_MAX_BYTES} bytes of messages unread")]
     Slow,
 }
 
@@ -89,7 +89,9 @@ impl AgentEnd {
         match look(&self.path)? {
             Found::Nothing => {}
             Found::Dead => std::fs::remove_file(&self.path)?,
-            Found::Live => return Err(io::Error::new(ErrorKind::AddrInUse, "another process listens there")),
+            Found::Live => {
+                return Err(io::Error::new(ErrorKind::AddrInUse, "another process is listening on the socket"));
+            }
             Found::NotASocket => return Err(io::Error::new(ErrorKind::AlreadyExists, "it is not a socket")),
         }
         (self.listener, self.socket) = bind(&self.path)?;
@@ -123,12 +125,12 @@ impl AgentEnd {
             Err(e) if e.kind() == ErrorKind::WouldBlock => return false,
             // Out of descriptors, as a rule. The old connection gives one back; who waits is taken at the next turn.
             Err(e) => {
-                tracing::error!("a connection cannot be taken: {e}");
+                tracing::error!("cannot accept a connection: {e}");
                 return self.current.take().is_some();
             }
         };
         if let Err(e) = stream.set_nonblocking(true) {
-            tracing::error!("a connection cannot be used: {e}");
+            tracing::error!("cannot set up a connection: {e}");
             return false;
         }
         let frames = Frames::new(FRAME_MAX_BYTES);

@@ -11,7 +11,7 @@ use super::links::Received;
 use super::turn::{Daemon, Source};
 use crate::host::systemd::Systemd;
 use crate::keeper::core::{Input, ProgramEvent};
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 
 /// Datagrams taken from one socket at one time; the rest waits for the next turn.
 const DATAGRAMS_MAX: usize = 256;
@@ -90,7 +90,7 @@ impl Daemon {
             if signal.ssi_signo == Signal::SIGHUP as u32 {
                 continue;
             }
-            tracing::info!("signal {}: an orderly end is wanted", signal.ssi_signo);
+            tracing::info!("received signal {}; shutting down gracefully", signal.ssi_signo);
             self.shown.leaving();
             self.take(Input::Terminate);
         }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::host::inherited::{Descriptors, take};
 use crate::keeper::core::ProgramEvent;
 use crate::keeper::leash::{Leash, OpId, output_pipe};
-use crate::keeper::protocol::{Exit, ProgramSpec};
+use crate::keeper_protocol::{Exit, ProgramSpec};
 
 /// Bytes kept of what a command writes.
 const KEPT_BYTES: usize = 2048;
@@ -108,7 +108,7 @@ impl Beside {
         command: &ProgramSpec,
         (poll, key): (&Epoll, u64),
     ) -> Result<(), String> {
-        let unwatched = |errno: Errno| format!("its output cannot be watched: {}", errno.desc());
+        let unwatched = |errno: Errno| format!("cannot monitor the command's output: {}", errno.desc());
         let (from, to) = output_pipe().map_err(|why| why.to_string())?;
         nix::fcntl::fcntl(&from, nix::fcntl::FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(unwatched)?;
         poll.add(&from, EpollEvent::new(EpollFlags::EPOLLIN, key)).map_err(unwatched)?;
@@ -169,7 +169,7 @@ impl Beside {
     /// The leash is gone, and all of them that ran in it.
     pub fn gone(&mut self, leash: u64) -> Vec<ProgramEvent> {
         let gone: Vec<u64> = self.all.iter().filter(|(_, c)| c.leash == leash).map(|(number, _)| *number).collect();
-        let why = "it ended with the program beside which it ran";
+        let why = "the command was terminated when the resource's program exited";
         gone.into_iter()
             .filter_map(|number| {
                 let mut command = self.all.remove(&number)?;

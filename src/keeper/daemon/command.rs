@@ -25,35 +25,35 @@ const EXIT_USAGE: u8 = 2;
 pub const RESUME: &str = "resume";
 pub const CAN_RESUME: &str = "can-resume";
 
-/// Holds this node's lease and runs its programs. Started by systemd or by the agent.
+/// Renew this node's lease and run its resources. Started by systemd or by the agent.
 #[derive(Debug, Parser)]
 #[command(name = "pkgctl keeper", version)]
 struct Arguments {
-    /// Directory that every file lies below.
+    /// Root directory for all of this node's files.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// The agent's configuration; what stands in it holds unless an option says otherwise.
+    /// The agent's configuration file; command-line options override its settings.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Whether real-time scheduling is used: auto, fifo or best-effort.
+    /// Real-time scheduling mode: auto, fifo or best-effort.
     #[arg(long, value_name = "WORD", value_parser = scheduling)]
     scheduling: Option<Scheduling>,
-    /// Silence of the agent after which the lease is not renewed.
+    /// Stop renewing the lease after the agent has been unresponsive for this long.
     #[arg(long, value_name = "TIME")]
     agent_grace: Option<Millis>,
-    /// The machine's watchdog device; none is used without it.
+    /// Watchdog device; by default, no watchdog is used.
     #[arg(long, value_name = "PATH")]
     watchdog: Option<PathBuf>,
-    /// How long the watchdog bears a keeper that stands still; what the cluster's profile asks for without it.
+    /// Reset the machine if the keeper stalls for this long; the default depends on the cluster's profile.
     #[arg(long, value_name = "TIME", value_parser = watchdog_timeout)]
     watchdog_timeout: Option<Millis>,
-    /// Goes on in this process where the program before has stopped, with what it has left in this descriptor.
+    /// Resume after an in-place upgrade, from the state in this file descriptor.
     #[arg(long = RESUME, value_name = "FD", hide = true)]
     resume: Option<RawFd>,
-    /// Says with exit code 0 that this program can go on where one stops that leaves this form.
+    /// Exit with 0 if this executable can resume from state in this format.
     #[arg(long = CAN_RESUME, value_name = "FORMAT", hide = true)]
     can_resume: Option<u32>,
-    /// Least severity that is logged.
+    /// Minimum severity to log.
     #[arg(long, value_name = "LEVEL")]
     log: Option<String>,
 }
@@ -65,7 +65,7 @@ impl Arguments {
             Some(path) => match bounded::read_text(path, FILE_LIMIT) {
                 Ok(text) => Config::parse(&path.display().to_string(), &text).map_err(|bad| bad.to_string())?,
                 Err(why) if why.kind() == ErrorKind::NotFound => Config::default(),
-                Err(why) => return Err(format!("{} cannot be read: {why}", path.display())),
+                Err(why) => return Err(format!("cannot read {}: {why}", path.display())),
             },
             None => Config::default(),
         };
@@ -86,12 +86,14 @@ impl Arguments {
 fn watchdog_timeout(text: &str) -> Result<Millis, String> {
     let given = text.parse::<Millis>().map_err(|bad| bad.to_string())?;
     let within = WATCHDOG_TIMEOUT.contains(&given);
-    within.then_some(given).ok_or_else(|| format!("{} to {}", WATCHDOG_TIMEOUT.start(), WATCHDOG_TIMEOUT.end()))
+    within
+        .then_some(given)
+        .ok_or_else(|| format!("must be between {} and {}", WATCHDOG_TIMEOUT.start(), WATCHDOG_TIMEOUT.end()))
 }
 
 fn scheduling(word: &str) -> Result<Scheduling, String> {
     let known = [Scheduling::Auto, Scheduling::Fifo, Scheduling::BestEffort];
-    known.into_iter().find(|s| s.word() == word).ok_or_else(|| "write auto, fifo or best-effort".to_owned())
+    known.into_iter().find(|s| s.word() == word).ok_or_else(|| "must be auto, fifo or best-effort".to_owned())
 }
 
 /// Runs a keeper with these arguments, until it is told to end.

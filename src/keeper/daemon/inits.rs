@@ -95,7 +95,7 @@ fn running(name: &str) -> Option<Process> {
 pub(super) fn pid_of(process: BorrowedFd<'_>) -> io::Result<i32> {
     let text = fs::read_to_string(format!("/proc/self/fdinfo/{}", process.as_raw_fd()))?;
     let number = text.lines().find_map(|line| line.strip_prefix("Pid:")).and_then(|n| n.trim().parse().ok());
-    number.filter(|pid| *pid > 0).ok_or_else(|| io::Error::other("the process has ended"))
+    number.filter(|pid| *pid > 0).ok_or_else(|| io::Error::other("the process has exited"))
 }
 
 /// When a process started, in clock ticks since the boot.

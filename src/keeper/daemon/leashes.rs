@@ -1,5 +1,5 @@
 //! The leashes of this keeper life, by the place they run for. Nothing here waits: the fork server starts them, and what
-//! needs the disk is an errand.
+//! needs the disk is a job.
 //!
 //! - `state`: all of them, for the program that goes on as their keeper.
 //! - `stops`: graceful stops.
@@ -24,14 +24,14 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 
 use self::stops::Stops;
 use super::beside::Beside;
-use super::errands::Errands;
 use super::inits::{InitEntry, Inits};
+use super::jobs::Jobs;
 use crate::engine::BootTime;
 use crate::host::clock::boot_now;
 use crate::keeper::core::ProgramEvent;
 use crate::keeper::fork_server::{ForkServer, ForkServerEvent, Forked};
 use crate::keeper::leash::{End, Ends, Leash, LeashEvent, OpId, Outputs};
-use crate::keeper::protocol::{Exit, Place, ProgramSpec};
+use crate::keeper_protocol::{Exit, Place, ProgramSpec};
 
 /// This program, whatever was installed over its file since.
 pub const OWN_EXE: &str = "/proc/self/exe";
@@ -41,7 +41,7 @@ const READY_MAX: usize = 16;
 /// How long the keeper's end waits for the last words of its programs, whatever holds up the thread that sees to them.
 const FINISH_WITHIN: Duration = Duration::from_secs(2);
 /// Numbers in the poll set; leashes follow, and theirs are never used again.
-const ERRANDS: u64 = 0;
+const JOBS: u64 = 0;
 const SERVER: u64 = 1;
 
 /// Added to the number of a command beside a program, whose output is in the poll set too.
@@ -55,7 +55,7 @@ fn without_waiting(output: &OwnedFd) -> Option<File> {
 
 /// Every leash, by number.
 pub struct Leashes {
-    errands: Errands<Ground, Recorded>,
+    jobs: Jobs<Ground, Recorded>,
     /// Starts them. It dies with the thread that started it: that is the loop's, the first one of the process, which is also the
     /// one that goes on when the process becomes another program.
     server: Option<ForkServer>,
@@ -93,7 +93,7 @@ struct Live {
     log: Option<File>,
 }
 
-/// What errands are about.
+/// What jobs are about.
 struct Ground {
     inits: Inits,
     /// What programs write.
@@ -116,11 +116,11 @@ impl Leashes {
     }
 
     fn over(ground: Ground) -> io::Result<Self> {
-        let errands = Errands::start("pkgctl-programs", ground)?;
+        let jobs = Jobs::start("pkgctl-programs", ground)?;
         let poll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
-        poll.add(&errands, EpollEvent::new(EpollFlags::EPOLLIN, ERRANDS))?;
+        poll.add(&jobs, EpollEvent::new(EpollFlags::EPOLLIN, JOBS))?;
         Ok(Self {
-            errands,
+            jobs,
             server: None,
             armed: None,
             asked: BTreeMap::new(),
@@ -146,7 +146,7 @@ impl Leashes {
         self.armed = Some(deadline);
         if let Some(server) = &self.server {
             if let Err(why) = server.arm(deadline) {
-                tracing::warn!("the deadline of this node's programs was not moved: {}", why.desc());
+                tracing::warn!("cannot update the kill deadline of this node's programs: {}", why.desc());
             }
         // So that it is there when the first program is to start.
         } else if let Err(why) = self.start_server(deadline) {
@@ -156,7 +156,7 @@ impl Leashes {
 
     /// One process is started in a keeper's life, and another one after everything here has ended: that takes a millisecond.
     fn start_server(&mut self, deadline: BootTime) -> Result<(), String> {
-        let failed = |why: &str| format!("this node's programs cannot be started: {why}");
+        let failed = |why: &str| format!("cannot start programs on this node: {why}");
         let server = ForkServer::start(Path::new(OWN_EXE)).map_err(|why| failed(&why.to_string()))?;
         let armed = server.arm(deadline);
         let watched = armed.and_then(|()| self.poll.add(&server, EpollEvent::new(EpollFlags::EPOLLIN, SERVER)));
@@ -180,10 +180,10 @@ impl Leashes {
         self.asked.insert(self.last_number, Asked { place, program, ends, killed: false });
         let asked = match &self.server {
             Some(server) => server.fork(self.last_number, &whose, &leash_end, &init_end).map_err(Errno::desc),
-            None => Err("the process that starts leashes is not there"),
+            None => Err("the leash launcher is not running"),
         };
         if let Err(why) = asked {
-            self.give_up(self.last_number, format!("its leash could not be asked for: {why}"));
+            self.give_up(self.last_number, format!("cannot request a leash: {why}"));
         }
     }
 
@@ -230,7 +230,7 @@ impl Leashes {
                 let log = live.log.as_ref();
                 self.beside.begin(number, (leash, &mut live.leash, log), command, (&self.poll, number | BESIDE))
             }
-            None => Err("its program has just ended".to_owned()),
+            None => Err("the resource's program has just exited".to_owned()),
         };
         if let Err(why) = begun {
             self.events.push_back((place.clone(), ProgramEvent::Ran { number, how: Err(why), said: String::new() }));
@@ -260,8 +260,8 @@ impl Leashes {
                 return Some(event);
             }
             match self.ready.pop_front().or_else(|| self.look())? {
-                ERRANDS => {
-                    while let Some(Recorded { number, outcome }) = self.errands.next_done() {
+                JOBS => {
+                    while let Some(Recorded { number, outcome }) = self.jobs.next_done() {
                         self.recorded(number, outcome);
                     }
                 }
@@ -283,7 +283,7 @@ impl Leashes {
     fn none_comes(&mut self, why: &str) {
         let waiting: Vec<u64> = self.asked.keys().copied().collect();
         for number in waiting {
-            self.give_up(number, format!("its leash could not be started: {why}"));
+            self.give_up(number, format!("cannot start the leash: {why}"));
         }
     }
 
@@ -295,9 +295,9 @@ impl Leashes {
             Some(ForkServerEvent::Ended) => {
                 // Its leashes say themselves that they are gone; closing it takes it out of the poll set.
                 self.server = None;
-                self.none_comes("all leashes of this node have ended");
+                self.none_comes("all leashes on this node have exited");
                 if !self.is_past_deadline() {
-                    tracing::error!("the process that holds this node's leashes has ended, and every program with it");
+                    tracing::error!("the leash launcher exited, which killed all programs under it");
                     let armed = self.armed.unwrap_or_default();
                     self.start_server(armed).unwrap_or_else(|why| tracing::error!("{why}"));
                 }
@@ -313,13 +313,13 @@ impl Leashes {
         let Some(Asked { place, program, ends, killed, .. }) = self.asked.remove(&number) else { return };
         let leash = match process {
             Ok(process) => Leash::over(process, ends, self.armed.unwrap_or_default()).map_err(|why| why.to_string()),
-            Err(errno) => Err(format!("its leash could not be started: {}", errno.desc())),
+            Err(errno) => Err(format!("cannot start the leash: {}", errno.desc())),
         };
         let watched = leash.and_then(|leash| {
             let event = EpollEvent::new(EpollFlags::EPOLLIN, number);
             self.poll
                 .add(leash.events_fd(), event)
-                .map_err(|errno| format!("it cannot be watched: {}", errno.desc()))?;
+                .map_err(|errno| format!("cannot monitor the leash: {}", errno.desc()))?;
             Ok(leash)
         });
         match watched {
@@ -376,13 +376,15 @@ impl Leashes {
     fn record(&mut self, number: u64, random_pids: bool) {
         let Some(live) = self.live.get_mut(&number) else { return };
         if !random_pids {
-            tracing::warn!(package = %live.place.package, "process numbers in its namespace begin at 1: a program may \
-                refuse to start over its own old pidfile");
+            tracing::warn!(package = %live.place.package, "PIDs in the resource's namespace start at 1, so a program may mistake its stale PID file for a \
+                 running instance and refuse to start");
         }
         let Some(program) = live.program.clone() else { return };
         let init = live.leash.gone_fd().map(|fd| fd.try_clone_to_owned());
-        self.errands.send(move |ground| {
-            let init = init.ok_or("its namespace has no init".to_owned()).and_then(|fd| fd.map_err(|e| e.to_string()));
+        self.jobs.send(move |ground| {
+            let init = init
+                .ok_or("the resource's PID namespace has no init process".to_owned())
+                .and_then(|fd| fd.map_err(|e| e.to_string()));
             let outcome = init.and_then(|init| ground.prepare(number, &init, &program.log));
             Some(Recorded { number, outcome })
         });
@@ -412,7 +414,7 @@ impl Leashes {
 
     /// Nothing of a program is left.
     fn clear(&self, number: u64, entry: Option<InitEntry>) {
-        self.errands.send(move |ground| {
+        self.jobs.send(move |ground| {
             ground.outputs.close(number);
             entry.iter().for_each(|entry| ground.inits.remove(entry));
             None
@@ -422,7 +424,7 @@ impl Leashes {
     /// What programs write finds its way, whatever has become of the process that writes it down. To be called every second.
     pub fn mind_output(&self) {
         if !self.live.is_empty() {
-            self.errands.send(|ground| {
+            self.jobs.send(|ground| {
                 ground.tend();
                 None
             });
@@ -432,7 +434,7 @@ impl Leashes {
     /// Waits for a moment until everything that programs have written is in their logs.
     pub fn finish_output(&self) {
         let (say, heard) = channel();
-        self.errands.send(move |ground| {
+        self.jobs.send(move |ground| {
             ground.outputs.finish();
             // Nobody waits for ever.
             let _ = say.send(());
@@ -453,7 +455,7 @@ impl Leashes {
             End::Unexpected { .. } if self.is_past_deadline() => true,
             End::Unexpected { .. } if withheld.is_some() => false,
             End::Unexpected { leash } => {
-                tracing::warn!(package = %place.package, resource = %place.resource, "its leash ended: {leash:?}");
+                tracing::warn!(package = %place.package, resource = %place.resource, "the leash exited unexpectedly: {leash:?}");
                 false
             }
         };
@@ -464,7 +466,8 @@ impl Leashes {
 impl Ground {
     /// Records a namespace, and makes a pipe for what its program writes.
     fn prepare(&mut self, number: u64, init: &OwnedFd, log: &str) -> Result<(InitEntry, OwnedFd), String> {
-        let entry = self.inits.add(init.as_fd()).map_err(|e| format!("its namespace could not be recorded: {e}"))?;
+        let entry =
+            self.inits.add(init.as_fd()).map_err(|e| format!("cannot record the resource's PID namespace: {e}"))?;
         let output = self.outputs.open(number, log).inspect_err(|_| self.inits.remove(&entry));
         self.tend();
         Ok((entry, output.map_err(|e| e.to_string())?))
@@ -473,7 +476,7 @@ impl Ground {
     fn tend(&mut self) {
         self.outputs.mind_end();
         if let Err(why) = self.outputs.tend() {
-            tracing::error!("{why}; it is tried again every second");
+            tracing::error!("{why}; retrying every second");
         }
     }
 }

@@ -12,7 +12,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::engine::lease::Message;
 use crate::engine::{ClusterId, NodeId};
 use crate::host::shared_port::{Arrived, SharedPort, ToHolder, is_held};
-use crate::keeper::protocol::Configuration;
+use crate::keeper_protocol::Configuration;
 use crate::net::datagram::{self, Dropped, Drops, JOINER, Keys, MAX_BYTES};
 
 /// The links of this node.

@@ -50,7 +50,7 @@ fn write_all(mut sink: impl Write, lines: &Receiver<Queued>, dropped: &AtomicU64
         let lost = dropped.swap(0, Ordering::Relaxed);
         // Nobody is left to be told that nobody reads.
         if lost > 0 {
-            let _ = writeln!(sink, "{lost} lines were lost here because nobody read them in time");
+            let _ = writeln!(sink, "{lost} lines were lost because the log reader was too slow");
         }
         let _ = sink.write_all(&line);
         let _ = sink.flush();

@@ -1,11 +1,11 @@
 //! The keeper process: one thread around the core, waiting for whatever comes first. Nothing it does waits for disk,
-//! network or another process: slow things about addresses are the address worker's, and others are errands.
+//! network or another process: slow things about addresses are the address worker's, and others are jobs.
 //!
 //! - `start`: what happens before the first turn: lock, privileges, and an end of everything an earlier life left.
 //! - `resume`: the same for a program that goes on in a keeper's process.
 //! - `turn`: the loop. `attend`: what its descriptors bring.
 //! - `links`: datagrams; `apart`: whom only further networks reach. `agent_end`: the agent's connection. `leashes`: programs; `beside`: commands that run with them. `addresses`: the address worker.
-//! - `storages`: processes that mount and take. `errands`, `storage_errands`: threads for what may wait.
+//! - `storages`: processes that mount and take. `jobs`, `storage_jobs`: threads for what may wait.
 //! - `watchdog`: the machine's watchdog.
 //! - `upgrade`: becoming another program, with everything under it running on.
 //! - `waits`: what is said of a start that takes its time.
@@ -18,15 +18,15 @@ mod apart;
 mod attend;
 mod beside;
 pub mod command;
-mod errands;
 mod inits;
+mod jobs;
 mod leashes;
 mod links;
 mod lock;
 pub mod log;
 mod resume;
 mod start;
-mod storage_errands;
+mod storage_jobs;
 mod storages;
 mod turn;
 mod upgrade;
@@ -69,7 +69,8 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum KeeperError {
     /// Rule 9: two keepers of one node never live at once.
-    #[error("another keeper runs here (process {pid}, {}); nothing was changed. There must be only one", path.display())]
+    #[error("another keeper is already running on this node (process {pid}, {}), and only one is allowed; nothing was \
+         changed", path.display())]
     Running {
         /// Its process, as the lock file says.
         pid: String,
@@ -77,7 +78,7 @@ pub enum KeeperError {
         path: PathBuf,
     },
     /// A file or directory cannot be used.
-    #[error("could not {what} {}: {why}; nothing was started. Check the directory and its owner", path.display())]
+    #[error("cannot {what} {}: {why}; nothing was started. Check the directory and its owner", path.display())]
     File {
         /// What was tried.
         what: &'static str,
@@ -87,13 +88,16 @@ pub enum KeeperError {
         why: std::io::Error,
     },
     /// `scheduling = "fifo"`, and it is refused.
-    #[error("{refusal}; the configuration asks for nothing less. Grant CAP_SYS_NICE or write scheduling = \"auto\"")]
+    #[error(
+        "{refusal}, but the configuration requires real-time scheduling; grant CAP_SYS_NICE or set scheduling = \
+         \"auto\""
+    )]
     Scheduling {
         /// What the kernel said.
         refusal: String,
     },
     /// The kernel refused something that the keeper cannot do without.
-    #[error("could not {what}: {}; nothing was started", why.desc())]
+    #[error("cannot {what}: {}; nothing was started", why.desc())]
     System {
         /// What was tried.
         what: &'static str,
@@ -101,13 +105,16 @@ pub enum KeeperError {
         why: Errno,
     },
     /// What the program before has left cannot be used.
-    #[error("could not go on where the program before this one stopped: {why}. What ran here ends with this process")]
+    #[error(
+        "cannot restore the keeper's state after the upgrade: {why}; the keeper exits, which terminates this node's \
+         resources"
+    )]
     Inherited {
         /// What is wrong with it.
         why: String,
     },
     /// Told to end while an earlier life's leavings were still there.
-    #[error("told to end while waiting for what an earlier keeper left: {what}")]
+    #[error("stopped by a signal while waiting to clean up after a previous keeper: {what}")]
     NotClean {
         /// What is left.
         what: String,

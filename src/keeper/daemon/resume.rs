@@ -12,7 +12,7 @@ use super::leashes::Leashes;
 use super::links::Links;
 use super::lock::Lock;
 use super::start::{WITNESS, address_setup, settings, start_watchdog};
-use super::storage_errands::StorageErrands;
+use super::storage_jobs::StorageJobs;
 use super::storages::Storages;
 use super::turn::{Daemon, Hands, now};
 use super::upgrade::Inherited;
@@ -43,7 +43,7 @@ pub(super) fn resume(
         addresses(run_dir, &clock, scheduling.is_fifo(), &core)?
     };
     let inits = Inits::open(run_dir)?;
-    let record = Record::open(run_dir).map_err(super::file("read the record of storage in", run_dir))?;
+    let record = Record::open(run_dir).map_err(super::file("read the storage record in", run_dir))?;
     let (mounts, losses) = mounted::watch().map_err(system("watch mounts"))?;
     let storages = Storages::new(inits.clone(), record, options.places.own_dirs(), mounts).resume(storages);
     let hands = Hands {
@@ -52,7 +52,7 @@ pub(super) fn resume(
         addresses,
         leashes: Leashes::resume(inits.clone(), leashes).map_err(broken)?,
         unleased: Leashes::resume(inits, unleased).map_err(broken)?,
-        storages: StorageErrands::start(storages, losses).map_err(thread("start the thread for storage"))?,
+        storages: StorageJobs::start(storages, losses).map_err(thread("start the storage thread"))?,
     };
     let agent = AgentEnd::listen(&options.places.keeper_socket())?;
     let (configuration, settings) = (core.configuration.clone(), settings(options, are_leashes_fifo));
@@ -64,7 +64,7 @@ pub(super) fn resume(
     daemon.is_witness = options.places.is_witness();
     daemon.links = Links::new(options.places.shared_port());
     daemon.carry_out(Effect::Configure(Box::new(configuration)));
-    tracing::info!("this keeper goes on as pkgctl {program}; its lease and everything under it were kept");
+    tracing::info!("keeper upgraded in place to pkgctl {program}; the lease and all resources were preserved");
     Ok(daemon)
 }
 

@@ -18,7 +18,7 @@ use super::inits::Inits;
 use super::leashes::{Leashes, OWN_EXE};
 use super::links::Links;
 use super::resume::resume;
-use super::storage_errands::StorageErrands;
+use super::storage_jobs::StorageJobs;
 use super::storages::{self, Storages};
 use super::turn::{Daemon, Hands, now};
 use super::upgrade::Inherited;
@@ -59,7 +59,7 @@ pub fn run(options: &Options) -> Result<(), KeeperError> {
     // Every leash takes a handful of descriptors; programs get the usual limit back.
     raise_limit(Resource::RLIMIT_NOFILE);
     // Whatever a dying leash leaves becomes this process's child and is reaped by descriptor.
-    prctl::set_child_subreaper(true).map_err(system("become the reaper of its leashes"))?;
+    prctl::set_child_subreaper(true).map_err(system("become the subreaper for leash processes"))?;
     match inherited {
         Some(inherited) => resume(options, inherited, &scheduling, &run_dir)?.run(),
         None => begin(options, &scheduling, &run_dir)?.run(),
@@ -76,7 +76,7 @@ fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<D
     let status = StartupStatus::none(&systemd, options.places.keeper_waits());
     await_inits(&inits, &signals, &status)?;
     let record = storages::clean(run_dir, &signals, &status)?;
-    status.say("taking away what an earlier keeper left of addresses");
+    status.say("removing addresses left by a previous keeper");
     // What an earlier life may have left of addresses only the guard can take away.
     let addresses = if options.places.is_witness() && !run_dir.join(ADDRESS_RECORD).exists() {
         Addresses::Unguarded { why: WITNESS.to_owned() }
@@ -93,14 +93,14 @@ fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<D
     tracing::info!(nonce = settings.nonce.0, scheduling = settings.scheduling, "keeper started");
     let (mounts, losses) = mounted::watch().map_err(system("watch mounts"))?;
     let storages = Storages::new(inits.clone(), record, options.places.own_dirs(), mounts);
-    let storages = StorageErrands::start(storages, losses);
+    let storages = StorageJobs::start(storages, losses);
     let hands = Hands {
         lock,
         are_leashes_fifo: fifo,
         addresses,
-        leashes: Leashes::start(inits.clone()).map_err(thread("start the thread for programs"))?,
-        unleased: Leashes::start(inits).map_err(thread("start the thread for programs on every node"))?,
-        storages: storages.map_err(thread("start the thread for storage"))?,
+        leashes: Leashes::start(inits.clone()).map_err(thread("start the program thread"))?,
+        unleased: Leashes::start(inits).map_err(thread("start the thread for programs that run on every node"))?,
+        storages: storages.map_err(thread("start the storage thread"))?,
     };
     let core = Core::new(settings, now(&clock));
     let mut daemon = Daemon::new(core, clock, signals, agent, hands, Shown::new(systemd))?;
@@ -155,14 +155,17 @@ fn best_effort(why: &str) -> Scheduling {
 fn privileges(wanted: config::Scheduling) -> Result<Scheduling, KeeperError> {
     let scheduling = match wanted {
         config::Scheduling::Auto | config::Scheduling::Fifo => prefer_fifo(KEEPER_PRIORITY),
-        config::Scheduling::BestEffort => best_effort("the configuration asks for no more"),
+        config::Scheduling::BestEffort => best_effort("set in the configuration"),
     };
     match (&scheduling, wanted) {
         (Scheduling::BestEffort { refusal }, config::Scheduling::Fifo) => {
             return Err(KeeperError::Scheduling { refusal: refusal.clone() });
         }
         (Scheduling::BestEffort { refusal }, config::Scheduling::Auto) => {
-            tracing::warn!("{refusal}: deadlines get a wider margin, and this node's stalls may cost it its lease");
+            tracing::warn!(
+                "{refusal}; using a wider safety margin for deadlines. Scheduling stalls may cause this node to lose \
+                 its lease"
+            );
         }
         (Scheduling::BestEffort { .. }, config::Scheduling::BestEffort) | (Scheduling::Fifo, _) => {}
     }
@@ -179,7 +182,7 @@ fn privileges(wanted: config::Scheduling) -> Result<Scheduling, KeeperError> {
 fn raise_limit(resource: Resource) {
     let raised = getrlimit(resource).and_then(|(_, hard)| setrlimit(resource, hard, hard));
     if let Err(why) = raised {
-        tracing::warn!("a limit was not raised: {why}");
+        tracing::warn!("cannot raise a resource limit: {why}");
     }
 }
 
@@ -191,9 +194,9 @@ fn await_inits(inits: &Inits, signals: &SignalFd, status: &StartupStatus<'_>) ->
         if left.is_empty() {
             return Ok(());
         }
-        let what = format!("{} namespaces with programs that have not ended", left.len());
+        let what = format!("{} namespaces with programs that have not exited", left.len());
         tracing::warn!("waiting for {what}");
-        status.say(&format!("waiting for {what}, left by an earlier keeper"));
+        status.say(&format!("waiting for {what}, left by a previous keeper"));
         for init in &left {
             // It may have ended meanwhile.
             let _ = init.kill();
@@ -240,7 +243,7 @@ fn addresses(run_dir: &Path, clock: &Arc<Clock>, fifo: bool, signals: &SignalFd)
     let worker = match IpWorker::start(address_setup(run_dir, clock, fifo)) {
         Ok(worker) => worker,
         Err(why) => {
-            tracing::warn!("{why}; packages with an address cannot run here");
+            tracing::warn!("{why}; packages with a floating address cannot run on this node");
             return Ok(Addresses::Unguarded { why: why.to_string() });
         }
     };
@@ -282,7 +285,7 @@ fn trial(signals: &SignalFd) -> Result<bool, KeeperError> {
     };
     let mut fifo = false;
     loop {
-        wait(leash.events_fd(), signals, TRIAL, "a trial leash")?;
+        wait(leash.events_fd(), signals, TRIAL, "the leash self-test")?;
         while let Some(event) = leash.next_event() {
             match event {
                 LeashEvent::Ready { .. } => {

@@ -12,18 +12,18 @@ use serde::{Deserialize, Serialize};
 
 use super::inits::{InitEntry, Inits};
 use super::leashes::OWN_EXE;
-use super::storage_errands::unbegun;
+use super::storage_jobs::unbegun;
 use super::waits::StartupStatus;
 use super::{KeeperError, start};
 use crate::engine::BootTime;
 use crate::host::clock::boot_now;
 use crate::keeper::core::StorageEvent;
-use crate::keeper::protocol::Place;
 use crate::keeper::storage::child::Child;
 use crate::keeper::storage::claims::{Others, StorageClaim};
 use crate::keeper::storage::mounted::{Mark, MountWatch};
 use crate::keeper::storage::record::Record;
 use crate::keeper::storage::{Act, Order, Task, TaskReport};
+use crate::keeper_protocol::Place;
 use crate::package::PackageName;
 
 /// Time between two attempts to undo what an earlier life left.
@@ -113,7 +113,7 @@ impl Storages {
         let mut new = Self { claims, watched, ..self };
         for (place, mark) in mounts {
             if let Err(why) = new.mounts.add(place.clone(), mark) {
-                tracing::warn!(package = %place.package, "nobody can look whether {} stays mounted: {why}", place.resource);
+                tracing::warn!(package = %place.package, "cannot monitor whether {} stays mounted: {why}", place.resource);
             }
         }
         new
@@ -169,7 +169,7 @@ impl Storages {
             (Ok(entry), _) => Ok((child, Some(entry))),
             // It only takes away, and what it does the next life does too: want of room must keep nothing mounted.
             (Err(why), Act::Undo) => {
-                tracing::warn!("a process that unmounts or gives up is not recorded: {why}");
+                tracing::warn!("cannot record the helper process that releases storage: {why}");
                 Ok((child, None))
             }
             (Err(why), Act::Do | Act::Watch) => {
@@ -219,7 +219,7 @@ impl Storages {
 
     fn strike_off(&mut self, task: &Task) {
         if let Err(why) = self.record.remove(task) {
-            tracing::warn!("the record of storage was not written: {why}");
+            tracing::warn!("cannot write the storage record: {why}");
         }
     }
 
@@ -256,8 +256,8 @@ impl Storages {
     /// # Errors
     /// Why it cannot be.
     pub fn process(&self, number: u64) -> Result<OwnedFd, String> {
-        let live = self.live.get(&number).ok_or("its process is gone")?;
-        live.child.as_fd().try_clone_to_owned().map_err(|e| format!("its process cannot be watched: {e}"))
+        let live = self.live.get(&number).ok_or("the storage helper process has exited")?;
+        live.child.as_fd().try_clone_to_owned().map_err(|e| format!("cannot monitor the storage helper process: {e}"))
     }
 
     /// Whether anything is under way, or watched.
@@ -293,12 +293,12 @@ impl Storages {
         let event = match (order.act, outcome) {
             (Act::Do, Ok(())) => {
                 if let Err(why) = self.record.succeeded(&order.task) {
-                    tracing::warn!("the record of storage was not written: {why}");
+                    tracing::warn!("cannot write the storage record: {why}");
                 }
                 if let Some(mark) = mark
                     && let Err(why) = self.mounts.add(place.clone(), mark)
                 {
-                    tracing::warn!("nobody can look whether {} stays mounted: {why}", order.task.name());
+                    tracing::warn!("cannot monitor whether {} stays mounted: {why}", order.task.name());
                 }
                 if is_watched {
                     self.watched.push((place.clone(), order.task, None));
@@ -331,9 +331,7 @@ impl Storages {
 }
 
 fn unrecorded(why: &std::io::Error) -> String {
-    format!(
-        "it could not be recorded, and was not begun: {why}. Nothing of it is held here; make room on that filesystem"
-    )
+    format!("cannot write the storage record: {why}. The storage was not acquired; free disk space on that filesystem")
 }
 
 /// Undoes what an earlier life has left, in reverse, however long it takes: until then nobody may say that the node is
@@ -342,10 +340,10 @@ fn unrecorded(why: &std::io::Error) -> String {
 /// # Errors
 /// The record cannot be read, or the start was ended.
 pub fn clean(run_dir: &Path, signals: &SignalFd, status: &StartupStatus<'_>) -> Result<Record, KeeperError> {
-    let mut record = Record::open(run_dir).map_err(super::file("read the record of storage in", run_dir))?;
+    let mut record = Record::open(run_dir).map_err(super::file("read the storage record in", run_dir))?;
     for task in record.left() {
-        let what = format!("{}, left by an earlier keeper", task.name());
-        status.say(&format!("unmounting or giving up {what}"));
+        let what = format!("{}, left by a previous keeper", task.name());
+        status.say(&format!("unmounting or releasing {what}"));
         let was_found = record.was_found(&task);
         let order = Order { act: Act::Undo, task, others: Others::default(), after: None, mark: None, was_found };
         loop {
@@ -359,16 +357,16 @@ pub fn clean(run_dir: &Path, signals: &SignalFd, status: &StartupStatus<'_>) -> 
                 }
                 Err(why) => {
                     let text = format!("{what}: {why}");
-                    tracing::error!("{text}; nothing starts on this node before that. It is tried again");
+                    tracing::error!("{text}; retrying. Nothing can start on this node until this cleanup succeeds");
                     status.say(&text);
                     start::wait(signals, signals, CLEAN_RETRY, &text)?;
                 }
             }
         }
         if !was_found {
-            tracing::warn!("{what}, was unmounted or given up");
+            tracing::warn!("{what}, was unmounted or released");
         }
-        record.remove(&order.task).map_err(super::file("write the record of storage in", run_dir))?;
+        record.remove(&order.task).map_err(super::file("write the storage record in", run_dir))?;
     }
     Ok(record)
 }
@@ -384,7 +382,7 @@ fn undo(order: &Order, signals: &SignalFd, what: &str) -> Result<TaskReport, Kee
         start::wait(&child, signals, CLEAN_WORD, what)?;
         match child.ended() {
             Some(answer) => return Ok(answer),
-            None => tracing::warn!("waiting for the kernel to let go of {what}"),
+            None => tracing::warn!("waiting for the kernel to release {what}"),
         }
     }
 }

@@ -16,7 +16,7 @@ use super::attend::{Portion, Shown};
 use super::leashes::Leashes;
 use super::links::Links;
 use super::lock::Lock;
-use super::storage_errands::{StorageErrands, Stored};
+use super::storage_jobs::{StorageJobs, Stored};
 use super::storages::StorageOutcome;
 use super::upgrade::Upgrade;
 use super::watchdog::Watchdog;
@@ -24,8 +24,8 @@ use super::{KeeperError, system};
 use crate::engine::{BootTime, HolderTime};
 use crate::host::clock::Clock;
 use crate::keeper::core::{Core, Effect, Input, Now, StorageEvent};
-use crate::keeper::protocol::Place;
 use crate::keeper::storage::Act;
+use crate::keeper_protocol::Place;
 
 /// Time between two lines about datagrams that were dropped.
 const DROPS_EVERY: Duration = Duration::from_secs(10);
@@ -97,7 +97,7 @@ pub(super) struct Hands {
     pub addresses: Addresses,
     pub leashes: Leashes,
     pub unleased: Leashes,
-    pub storages: StorageErrands,
+    pub storages: StorageJobs,
 }
 
 /// One keeper's life.
@@ -114,7 +114,7 @@ pub(super) struct Daemon {
     pub(super) leashes: Leashes,
     /// Of programs that are under no lease.
     pub(super) unleased: Leashes,
-    pub(super) storages: StorageErrands,
+    pub(super) storages: StorageJobs,
     pub(super) links: Links,
     pub(super) apart: Apart,
     pub(super) shown: Shown,
@@ -148,7 +148,7 @@ impl Daemon {
         hands: Hands,
         shown: Shown,
     ) -> Result<Self, KeeperError> {
-        let poll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(system("make a poll set"))?;
+        let poll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(system("create an epoll instance"))?;
         let Hands { lock, are_leashes_fifo, addresses, leashes, unleased, storages } = hands;
         let (links, inputs) = (Links::default(), VecDeque::new());
         let daemon = Self {
@@ -205,7 +205,7 @@ impl Daemon {
             let count = match self.poll.wait(&mut ready, self.timeout(self.shown.turn_within())) {
                 Ok(count) => count,
                 Err(Errno::EINTR) => 0,
-                Err(why) => return Err(KeeperError::System { what: "wait for what comes", why }),
+                Err(why) => return Err(KeeperError::System { what: "wait for events", why }),
             };
             self.take_turn(&ready[..count]);
             self.mind_watchdog();
@@ -220,7 +220,7 @@ impl Daemon {
         }
         self.leashes.finish_output();
         self.unleased.finish_output();
-        tracing::info!("keeper ends, with everything down");
+        tracing::info!("keeper exiting; all resources are stopped");
         Ok(())
     }
 
@@ -291,7 +291,7 @@ impl Daemon {
             }
             Effect::Log { text } => tracing::info!("{text}"),
             Effect::Disconnect { why } => {
-                tracing::warn!("the agent is disconnected: {why}");
+                tracing::warn!("disconnecting the agent: {why}");
                 let closed = self.agent.close_when_written();
                 self.after_agent(closed);
             }
@@ -407,7 +407,7 @@ impl Daemon {
     pub(super) fn watch_new_agent(&mut self) {
         let failed = self.agent.stream().is_some_and(|fd| self.watch(fd, Source::Agent).is_err());
         if failed {
-            self.agent_gone("the agent's connection cannot be watched");
+            self.agent_gone("cannot monitor the agent's connection");
         }
     }
 
@@ -427,14 +427,14 @@ impl Daemon {
         let failed = self.links.bind();
         for (number, fd) in self.links.sockets().filter(|(n, _)| !before.contains(n)) {
             if let Err(why) = self.watch(fd, Source::Link(number)) {
-                tracing::error!("datagrams are not read: {why}");
+                tracing::error!("cannot read datagrams: {why}");
             }
         }
         if self.bind_at.is_none() {
             for (address, why) in &failed {
                 let text = format!(
-                    "datagrams cannot be received at {address}: {why}. This node takes no part in leases until they \
-                     can; it is tried again every second. See who has the port: ss -lunp"
+                    "cannot receive datagrams at {address}: {why}; retrying every second. Until then, this node \
+                     cannot take part in lease renewals. Check which process uses the port: ss -lunp"
                 );
                 self.inputs.push_back(Input::Note { package: None, text });
             }
@@ -482,7 +482,7 @@ impl Daemon {
         }
         self.look_at = now + LOOK_EVERY;
         if self.links.is_cut_off() {
-            tracing::warn!("this node's directory was deleted, or is run by somebody else now: this keeper ends");
+            tracing::warn!("this node's directory was deleted or taken over by another process; the keeper is exiting");
             return self.take(Input::Terminate);
         }
         self.leashes.mind_output();
@@ -494,7 +494,7 @@ impl Daemon {
             // The old listening socket has left the poll set by being closed.
             Ok(true) => match self.watch(self.agent.listener(), Source::Listener) {
                 Ok(()) => {
-                    self.note(format!("{path} was taken away, so that no agent could attach; it is there again"));
+                    self.note(format!("recreated {path}, which had been removed so that no agent could connect"));
                     None
                 }
                 Err(why) => Some(why.to_string()),
@@ -504,8 +504,8 @@ impl Daemon {
         if lost.is_some() && lost != self.nameless {
             let why = lost.as_deref().unwrap_or_default();
             self.note(format!(
-                "{path} was taken away and cannot be bound again: {why}. An agent that is attached stays, no other can \
-                 attach; it is tried again every second"
+                "{path} was removed and cannot be recreated: {why}; retrying every second. A connected agent is \
+                 unaffected, but a new one cannot connect"
             ));
         }
         self.nameless = lost;

@@ -27,7 +27,10 @@ impl<'s> StartupStatus<'s> {
     pub fn say(&self, what: &str) {
         self.systemd.status(what);
         if let Err(error) = self.write(what) {
-            tracing::warn!("{} cannot be written, so that the agent cannot say it: {error}", self.path.display());
+            tracing::warn!(
+                "cannot write {}: {error}; the agent cannot report what the keeper is waiting for",
+                self.path.display()
+            );
         }
     }
 
@@ -42,7 +45,7 @@ impl<'s> StartupStatus<'s> {
     pub fn over(&self) {
         match fs::remove_file(&self.path) {
             Err(e) if e.kind() != ErrorKind::NotFound => {
-                tracing::warn!("{} cannot be taken away: {e}", self.path.display());
+                tracing::warn!("cannot remove {}: {e}", self.path.display());
             }
             Ok(()) | Err(_) => {}
         }

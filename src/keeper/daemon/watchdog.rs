@@ -55,7 +55,7 @@ impl Watchdog {
                 Self(Some(Thread { orders, events, first, thread }))
             }
             Err(why) => {
-                tracing::error!("the watchdog's thread cannot be started: {why}. This node goes on without a watchdog");
+                tracing::error!("cannot start the watchdog thread: {why}. This node continues without a watchdog");
                 Self::default()
             }
         }
@@ -73,7 +73,9 @@ impl Watchdog {
             WatchdogOrder::Pet | WatchdogOrder::Stretch { .. } => {
                 let Some(thread) = &self.0 else { return };
                 if let Err(TrySendError::Full(_)) = thread.orders.try_send(order) {
-                    tracing::warn!("the watchdog's driver takes longer for a pet than there is between two");
+                    tracing::warn!(
+                        "the watchdog driver takes longer to process a keepalive than the keepalive interval"
+                    );
                 }
             }
             WatchdogOrder::Disarm => {
@@ -113,16 +115,14 @@ fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sende
             WatchdogOrder::Pet => pet(&mut dog),
             WatchdogOrder::Stretch { timeout } => {
                 let took = dog.stretch(timeout);
-                tracing::info!(
-                    "the watchdog bears {took} from now on: twice the lease time of this cluster is {timeout}"
-                );
+                tracing::info!("the watchdog timeout is now {took} (twice the cluster's lease duration is {timeout})");
                 pet(&mut dog);
                 let _ = say.send(WatchdogEvent::Opened { timeout: took, is_chosen: true });
             }
             WatchdogOrder::Disarm => {
                 match dog.disarm() {
-                    Ok(()) => tracing::info!("the watchdog is disarmed, as far as its driver lets it be"),
-                    Err(why) => tracing::error!("the watchdog could not be disarmed: {why}; it counts on"),
+                    Ok(()) => tracing::info!("the watchdog is disarmed, if its driver allows that"),
+                    Err(why) => tracing::error!("cannot disarm the watchdog: {why}; its timer is still running"),
                 }
                 return;
             }
@@ -132,21 +132,21 @@ fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sende
 
 fn pet(dog: &mut Dog) {
     if let Err(why) = dog.pet() {
-        tracing::error!("the watchdog could not be petted: {why}; it counts on");
+        tracing::error!("cannot send a keepalive to the watchdog: {why}; its timer is still running");
     }
 }
 
 fn introduce(options: &WatchdogOptions, dog: &Dog) {
     let (path, timeout) = (options.path.display(), dog.timeout());
-    tracing::info!("the watchdog {path} resets this machine when the keeper stands still for {timeout}");
+    tracing::info!("the watchdog {path} resets this machine if the keeper stalls for {timeout}");
     if let Some(wanted) = options.timeout.filter(|wanted| *wanted != timeout) {
-        tracing::warn!("its driver made {timeout} of the {wanted} that is configured");
+        tracing::warn!("the watchdog driver set a timeout of {timeout} instead of the configured {wanted}");
     }
     if dog.reset_before() {
-        tracing::warn!("this machine's last start came from its watchdog");
+        tracing::warn!("the watchdog caused this machine's last reboot");
     }
     if no_way_out(&options.path) == Some(true) {
-        tracing::warn!("its driver cannot be stopped (nowayout): a keeper that is stopped has the machine reset");
+        tracing::warn!("the watchdog cannot be disarmed (nowayout): stopping the keeper will reset the machine");
     }
 }
 

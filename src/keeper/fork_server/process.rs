@@ -33,7 +33,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     let line = match take_socket() {
         Ok(line) => line,
         Err(error) => {
-            eprintln!("pkgctl leash: its socket is missing: {error}; nothing was done");
+            eprintln!("pkgctl leash: the control socket is missing: {error}; nothing was done");
             return ExitCode::FAILURE;
         }
     };
@@ -41,7 +41,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         // The keeper has let go of it, and of everything in it.
         Err(Errno::EPIPE) => ExitCode::SUCCESS,
         Err(errno) => {
-            eprintln!("pkgctl leash: {}: every program under it ends", errno.desc());
+            eprintln!("pkgctl leash: {}; killing all programs under this process", errno.desc());
             ExitCode::FAILURE
         }
     }

@@ -52,7 +52,7 @@ impl ForkServer {
     /// [`LeashError::Spawn`] or [`LeashError::System`].
     pub fn start(exe: &Path) -> Result<Self, LeashError> {
         let system = |what| move |errno: Errno| LeashError::System { what, errno: errno as i32 };
-        let (line, theirs) = Packets::pair().map_err(system("make a socket pair for leashes"))?;
+        let (line, theirs) = Packets::pair().map_err(system("create a socket pair for the leash launcher"))?;
         let child = Command::new(exe)
             .arg0("pkgctl")
             .arg("leash")
@@ -63,9 +63,9 @@ impl ForkServer {
             .stdout(Stdio::null())
             .spawn()
             .map_err(|e| LeashError::Spawn { exe: exe.display().to_string(), why: e.to_string() })?;
-        let pid = i32::try_from(child.id()).map_err(|_| system("open the process of leashes")(Errno::ESRCH))?;
+        let pid = i32::try_from(child.id()).map_err(|_| system("open a pidfd for the leash launcher")(Errno::ESRCH))?;
         // The child has not been waited for, so that the number is its own; std's handle does nothing when dropped.
-        let process = Process::open(Pid::from_raw(pid)).map_err(system("open the process of leashes"))?;
+        let process = Process::open(Pid::from_raw(pid)).map_err(system("open a pidfd for the leash launcher"))?;
         Ok(Self { process, line })
     }
 

@@ -10,7 +10,7 @@ use super::start::settle;
 use super::worker::{Held, Phase, Worker};
 use crate::host::netlink::nft::{BatchError, Path, Seat, Shape};
 use crate::host::netlink::route::Link;
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 use crate::package::IpResource;
 
 /// The grant of the program before, which the first of this one replaces.
@@ -43,8 +43,8 @@ impl Worker {
         self.grant = Some(ITS_GRANT);
         self.guard_lock = GuardLock::take().unwrap_or_default();
         let guarded = match &self.guard_lock {
-            Some(_) => self.inherit(next).map_err(|e| format!("it cannot be guarded any more: {e}")),
-            None => Err("another keeper of this machine has begun to guard addresses".to_owned()),
+            Some(_) => self.inherit(next).map_err(|e| format!("the address can no longer be guarded: {e}")),
+            None => Err("another keeper on this machine has started guarding addresses".to_owned()),
         };
         match guarded {
             Ok(()) => self.compare(),

@@ -22,7 +22,7 @@ impl Worker {
     pub fn claim(&mut self) -> Result<bool, String> {
         if self.guard_lock.is_none() {
             self.guard_lock = GuardLock::take()
-                .map_err(|e| format!("cannot see whether another keeper guards addresses here: {e}"))?;
+                .map_err(|e| format!("cannot check whether another keeper guards addresses on this machine: {e}"))?;
             return match self.guard_lock {
                 Some(_) => self.clean().inspect_err(|_| self.guard_lock = None).map(|()| true),
                 None => Ok(false),
@@ -40,13 +40,14 @@ impl Worker {
             self.done(&place, AddressAction::Down);
         }
         self.routes.clear();
-        let all = self.route.addresses().map_err(|e| format!("cannot look for addresses of an earlier keeper: {e}"))?;
+        let all =
+            self.route.addresses().map_err(|e| format!("cannot list addresses left by a previous keeper: {e}"))?;
         let left: Vec<Address> = all.iter().filter(|a| a.ours || self.record.lists(a.ip, a.prefix)).copied().collect();
         // Shut first, delete then, unguard last. What cannot be shut is deleted nevertheless.
         let tables = match self.nft.tables() {
             // Without CAP_NET_ADMIN here no earlier life can have set anything either.
             Err(e) if e.refusal() == Some(Errno::EPERM) && left.is_empty() => return Ok(()),
-            Err(e) => Err(format!("cannot look for rules of an earlier keeper: {e}")),
+            Err(e) => Err(format!("cannot list nftables rules left by a previous keeper: {e}")),
             Ok(tables) => self.shut_all(&tables).map(|()| tables),
         };
         let mut deleted = Ok(());
@@ -56,16 +57,16 @@ impl Worker {
         for address in &left {
             let device = self.interfaces.at(address.index).map_or("", |link| &link.name);
             if let Err(e) = self.route.delete_alone(address, &all, device) {
-                deleted = Err(format!("an address of an earlier keeper cannot be taken away: {e}; remove it by hand"));
+                deleted = Err(format!("cannot remove an address left by a previous keeper: {e}; remove it manually"));
             }
         }
         deleted?;
-        self.route.delete_our_routes().map_err(|e| format!("routes of an earlier keeper are left: {e}"))?;
+        self.route.delete_our_routes().map_err(|e| format!("cannot remove routes left by a previous keeper: {e}"))?;
         if !tables?.is_empty() {
             self.nft.commit(&Shape::default().build()).map_err(|e| unclean(&e))?;
         }
         self.shape = Shape::default();
-        self.record.clear().map_err(|e| format!("cannot clear the record of addresses: {e}"))
+        self.record.clear().map_err(|e| format!("cannot clear the address record: {e}"))
     }
 
     fn shut_all(&mut self, tables: &[NetfilterProtoFamily]) -> Result<(), String> {
@@ -79,6 +80,7 @@ impl Worker {
 
 fn unclean(e: &BatchError) -> String {
     format!(
-        "rules of an earlier keeper cannot be removed: {e}; remove the tables named pkgctl (nft list tables) by hand"
+        "cannot remove nftables rules left by a previous keeper: {e}; delete the tables named pkgctl manually (nft \
+         list tables)"
     )
 }

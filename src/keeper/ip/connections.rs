@@ -56,7 +56,7 @@ fn end(of: &[IpAddr]) -> Option<String> {
     let shown = || of.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match destroy_sockets(of) {
         Ok(done) if done.refused == 0 => None,
-        Ok(done) => Some(format!("{} connections of {} could not be ended", done.refused, shown())),
-        Err(e) => Some(format!("connections of {} could not be ended: {e}", shown())),
+        Ok(done) => Some(format!("cannot close {} connections on {}", done.refused, shown())),
+        Err(e) => Some(format!("cannot close connections on {}: {e}", shown())),
     }
 }

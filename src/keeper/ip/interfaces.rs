@@ -33,11 +33,11 @@ pub(super) enum InterfaceFault {
 impl fmt::Display for InterfaceFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            InterfaceFault::Absent => f.write_str("is not there"),
+            InterfaceFault::Absent => f.write_str("does not exist"),
             InterfaceFault::Loopback => f.write_str("is the loopback interface"),
             InterfaceFault::Port { of: (name, kind) } => {
                 let kind = if kind.is_empty() { "interface" } else { kind };
-                write!(f, "is a port of the {kind} {name}, where everything that arrives at it comes out")
+                write!(f, "is a port of the {kind} {name}, which receives all of its traffic")
             }
             InterfaceFault::Down => f.write_str("is down"),
             InterfaceFault::NoCarrier => f.write_str("has no carrier"),
@@ -122,7 +122,8 @@ impl Interfaces {
         match master {
             _ if link.loopback => Some(InterfaceFault::Loopback),
             Some(master) => {
-                let name = self.at(master.index).map_or_else(|| format!("number {}", master.index), |l| l.name.clone());
+                let name =
+                    self.at(master.index).map_or_else(|| format!("with index {}", master.index), |l| l.name.clone());
                 Some(InterfaceFault::Port { of: (name, master.kind.clone()) })
             }
             None if !link.up => Some(InterfaceFault::Down),
@@ -297,7 +298,7 @@ mod tests {
 
     #[test]
     fn what_is_ill_or_missing_from_the_beginning_is_said_at_once() {
-        assert_eq!(said(&mut with(&[]), 0), Some(vec!["eth0 is not there".to_owned()]));
+        assert_eq!(said(&mut with(&[]), 0), Some(vec!["eth0 does not exist".to_owned()]));
         let mut interfaces = with(&[Link { up: false, carrier: false, ..link(2, "eth0") }]);
         assert_eq!(said(&mut interfaces, 0), Some(vec!["eth0 is down".to_owned()]));
         interfaces.matter(BTreeSet::new());

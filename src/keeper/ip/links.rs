@@ -17,7 +17,7 @@ use crate::engine::HolderTime;
 use crate::host::netlink::nft::Seat;
 use crate::host::netlink::route::{Address, Link, host_prefix};
 use crate::host::netlink::watch::Change;
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 
 /// Somebody who deletes an address more often than this within [`PUT_BACK_WITHIN`] means it: then it is given up.
 const PUT_BACK_MAX: u32 = 20;
@@ -78,7 +78,7 @@ impl Worker {
         let Some(dead) = self.interfaces.news(&holding, now) else { return };
         for (place, held) in self.held.iter().filter(|(_, held)| !before.contains_key(&held.ip.device)) {
             if let Some(why) = dead.get(&held.ip.device) {
-                let text = format!("{} {why}: no client reaches {}", held.ip.device, held.ip.address);
+                let text = format!("{} {why}: clients cannot reach {}", held.ip.device, held.ip.address);
                 self.note(Some(&place.package), text);
             }
         }
@@ -143,7 +143,7 @@ impl Worker {
                     // The number may be another interface's one day.
                     (held.phase, held.link.index, held.tap) = (Phase::Away { until: None }, 0, None);
                 }
-                Some(_) => self.lapse(place, "its interface is gone"),
+                Some(_) => self.lapse(place, "the address's interface was removed"),
                 None => {}
             }
         }
@@ -151,7 +151,7 @@ impl Worker {
         let mut next = self.shape.clone();
         next.devices.remove(&index);
         if let Err(e) = self.reshape(next) {
-            self.note(None, format!("rules of an interface that is gone are left: {e}"));
+            self.note(None, format!("cannot delete the guard rules of a removed interface: {e}"));
         }
     }
 
@@ -161,7 +161,7 @@ impl Worker {
             (Ok(links), Ok(addresses)) => (links, addresses),
             (Err(e), _) | (_, Err(e)) => {
                 self.put_off();
-                return self.note(None, format!("interfaces have changed, and cannot be looked at: {e}"));
+                return self.note(None, format!("cannot read the state of network interfaces after a change: {e}"));
             }
         };
         let gone: Vec<u32> = self.interfaces.indexes().filter(|i| links.iter().all(|link| link.index != *i)).collect();
@@ -202,7 +202,8 @@ impl Worker {
         let device = &link.name;
         if !was_away && !held.put_back.again(now) {
             let why = format!(
-                "someone else keeps deleting the address from {device} ({PUT_BACK_MAX} times within {PUT_BACK_WITHIN:?})"
+                "another process keeps deleting the address from {device} ({PUT_BACK_MAX} times within \
+                 {PUT_BACK_WITHIN:?})"
             );
             return self.lapse(place, &why);
         }
@@ -212,7 +213,8 @@ impl Worker {
                 _ => now + TAKES_NONE_WITHIN,
             };
             if until <= now {
-                return self.lapse(place, &format!("the address went from {device}, and cannot be put back: {why}"));
+                return self
+                    .lapse(place, &format!("the address disappeared from {device} and cannot be restored: {why}"));
             }
             if let Some(held) = self.held.get_mut(place) {
                 held.phase = Phase::Away { until: Some(until) };
@@ -220,11 +222,11 @@ impl Worker {
             return;
         }
         let text = if was_away {
-            format!("{device} is back, and {address} with it")
+            format!("{device} is available again, and {address} was restored")
         } else {
             format!(
-                "someone else deleted {address} from {device}, and it was put back (ip addr flush? a network manager that \
-                 starts over?); `pkgctl stop {}` gives it up",
+                "restored {address} on {device} after another process deleted it (possibly ip addr flush or a \
+                 network manager restart); to remove the address, run `pkgctl stop {}`",
                 place.package
             )
         };
@@ -240,7 +242,7 @@ impl Worker {
             next.addresses.insert(ip, Seat { device: link.index, ..seat });
         }
         if next != self.shape {
-            self.reshape(next).map_err(|e| format!("it cannot be guarded there: {e}"))?;
+            self.reshape(next).map_err(|e| format!("cannot guard the address on that interface: {e}"))?;
         }
         match self.route.add_address(ip, link.index) {
             Err(e) if e.refusal() != Some(Errno::EEXIST) => return Err(e.to_string()),

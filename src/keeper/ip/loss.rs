@@ -77,21 +77,28 @@ impl Cause {
     /// The sentence for `status` and the log.
     pub fn sentence(&self) -> String {
         match self {
-            Cause::NoLease => "this node's lease is over; the address was shut at once".into(),
+            Cause::NoLease => "this node lost its lease; the address was blocked immediately".into(),
             Cause::LeaseRanOut => {
-                "no majority of voters renewed this node's lease; the kernel shut the address before its end".into()
+                "no majority of voters renewed this node's lease; the kernel blocked the address before the lease \
+                 expired"
+                    .into()
             }
             Cause::HeldUp { transaction, longest } => format!(
-                "the kernel took {transaction:.0?} for the guard's renewal, longer than a slice of the lease (longest \
-                 ever seen: {longest:.0?}), and shut the address meanwhile: another nftables transaction on this node \
-                 held it up, or its core stood still; load large sets in smaller steps, or choose a profile with a \
-                 longer ttl"
+                "the kernel blocked the address because renewing the guard took {transaction:.0?}, longer than the \
+                 guard's timeout (longest renewal so far: {longest:.0?}): another nftables transaction on this node \
+                 delayed it, or a CPU stalled; load large nftables sets in smaller batches, or choose a profile with \
+                 a longer ttl"
             ),
             Cause::Paused { pause } => format!(
-                "the keeper did not run for {pause:.0?} (stopped, or starved of CPU), and the kernel shut the address"
+                "the keeper did not run for {pause:.0?} (stopped, or starved of CPU), so the kernel blocked the \
+                 address"
             ),
-            Cause::Missing => "something deleted the guard's lease element, which shut the address".into(),
-            Cause::Refused { why } => format!("the guard could not be renewed, and the kernel shut the address: {why}"),
+            Cause::Missing => {
+                "another process deleted the guard's lease element from nftables, which blocked the address".into()
+            }
+            Cause::Refused { why } => {
+                format!("the guard could not be renewed, so the kernel blocked the address: {why}")
+            }
         }
     }
 }

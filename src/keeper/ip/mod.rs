@@ -53,7 +53,7 @@ use crate::engine::HolderTime;
 use crate::engine::time::BootTime;
 use crate::host::clock;
 use crate::host::netlink::NetlinkError;
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 use crate::package::{IpResource, Millis, PackageName};
 
 /// Orders that may wait; an operator's node holds far fewer addresses.
@@ -215,13 +215,13 @@ pub enum IpError {
     #[error("floating addresses cannot be guarded on this node: {0}")]
     Netlink(#[from] NetlinkError),
     /// No descriptor or thread.
-    #[error("the address worker cannot start: {0}")]
+    #[error("cannot start the address worker: {0}")]
     Start(Errno),
     /// Too many orders wait: the worker is held up.
-    #[error("the address worker is held up ({ORDERS_MAX} orders wait); nothing was ordered, try again")]
+    #[error("the address worker is busy ({ORDERS_MAX} requests are queued) and rejected the request; try again")]
     Busy,
     /// Its thread has ended.
-    #[error("the address worker has ended; addresses run out by themselves, restart the keeper")]
+    #[error("the address worker has exited, so floating addresses will expire; restart the keeper")]
     Ended,
 }
 
@@ -341,3 +341,7 @@ fn signal(sent: bool, descriptor: &EventFd) {
         let _ = descriptor.write(1);
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{AddressAction as Act, IpEvent as Event};

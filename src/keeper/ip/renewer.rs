@@ -28,13 +28,13 @@ const IDLE: Duration = Duration::from_secs(1);
 pub(super) enum GrantError {
     #[error("this node holds no lease")]
     NoLease,
-    #[error("too little of this node's lease is left")]
+    #[error("this node's lease is about to expire")]
     TooLate,
-    #[error("it was paused {GRANT_ATTEMPTS_MAX} times between asking and being granted")]
+    #[error("the keeper stalled during each of {GRANT_ATTEMPTS_MAX} attempts")]
     Paused,
     #[error("{0}")]
     Kernel(BatchError),
-    #[error("the renewing thread has ended")]
+    #[error("the guard renewal thread has exited")]
     Ended,
 }
 

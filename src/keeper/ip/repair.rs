@@ -3,7 +3,7 @@
 use super::worker::Worker;
 use crate::host::netlink::nft::{BatchError, Shape};
 use crate::host::netlink::route::Link;
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 
 impl Worker {
     /// Someone else has changed our tables, or may have: look, and put everything back if it is not as it was left. Nothing
@@ -23,16 +23,20 @@ impl Worker {
         // Twice, because what the kernel lacked may have been memory.
         if let Err(e) = self.rebuild(self.shape.clone()).or_else(|_| self.rebuild(self.shape.clone())) {
             let why = format!(
-                "someone changed the guard's rules, and they cannot be put back: {e}; the address was taken away"
+                "cannot restore the guard's rules after another process changed them: {e}; the address was removed"
             );
             return self.held.keys().cloned().collect::<Vec<_>>().iter().for_each(|place| self.lapse(place, &why));
         }
         let took = self.now().since(began);
-        let by = self.rules.by().map_or_else(|| "nft flush ruleset?".to_owned(), |by| format!("by {by}"));
-        self.note(None, format!(
-            "someone changed the rules that guard this node's floating addresses ({by}); they were put back in \
-             {took:.1?}. Leave the tables named pkgctl alone: without them a node that loses its lease goes on answering"
-        ));
+        let by = self.rules.by().map_or_else(|| "possibly by nft flush ruleset".to_owned(), |by| format!("by {by}"));
+        self.note(
+            None,
+            format!(
+                "the nftables rules that guard this node's floating addresses were changed ({by}) and were restored in \
+             {took:.1?}. Do not modify the tables named pkgctl: without them, a node that loses its lease keeps \
+             responding on its addresses"
+            ),
+        );
     }
 
     /// Somebody loaded a ruleset that was saved while addresses were guarded (at boot, say). Nothing is guarded now, and
@@ -42,10 +46,10 @@ impl Worker {
             return;
         }
         let text = match self.nft.commit(&Shape::default().build()) {
-            Ok(()) => "somebody loaded a copy of the rules that guard floating addresses; it was taken away".to_owned(),
+            Ok(()) => "removed a copy of the guard's nftables rules that another process had loaded".to_owned(),
             Err(e) => format!(
-                "somebody loaded a copy of the rules that guard floating addresses, and it cannot be taken away: {e}; \
-                 delete the tables named pkgctl (nft list tables)"
+                "cannot remove a copy of the guard's nftables rules that another process loaded: {e}; delete the \
+                 tables named pkgctl (nft list tables)"
             ),
         };
         self.note(None, text);
@@ -67,7 +71,7 @@ impl Worker {
             None => {}
             Some(Ok(grant)) => self.grant = Some(grant),
             Some(Err(e)) => {
-                self.lapse_all(&format!("the guard's rules had to be made anew, but cannot be opened: {e}"));
+                self.lapse_all(&format!("cannot unblock the address after rebuilding the guard's rules: {e}"));
             }
         }
         Ok(())
@@ -81,13 +85,13 @@ impl Worker {
             Ok(()) => self.note(
                 None,
                 format!(
-                    "interface {old} was renamed to {new} while it held floating addresses; they are guarded there. \
-                 Packages with device = \"{old}\" will not start here again until it has its name back",
+                    "interface {old} was renamed to {new}; its floating addresses are still guarded. Packages with \
+                     device = \"{old}\" cannot start on this node again until the old name is restored",
                     new = link.name
                 ),
             ),
             Err(e) => {
-                let why = format!("its interface {old} was renamed to {}, where it cannot be guarded: {e}", link.name);
+                let why = format!("cannot guard the address after interface {old} was renamed to {}: {e}", link.name);
                 places.iter().for_each(|place| self.lapse(place, &why));
             }
         }

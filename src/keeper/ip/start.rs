@@ -15,7 +15,7 @@ use super::worker::{Held, Phase, Worker, probe_failed};
 use crate::host::netlink::nft::{Path, Seat};
 use crate::host::netlink::route::{Address, Link, host_prefix};
 use crate::host::tap::{Hears, Tap};
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 use crate::package::IpResource;
 
 /// When each probe goes out, counted from the one before. RFC 5227's own timing would take 4–7 s.
@@ -23,9 +23,8 @@ const PROBES: [Duration; 2] = [Duration::ZERO, Duration::from_millis(10)];
 /// From the last probe to the verdict; 25 ms from the first.
 const PROBE_WAIT: Duration = Duration::from_millis(15);
 
-const ANOTHER_KEEPER: &str = "another pkgctl on this machine guards its addresses, and two would undo each other's rules; \
-                              nothing was started. End that one (pgrep -a pkgctl), or run this package on a machine of its \
-                              own";
+const ANOTHER_KEEPER: &str = "another pkgctl on this machine already guards addresses, and the two would overwrite each other's rules; \
+     nothing was started. Stop the other instance (pgrep -a pkgctl), or run this package on a separate machine";
 
 impl Worker {
     /// Begins to take an address over. Answered now or once the probes are over, of which a vacated one needs none: what they
@@ -33,7 +32,7 @@ impl Worker {
     pub fn start(&mut self, place: Place, ip: IpResource, vacated: bool) {
         self.retry_stuck();
         if self.leaving.remove(&place).is_some() {
-            self.failed(&place, AddressAction::Down, "it was started again before it was down".to_owned());
+            self.failed(&place, AddressAction::Down, "the address was started again before it had stopped".to_owned());
         }
         match self.held.get(&place) {
             // Already up under the same token: adopted.
@@ -45,7 +44,7 @@ impl Worker {
             }
             Some(held) => {
                 let why = format!(
-                    "this resource still has {}/{} here; stop it first. Nothing was changed",
+                    "this resource still has {}/{} on this node; stop it first. Nothing was changed",
                     held.ip.address, held.ip.prefix
                 );
                 return self.failed(&place, AddressAction::Up, why);
@@ -109,14 +108,16 @@ impl Worker {
         let other = self.held.iter().find(|(_, held)| held.ip.address == ip.address);
         if let Some((other, _)) = other {
             return Err(format!(
-                "{} is held here by resource {} of package {} under token {}; stop that first. Nothing was started",
+                "{} is in use on this node by resource {} of package {} (fencing token {}); stop that package first. \
+                 Nothing was started",
                 ip.address, other.resource, other.package, other.token
             ));
         }
         let older = self.held.keys().find(|held| held.package == place.package && held.token != place.token);
         match older {
             Some(older) => Err(format!(
-                "package {} still holds resource {} here under token {}; stop that first. Nothing was started",
+                "package {} still has resource {} active on this node with fencing token {}; stop it first. Nothing \
+                 was started",
                 older.package, older.resource, older.token
             )),
             None => Ok(()),
@@ -132,8 +133,8 @@ impl Worker {
         let Some(link) = links.named(device) else {
             let names: Vec<_> = links.iter().filter(|l| !l.loopback).map(|l| l.name.as_str()).collect();
             return Err(format!(
-                "this node has no interface '{device}' (it has: {}); nothing was started. Correct 'device' in the \
-                 package file and store it with `pkgctl init --update`, or give this node an interface of that name",
+                "this node has no interface '{device}' (available: {}); nothing was started. Correct 'device' in the \
+                 package file and apply it with `pkgctl init --update`, or create that interface on this node",
                 if names.is_empty() { "none".into() } else { names.join(", ") }
             ));
         };
@@ -160,7 +161,10 @@ impl Worker {
     fn add_address(&mut self, ip: &IpResource, index: u32) -> Result<(), String> {
         let prefix = host_prefix(ip.address);
         self.record.add(ip.address, prefix).map_err(|e| {
-            format!("cannot record {} in the run directory: {e}; nothing was started. Make room there", ip.address)
+            format!(
+                "cannot record {} in the run directory: {e}; nothing was started. Free disk space in that directory",
+                ip.address
+            )
         })?;
         let added = self.route.add_address(ip.address, index);
         added.map_err(|e| {
@@ -215,11 +219,10 @@ impl Worker {
         let (address, device) = (held.ip.address, held.link.index);
         let mut next = self.shape.clone();
         next.addresses.insert(address, Seat { device, path: Path::Leased });
-        self.reshape(next).map_err(|e| format!("{address} cannot be opened: {e}; it was taken away again"))?;
+        self.reshape(next).map_err(|e| format!("cannot unblock {address}: {e}; the address was removed"))?;
         if self.grant.is_none() {
             let granted = self.renewer.grant();
-            self.grant =
-                Some(granted.map_err(|e| format!("{address} cannot be opened: {e}; it was taken away again"))?);
+            self.grant = Some(granted.map_err(|e| format!("cannot unblock {address}: {e}; the address was removed"))?);
         }
         Ok(())
     }
@@ -228,31 +231,32 @@ impl Worker {
     pub fn give_up_start(&mut self, place: &Place, why: String) {
         match self.take_away(place) {
             Ok(()) => self.failed(place, AddressAction::Up, why),
-            Err(left) => self.failed(place, AddressAction::Up, format!("{why}. And: {left}")),
+            Err(left) => self.failed(place, AddressAction::Up, format!("{why}. Cleanup also failed: {left}")),
         }
     }
 }
 
 fn not_ours(address: &str, device: &str) -> String {
     format!(
-        "{device} already has {address}, and pkgctl did not put it there; nothing was started. If another \
-         manager holds it here, end that on every node first (`systemctl disable --now keepalived`, say); else take it out of \
-         this node's network configuration (now: ip addr del {address} dev {device})"
+        "{device} already has {address}, which pkgctl did not add; nothing was started. If another cluster manager \
+         controls the address, stop it on every node first (for example, `systemctl disable --now keepalived`); \
+         otherwise remove the address from this node's network configuration and run: ip addr del {address} dev \
+         {device}"
     )
 }
 
 /// What to do about an interface that cannot be used.
 fn remedy(fault: &InterfaceFault) -> String {
     match fault {
-        InterfaceFault::Absent => ", so there is nothing to hold the address".to_owned(),
+        InterfaceFault::Absent => ", so the address cannot be added".to_owned(),
         InterfaceFault::Loopback => {
-            ", where no client can reach an address; name the interface of your network".to_owned()
+            ", which clients cannot reach; specify an interface on the client network".to_owned()
         }
         // Its own interfaces are what the network is at, and this one is only the switch.
         InterfaceFault::Port { of: (_, kind) } if kind == "openvswitch" => {
-            "; name the interface of the switch that has this network's address (ovs-vsctl show)".to_owned()
+            "; specify the switch's internal interface that has an address on this network (ovs-vsctl show)".to_owned()
         }
-        InterfaceFault::Port { of: (master, _) } => format!("; write device = \"{master}\" in the package file"),
+        InterfaceFault::Port { of: (master, _) } => format!("; set device = \"{master}\" in the package file"),
         InterfaceFault::Down | InterfaceFault::NoCarrier => String::new(),
     }
 }

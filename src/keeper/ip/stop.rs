@@ -6,7 +6,7 @@ use super::AddressAction;
 use super::worker::{Phase, Worker};
 use crate::host::netlink::nft::{Path, Seat};
 use crate::host::netlink::route::host_prefix;
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 
 /// For so long an address that is to go waits for the end of its connections. It is open until then, and bounded by the lease.
 const CONNECTIONS_WITHIN: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ impl Worker {
         match self.held.get(place).map(|held| (held.phase, held.ip.address)) {
             None => return self.done(place, AddressAction::Down),
             Some((Phase::Probing { .. }, _)) => {
-                self.failed(place, AddressAction::Up, "it was stopped before it was up".into());
+                self.failed(place, AddressAction::Up, "the address was stopped while it was starting".into());
             }
             Some((Phase::Up(_) | Phase::Away { .. }, address)) => {
                 if self.connections.end(address) {
@@ -37,7 +37,7 @@ impl Worker {
     pub fn hear_of_connections(&mut self) {
         while let Some(ended) = self.connections.ended() {
             if let Some(trouble) = ended.trouble {
-                self.note(None, format!("{trouble}; their clients notice only when they time out"));
+                self.note(None, format!("{trouble}; the affected clients will wait until they time out"));
             }
             let has_ended =
                 |place: &&Place| self.held.get(*place).is_some_and(|held| ended.of.contains(&held.ip.address));
@@ -77,7 +77,7 @@ impl Worker {
                 |left| self.failed(place, AddressAction::Down, left),
             );
         }
-        let why = left.map_or_else(|| why.to_owned(), |left| format!("{why}. And: {left}"));
+        let why = left.map_or_else(|| why.to_owned(), |left| format!("{why}. Cleanup also failed: {left}"));
         match phase {
             Phase::Up(_) | Phase::Away { .. } => self.lapsed(place, why),
             Phase::Probing { .. } => self.failed(place, AddressAction::Up, why),
@@ -119,7 +119,10 @@ impl Worker {
     fn clear(&mut self, place: &Place) {
         let ip = self.held.get(place).map(|held| held.ip.address);
         if let Some(Err(e)) = ip.map(|ip| self.record.remove(ip, host_prefix(ip))) {
-            self.note(Some(&place.package), format!("cannot update the record of addresses: {e}; make room there"));
+            self.note(
+                Some(&place.package),
+                format!("cannot update the address record: {e}; free disk space in the run directory"),
+            );
         }
         self.revoke_with_last();
         self.take_rules_away(place);
@@ -132,7 +135,7 @@ impl Worker {
             && self.grant.take().is_some()
             && let Err(e) = self.renewer.revoke()
         {
-            self.note(None, format!("the lease element was not deleted: {e}; it runs out by itself"));
+            self.note(None, format!("cannot delete the guard's lease element: {e}; it will expire automatically"));
         }
     }
 
@@ -143,11 +146,12 @@ impl Worker {
         let shut = self.shut(place);
         self.delete(place).map_err(|e| {
             let state = match shut {
-                Ok(()) => "it stays shut and answers nobody".to_owned(),
-                Err(unshut) => format!("{unshut}, SO IT GOES ON ANSWERING, also when this node's lease is over"),
+                Ok(()) => "the address remains blocked".to_owned(),
+                Err(unshut) => format!("{unshut}, SO IT KEEPS RESPONDING, even after this node's lease expires"),
             };
             format!(
-                "{e}; {state}. It is tried again and again; by hand: ip addr del {}/{} dev {}",
+                "{e}; {state}. The keeper keeps retrying; to remove the address manually, run: ip addr del {}/{} dev \
+                 {}",
                 ip.address,
                 host_prefix(ip.address),
                 ip.device
@@ -180,7 +184,7 @@ impl Worker {
         self.reshape(next).map_err(|e| {
             // That shuts it as well.
             self.revoke_with_last();
-            format!("{address} could not be shut: {e}")
+            format!("{address} could not be blocked: {e}")
         })
     }
 
@@ -195,7 +199,7 @@ impl Worker {
             next.devices.remove(&held.link.index);
         }
         if let Err(e) = self.reshape(next) {
-            self.note(Some(&place.package), format!("rules of an address that is gone are left: {e}"));
+            self.note(Some(&place.package), format!("cannot delete the guard rules of a removed address: {e}"));
         }
     }
 

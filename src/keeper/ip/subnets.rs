@@ -9,7 +9,7 @@ use nix::errno::Errno;
 use super::worker::{Phase, Worker};
 use crate::host::netlink::route::Address;
 use crate::host::netlink::subnet::{Subnet, SubnetRoute};
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 
 impl Worker {
     /// Makes the routes what the addresses held ask for, as if `but` were gone already: its subnet's route is another's then,
@@ -22,13 +22,13 @@ impl Worker {
                 Ok(()) => drop(self.routes.insert(route)),
                 // Its coming up brings us here again.
                 Err(e) if matches!(e.refusal(), Some(Errno::ENETDOWN | Errno::ENODEV)) => {}
-                Err(e) => self.note(None, format!("{e}: this node itself may not reach its packages' clients there")),
+                Err(e) => self.note(None, format!("{e}; this node may be unable to reach clients on that subnet")),
             }
         }
         for route in self.routes.difference(&wanted).copied().collect::<Vec<_>>() {
             self.routes.remove(&route);
             if let Err(e) = self.route.delete_route(&route) {
-                self.note(None, format!("{e}; this node may look for that subnet in the wrong place: ip route"));
+                self.note(None, format!("{e}; this node may misroute traffic to that subnet. Check `ip route`"));
             }
         }
     }

@@ -32,7 +32,7 @@ use crate::host::netlink::nft::{BatchError, Nft, RulesetWatch, Shape};
 use crate::host::netlink::route::{Link, Route};
 use crate::host::netlink::subnet::SubnetRoute;
 use crate::host::netlink::watch::RouteWatch;
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 use crate::package::{IpResource, PackageName};
 
 /// Packets read from one tap before the others get their turn.
@@ -41,10 +41,9 @@ pub(super) const PACKETS_MAX: usize = 64;
 const CONFLICT_NOTES_EVERY: Duration = Duration::from_secs(10);
 
 /// Said once, at the start.
-const ARP_UNFILTERED: &str = "this kernel cannot filter ARP (nftables family arp, CONFIG_NF_TABLES_ARP): floating \
-                              addresses are guarded on their own interface, but another interface of this node on the \
-                              same network goes on answering ARP for them after the lease's end. If there is one, set \
-                              net.ipv4.conf.all.arp_ignore = 1";
+const ARP_UNFILTERED: &str = "this kernel cannot filter ARP (nftables family arp, CONFIG_NF_TABLES_ARP): floating addresses are guarded on \
+     their own interface, but a second interface on the same network would keep answering ARP requests for them \
+     after the lease expires. If this node has such an interface, set net.ipv4.conf.all.arp_ignore = 1";
 
 /// What reaches the thread, and the descriptor that says so.
 pub(super) struct Inboxes {
@@ -190,7 +189,7 @@ impl Worker {
         }
         loop {
             let heard = self.wait().unwrap_or_else(|errno| {
-                self.note(None, format!("the address worker cannot wait for events ({errno}); it looks again at once"));
+                self.note(None, format!("the address worker cannot wait for events ({errno}); retrying immediately"));
                 Vec::new()
             });
             let _ = self.inboxes.wake.read();
@@ -335,7 +334,10 @@ impl Worker {
         if self.grant != Some(loss.grant) {
             // Old news: the guard was made anew since.
         } else if loss.mended {
-            self.note(None, format!("{}; it is open again, and connections go on", loss.cause.sentence()));
+            self.note(
+                None,
+                format!("{}; the address is now unblocked, and its connections were preserved", loss.cause.sentence()),
+            );
         } else {
             if let Cause::HeldUp { .. } = loss.cause {
                 self.note(None, loss.cause.sentence());
@@ -386,7 +388,7 @@ impl Worker {
             (Ok(Some(mac)), Phase::Probing { .. }) => {
                 let why = format!(
                     "{ip} is already in use on {device} by the machine with hardware address {mac}; nothing was \
-                     started. Find that machine and take the address from it, or give the package another address",
+                     started. Remove the address from that machine, or give the package another address",
                     ip = held.ip.address,
                     device = held.link.name,
                 );
@@ -398,8 +400,9 @@ impl Worker {
                 if !quiet {
                     held.conflict_noted = Some(now);
                     let text = format!(
-                        "the machine with hardware address {mac} claims {ip} on {device}, which this package holds; \
-                         clients may reach either. Take the address from that machine",
+                        "address conflict: the machine with hardware address {mac} claims {ip} on {device}, which \
+                         belongs to this package; clients may reach either machine. Remove the address from that \
+                         machine",
                         ip = held.ip.address,
                         device = held.link.name,
                     );
@@ -428,12 +431,15 @@ impl Worker {
 
 pub(super) fn probe_failed(ip: &IpResource, device: &str, e: &io::Error) -> String {
     format!(
-        "cannot ask on {device} whether {} is in use: {e}; nothing was started. Bring the interface up, or name \
+        "cannot probe on {device} whether {} is in use: {e}; nothing was started. Bring the interface up, or specify \
          another in the package file",
         ip.address
     )
 }
 
 fn watch_failed(e: &NetlinkError) -> String {
-    format!("the guard cannot watch this node's links or ruleset: {e}; addresses stay guarded, changes go unnoticed")
+    format!(
+        "the guard cannot monitor this node's interfaces or nftables rules: {e}; addresses remain guarded, but \
+         changes will not be detected"
+    )
 }

@@ -38,13 +38,13 @@ const LINE: u64 = 0;
 /// Runs the role, with a socket to the keeper as standard input.
 pub fn run(words: &[std::ffi::OsString]) -> ExitCode {
     if !words.is_empty() {
-        eprintln!("pkgctl output is started by the keeper, not by people; nothing was done");
+        eprintln!("pkgctl output is an internal command started by the keeper; nothing was done");
         return ExitCode::from(2);
     }
     match begin().and_then(serve) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("pkgctl output: {error}; the keeper starts it again");
+            eprintln!("pkgctl output: {error}; the keeper will restart this log writer");
             ExitCode::FAILURE
         }
     }
@@ -124,7 +124,7 @@ fn accept(line: &Packets, has_keeper: &mut bool) -> io::Result<Option<Source>> {
     };
     match (codec::decode::<String>(&packet.bytes), packet.fds.into_iter().next()) {
         (Ok(log), Some(from)) => Ok(Some(Source { log: Path::new(&log).into(), from: File::from(from), lost: 0 })),
-        (_, _) => Err(io::Error::other("the keeper has sent no pipe")),
+        (_, _) => Err(io::Error::other("the keeper did not send a pipe")),
     }
 }
 
@@ -165,11 +165,11 @@ fn write_all(queue: &Queue) {
             WriterJob::Bytes { log, lost, bytes } => {
                 let state = logs.entry(log.to_path_buf()).or_default();
                 if lost > 0 {
-                    state.lose(lost, "the disk did not answer");
+                    state.lose(lost, "the disk was unresponsive");
                 }
                 if let Err(error) = state.write(&log, &bytes) {
                     if state.lost == 0 {
-                        eprintln!("pkgctl output: {}: {error}; what programs write there is lost", log.display());
+                        eprintln!("pkgctl output: {}: {error}; discarding program output for this log", log.display());
                     }
                     state.file = None;
                     state.lose(bytes.len() as u64, &error.to_string());
@@ -193,7 +193,7 @@ impl Log {
         if self.lost > 0 {
             let at = std::time::UNIX_EPOCH + Duration::from_millis(wall_now().0);
             let at = humantime::format_rfc3339_millis(at);
-            writeln!(file.0, "{at} pkgctl: {} bytes written here before are lost: {}", self.lost, self.why)?;
+            writeln!(file.0, "{at} pkgctl: {} bytes of earlier output were lost: {}", self.lost, self.why)?;
             self.lost = 0;
         }
         file.0.write_all(bytes)?;
@@ -222,7 +222,7 @@ mod tests {
         log.write(&path, b"and here\n").unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
         let lines: Vec<&str> = text.lines().collect();
-        assert!(lines[0].contains("10 bytes written here before are lost: "), "{text}");
+        assert!(lines[0].contains("10 bytes of earlier output were lost: "), "{text}");
         assert_eq!(lines[1..], ["here", "and here"]);
     }
 }

@@ -11,7 +11,7 @@ use crate::engine::codec;
 use crate::host::clock::boot_now;
 use crate::host::packets::{Packet, Wait};
 use crate::host::process::{Process, ProcessExit};
-use crate::keeper::protocol::Exit;
+use crate::keeper_protocol::Exit;
 
 /// Something a leash has to tell.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -46,13 +46,13 @@ impl SetupStep {
 impl fmt::Display for SetupStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            SetupStep::Parent => "binding its life to the keeper's",
+            SetupStep::Parent => "setting the parent-death signal",
             SetupStep::Timer => "arming the kill timer",
             SetupStep::Housekeeping => "setting up its own process",
-            SetupStep::PidNamespace => "making a PID namespace",
+            SetupStep::PidNamespace => "creating a PID namespace",
             SetupStep::Init => "starting the namespace's init",
-            SetupStep::MountNamespace => "making a mount namespace",
-            SetupStep::Propagation => "making the mount namespace follow the host's",
+            SetupStep::MountNamespace => "creating a mount namespace",
+            SetupStep::Propagation => "setting up mount propagation from the host",
             SetupStep::Proc => "mounting /proc in the namespace",
             SetupStep::Serving => "serving",
         })
@@ -100,7 +100,7 @@ impl ExecStep {
 
 /// A program that did not start. Nothing of it runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("could not start \"{program}\": {}; nothing of it runs. {}", self.happened(), self.remedy())]
+#[error("cannot start \"{program}\": {}; no process is left running. {}", self.happened(), self.remedy())]
 pub struct ExecFault {
     /// The executable as given.
     pub program: String,
@@ -116,7 +116,7 @@ impl ExecFault {
     fn happened(&self) -> String {
         let said = Errno::from_raw(self.errno).desc();
         match self.step {
-            ExecStep::Request => "the command or its environment has a NUL byte, or there is no command".to_owned(),
+            ExecStep::Request => "the command is empty, or it or its environment contains a NUL byte".to_owned(),
             ExecStep::Fork => format!("fork: {said}"),
             ExecStep::Reset => format!("resetting signals, limits and scheduling: {said}"),
             ExecStep::Descriptors => format!("opening its standard input and output: {said}"),
@@ -131,12 +131,12 @@ impl ExecFault {
     fn remedy(&self) -> &'static str {
         match self.step {
             ExecStep::Request => {
-                "Correct `command` or `environment` in the package file and store it with `pkgctl init --update`"
+                "Correct `command` or `environment` in the package file and apply it with `pkgctl init --update`"
             }
-            ExecStep::Fork => "This node is out of processes or memory; free some, then `pkgctl run` it again",
-            ExecStep::Reset | ExecStep::Descriptors => "This is a fault of the node; see the keeper's log",
+            ExecStep::Fork => "This node is out of processes or memory; free some, then retry with `pkgctl run`",
+            ExecStep::Reset | ExecStep::Descriptors => "This is a problem with the node; see the keeper's log",
             ExecStep::Groups | ExecStep::Group | ExecStep::User => {
-                "The keeper may not change to that user here; run it as root, or leave `user` out"
+                "The keeper is not permitted to switch to that user; run the keeper as root, or omit `user`"
             }
             ExecStep::Directory => "Check that `working_directory` exists on this node and that the user may enter it",
             ExecStep::Exec => match Errno::from_raw(self.errno) {
@@ -153,7 +153,7 @@ impl ExecFault {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeashError {
     /// The leash process could not be started.
-    #[error("could not start a leash from \"{exe}\": {why}; nothing runs")]
+    #[error("cannot start a leash from \"{exe}\": {why}; nothing was started")]
     Spawn {
         /// Which executable.
         exe: String,
@@ -162,7 +162,8 @@ pub enum LeashError {
     },
     /// This host lets nobody make the namespaces that end a program with its lease.
     #[error(
-        "namespaces are refused here ({step}: {}); nothing runs. Run the keeper as root, or allow user namespaces",
+        "namespaces are not permitted on this node ({step}: {}); nothing was started. Run the keeper as root, or \
+         allow user namespaces",
         Errno::from_raw(*errno).desc()
     )]
     NamespacesRefused {
@@ -172,7 +173,7 @@ pub enum LeashError {
         errno: i32,
     },
     /// The leash or its init failed otherwise.
-    #[error("the leash failed while {step}: {}; whatever ran in it is ended", Errno::from_raw(*errno).desc())]
+    #[error("the leash failed while {step}: {}; all of its processes were killed", Errno::from_raw(*errno).desc())]
     Setup {
         /// While doing what.
         step: SetupStep,
@@ -181,14 +182,15 @@ pub enum LeashError {
     },
     /// Command and environment are too large for one message.
     #[error(
-        "command and environment are {bytes} bytes, more than {PACKET_MAX_BYTES}; nothing was started. Shorten them"
+        "the command and environment total {bytes} bytes, above the limit of {PACKET_MAX_BYTES}; nothing was \
+         started. Shorten them"
     )]
     TooLarge {
         /// How large.
         bytes: usize,
     },
     /// The program's log could not be opened.
-    #[error("could not open the log \"{path}\": {why}; nothing was started. Check the directory and its file system")]
+    #[error("cannot open the log \"{path}\": {why}; nothing was started. Check the directory and its filesystem")]
     Log {
         /// Which file.
         path: String,
@@ -196,19 +198,19 @@ pub enum LeashError {
         why: String,
     },
     /// It is dead or dying: the deadline came, or it was killed.
-    #[error("the leash is gone; everything in it is ended")]
+    #[error("the leash has exited; all of its processes were killed")]
     Gone,
     /// It has not read what it was sent before; its deadline stands as it was armed.
-    #[error("the leash does not answer; it ends at its deadline if it stays so")]
+    #[error("the leash is unresponsive; it will be killed at its deadline unless it recovers")]
     Busy,
     /// No such operation runs.
-    #[error("operation {op} does not run (any more)")]
+    #[error("operation {op} is not running")]
     NotRunning {
         /// Which operation.
         op: u64,
     },
     /// The kernel refused something else.
-    #[error("{what}: {}", Errno::from_raw(*errno).desc())]
+    #[error("cannot {what}: {}", Errno::from_raw(*errno).desc())]
     System {
         /// What was tried.
         what: &'static str,
@@ -250,16 +252,16 @@ mod tests {
         };
         assert_eq!(
             fault(ExecStep::Exec, Errno::ENOENT),
-            "could not start \"/usr/sbin/x\": exec: No such file or directory; nothing of it runs. Check that the file, \
+            "cannot start \"/usr/sbin/x\": exec: No such file or directory; no process is left running. Check that the file, \
              and its interpreter if it is a script, exist on this node"
         );
         assert_eq!(
             fault(ExecStep::Directory, Errno::EACCES),
-            "could not start \"/usr/sbin/x\": chdir to \"/srv/x\": Permission denied; nothing of it runs. Check that \
+            "cannot start \"/usr/sbin/x\": chdir to \"/srv/x\": Permission denied; no process is left running. Check that \
              `working_directory` exists on this node and that the user may enter it"
         );
         for step in ExecStep::ALL {
-            assert!(fault(step, Errno::EPERM).contains("nothing of it runs. "), "{step:?}");
+            assert!(fault(step, Errno::EPERM).contains("no process is left running. "), "{step:?}");
         }
     }
 
@@ -267,7 +269,7 @@ mod tests {
     fn a_refused_namespace_is_told_from_another_failure() {
         let refused = LeashError::setup(SetupStep::PidNamespace, Errno::EPERM as i32);
         assert!(matches!(refused, LeashError::NamespacesRefused { .. }));
-        assert!(refused.to_string().contains("making a PID namespace: Operation not permitted"), "{refused}");
+        assert!(refused.to_string().contains("creating a PID namespace: Operation not permitted"), "{refused}");
         let other = LeashError::setup(SetupStep::Timer, Errno::EAGAIN as i32);
         assert!(matches!(other, LeashError::Setup { .. }));
     }

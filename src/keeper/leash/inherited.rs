@@ -47,7 +47,7 @@ impl Leash {
     /// # Errors
     /// [`LeashError::System`]; it has ended then.
     pub fn resume(state: &LeashState, armed: BootTime) -> Result<Self, LeashError> {
-        let own = |number: RawFd| -> Result<OwnedFd, LeashError> { take(number).map_err(system("take a leash over")) };
+        let own = |number: RawFd| -> Result<OwnedFd, LeashError> { take(number).map_err(system("take over a leash")) };
         let ends = Ends::of(Packets::from_fd(own(state.control)?), Packets::from_fd(own(state.exec)?));
         let mut leash = Self::over(Process::from_fd(own(state.process)?), ends, armed)?;
         let init = Process::from_fd(own(state.init)?);

@@ -21,7 +21,7 @@ use super::wire::{ExecRequest, FromInit};
 use crate::engine::codec;
 use crate::host::packets::{Packet, Packets, Wait};
 use crate::host::process::{Process, ProcessExit, ended_child, has_children, name_thread, reap_child, show_words};
-use crate::keeper::protocol::Exit;
+use crate::keeper_protocol::Exit;
 
 /// Most operations of one resource at a time; a start, a monitor, a stop and an operator's `exec` are far fewer.
 const OPERATIONS_MAX: usize = 64;

@@ -80,8 +80,8 @@ struct PipeState {
 /// # Errors
 /// [`LeashError::System`].
 pub fn output_pipe() -> Result<(OwnedFd, OwnedFd), LeashError> {
-    let (from, to) = pipe2(OFlag::O_CLOEXEC).map_err(system("make a pipe for a program's output"))?;
-    fchmod(&to, Mode::from_bits_truncate(OPEN_TO_ALL)).map_err(system("let a program open its output"))?;
+    let (from, to) = pipe2(OFlag::O_CLOEXEC).map_err(system("create a pipe for a program's output"))?;
+    fchmod(&to, Mode::from_bits_truncate(OPEN_TO_ALL)).map_err(system("set permissions on a program's output pipe"))?;
     Ok((from, to))
 }
 
@@ -176,7 +176,7 @@ impl Outputs {
     pub fn mind_end(&mut self) {
         if let Some(copier) = self.copier.take_if(|copier| copier.process.ended()) {
             let how = copier.process.reap();
-            tracing::warn!("the process that writes programs' logs has ended ({how:?}); another one goes on");
+            tracing::warn!("the log writer process exited ({how:?}); restarting it");
         }
     }
 
@@ -194,7 +194,7 @@ impl Outputs {
 
 impl Copier {
     fn start(exe: &Path) -> Result<Self, String> {
-        let failed = |why: &str| format!("no process could be started that writes programs' logs: {why}");
+        let failed = |why: &str| format!("cannot start the log writer process: {why}");
         let (line, theirs) = Packets::pair().map_err(|e| failed(e.desc()))?;
         let child = Command::new(exe)
             .arg0("pkgctl")

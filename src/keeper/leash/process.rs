@@ -41,13 +41,13 @@ struct Sockets {
 /// and the first deadline (CLOCK_BOOTTIME, nanoseconds).
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let Some((whose, parent, first)) = parse(arguments) else {
-        eprintln!("pkgctl leash is started by the keeper, not by people; nothing was done");
+        eprintln!("pkgctl leash is an internal command started by the keeper; nothing was done");
         return ExitCode::from(2);
     };
     let sockets = match take_sockets() {
         Ok(sockets) => sockets,
         Err(errno) => {
-            eprintln!("pkgctl leash: its sockets are missing: {}; nothing was done", errno.desc());
+            eprintln!("pkgctl leash: the control sockets are missing: {}; nothing was done", errno.desc());
             return ExitCode::FAILURE;
         }
     };

@@ -105,9 +105,9 @@ impl Ends {
     /// # Errors
     /// [`LeashError::System`].
     pub fn new() -> Result<(Self, Packets, Packets), LeashError> {
-        let (control, leash_end) = Packets::pair().map_err(system("make a socket pair for a leash"))?;
-        let (exec, init_end) = Packets::pair().map_err(system("make a socket pair for a leash"))?;
-        exec.name_senders().map_err(system("have senders named on a leash's socket"))?;
+        let (control, leash_end) = Packets::pair().map_err(system("create a socket pair for a leash"))?;
+        let (exec, init_end) = Packets::pair().map_err(system("create a socket pair for a leash"))?;
+        exec.name_senders().map_err(system("enable sender credentials on a leash's socket"))?;
         Ok((Self { control, exec }, leash_end, init_end))
     }
 }
@@ -132,9 +132,9 @@ impl Leash {
             .stdout(Stdio::from(OwnedFd::from(init_end)))
             .spawn()
             .map_err(|e| LeashError::Spawn { exe: exe.display().to_string(), why: e.to_string() })?;
-        let pid = i32::try_from(child.id()).map_err(|_| system("open a leash")(Errno::ESRCH))?;
+        let pid = i32::try_from(child.id()).map_err(|_| system("open a pidfd for a leash")(Errno::ESRCH))?;
         // The child has not been waited for, so that the number is its own; std's handle does nothing when dropped.
-        let process = Process::open(Pid::from_raw(pid)).map_err(system("open a leash"))?;
+        let process = Process::open(Pid::from_raw(pid)).map_err(system("open a pidfd for a leash"))?;
         Self::over(process, ends, first_deadline)
     }
 

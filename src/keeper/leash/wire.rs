@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fault::{ExecFault, SetupStep};
 use crate::engine::time::BootTime;
-use crate::keeper::protocol::Exit;
+use crate::keeper_protocol::Exit;
 use crate::resource::Credentials;
 
 /// Bytes of the keeper's order to the leash: the deadline, little-endian nanoseconds. Nothing to allocate or to fail.

@@ -36,7 +36,7 @@ impl Child {
     /// # Errors
     /// Why it was not started.
     pub fn spawn(exe: &Path, what: &str, deadline: Option<BootTime>) -> Result<Self, String> {
-        let failed = |why: &str| format!("a process for the storage could not be started: {why}");
+        let failed = |why: &str| format!("cannot start the storage helper process: {why}");
         let (line, theirs) = Packets::pair().map_err(|e| failed(e.desc()))?;
         let child = Command::new(exe)
             .arg0("pkgctl")
@@ -61,7 +61,7 @@ impl Child {
     /// It has ended.
     pub fn begin(&self, order: &Order) -> Result<(), String> {
         let sent = self.line.send(&codec::encode(order), &[], None, Wait::No);
-        sent.map_err(|e| format!("a process for the storage does not answer: {}", e.desc()))
+        sent.map_err(|e| format!("cannot send a request to the storage helper process: {}", e.desc()))
     }
 
     /// Moves its deadline. One that cannot be moved stands.
@@ -85,8 +85,10 @@ impl Child {
         let answer = packet.and_then(|packet| codec::decode(&packet.bytes).ok());
         Some(answer.unwrap_or_else(|| {
             let why = match how {
-                Some(ProcessExit::Signal(nix::libc::SIGKILL)) => "it was not done in time, and was ended".to_owned(),
-                how => format!("its process ended without a word ({how:?}); see the keeper's log"),
+                Some(ProcessExit::Signal(nix::libc::SIGKILL)) => {
+                    "the storage operation timed out and was killed".to_owned()
+                }
+                how => format!("the storage helper process exited without a result ({how:?}); see the keeper's log"),
             };
             TaskReport { is_watched: true, ..Err(why).into() }
         }))

@@ -48,8 +48,8 @@ impl Others {
         match self.earlier.iter().find(is_same) {
             None => Ok(()),
             Some(StorageClaim { package, task }) => Err(format!(
-                "{device} is, on this node, the device {number} of package '{package}' ({}) or lies on it. Give each \
-                 package devices of its own, under whatever name, or stop one of the two",
+                "on this node, {device} is or overlaps device {number} of package '{package}' ({}). Packages cannot \
+                 share a device, even under different names; use separate devices, or stop one of the packages",
                 task.device()
             )),
         }
@@ -68,8 +68,8 @@ impl Others {
         match theirs {
             None => Ok(()),
             Some((package, point)) => Err(format!(
-                "{} is, or lies above or below, {}, where package '{package}' has a filesystem. Mounts of two packages \
-                 must not nest: give one of them another mount point",
+                "{} overlaps {}, a mount point of package '{package}'. Mounts of two packages must not be identical \
+                 or nested; give one of them another mount point",
                 shown(mount, &place),
                 point.display()
             )),
@@ -86,11 +86,16 @@ impl Others {
         let shown = shown(mount, &place);
         if let Some(own) = self.own.iter().map(PathBuf::as_path).map(resolve).find(|own| nest(&place, own)) {
             let own = own.display();
-            return Err(format!("{shown} would hide, or lie in, {own}, which pkgctl itself needs. Mount it elsewhere"));
+            return Err(format!(
+                "{shown} would hide or be inside {own}, which pkgctl itself needs; choose another mount point"
+            ));
         }
         match place.to_str().is_some_and(is_systems_own) {
             false => Ok(()),
-            true => Err(format!("{shown} is the system's own: a mount would hide what it needs. Mount it elsewhere")),
+            true => Err(format!(
+                "{shown} is a system directory, and a mount would hide files that the system needs; choose another \
+                 mount point"
+            )),
         }
     }
 }
@@ -98,7 +103,7 @@ impl Others {
 fn shown(mount: &str, place: &Path) -> String {
     match place == Path::new(mount) {
         true => mount.to_owned(),
-        false => format!("{mount} leads to {} on this node, which", place.display()),
+        false => format!("{mount} resolves to {} on this node, which", place.display()),
     }
 }
 
@@ -118,6 +123,10 @@ fn resolve(path: &Path) -> PathBuf {
     // Joining nothing leaves a slash at the end, which paths do not count.
     resolved.map_or_else(|| path.to_owned(), |real| real.components().collect())
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use StorageClaim as Claim;
 
 #[cfg(test)]
 mod tests {
@@ -166,7 +175,7 @@ mod tests {
             let why = others.admit_place(at(own).to_str().unwrap()).unwrap_err();
             assert!(why.contains("pkgctl itself needs"), "{own}: {why}");
         }
-        assert!(others.admit_place(at("usr").to_str().unwrap()).unwrap_err().contains("the system's own"));
+        assert!(others.admit_place(at("usr").to_str().unwrap()).unwrap_err().contains("a system directory"));
         assert_eq!(others.admit_place(at("data/other").to_str().unwrap()), Ok(()));
     }
 

@@ -27,19 +27,21 @@ pub fn start(filesystem: &FilesystemResource, others: &Others) -> Result<Mark, S
     others.leave_device(device).and_then(|()| others.admit_place(mount))?;
     let path = Path::new(device);
     block::number(path).map_err(|e| named(absent(&e)))?;
-    holders::device_is_free(path).map_err(|why| format!("{device}: {why}. It was not mounted"))?;
+    holders::device_is_free(path).map_err(|why| format!("{device}: {why}. The filesystem was not mounted"))?;
     let directory = directory(mount).map_err(&named)?;
     if filesystem.fsck {
         check(filesystem).map_err(&named)?;
     }
-    share(&directory).map_err(|e| named(format!("its mount point cannot be shared: {}", e.desc())))?;
+    share(&directory)
+        .map_err(|e| named(format!("cannot enable shared propagation on the mount point: {}", e.desc())))?;
     mounts::mount_device(device, &directory, &filesystem.filesystem, &filesystem.options)
         .map_err(|errno| named(refusal(errno, filesystem)))?;
     let table = mounts::of_process(None).map_err(|e| named(e.to_string()))?;
     let mark = Mark::of(&table, &directory).filter(|mark| mark.find(&table).is_some_and(|m| is_of(m, device)));
     mark.ok_or_else(|| {
         named(
-            "it was unmounted at once by somebody else; see whether /etc/fstab or a unit of systemd's names it"
+            "another process unmounted the filesystem immediately; check whether /etc/fstab or a systemd unit refers \
+             to it"
                 .to_owned(),
         )
     })
@@ -54,13 +56,13 @@ fn absent(e: &io::Error) -> String {
 
 /// The mount point, made if it is not there, with nothing mounted on it.
 fn directory(mount: &str) -> Result<String, String> {
-    fs::create_dir_all(mount).map_err(|e| format!("the mount point cannot be made: {e}"))?;
+    fs::create_dir_all(mount).map_err(|e| format!("cannot create the mount point: {e}"))?;
     let directory = fs::canonicalize(mount).map_err(|e| e.to_string())?.to_string_lossy().into_owned();
     let table = mounts::of_process(None).map_err(|e| e.to_string())?;
     match table.iter().rev().find(|mounted| mounted.point == directory) {
         None => Ok(directory),
         Some(there) => Err(format!(
-            "{} is mounted there already; unmount it, and take it out of /etc/fstab if it stands there",
+            "{} is already mounted there; unmount it and remove any entry for it from /etc/fstab",
             there.source
         )),
     }
@@ -78,24 +80,30 @@ fn share(directory: &str) -> Result<(), Errno> {
 /// Has the filesystem's own checker repair what can be repaired without asking.
 fn check(filesystem: &FilesystemResource) -> Result<(), String> {
     let name = format!("fsck.{}", filesystem.filesystem);
-    let ran = tool::run(&name, &["-p", &filesystem.device]).map_err(|why| format!("{why}, or write fsck = false"))?;
+    let ran = tool::run(&name, &["-p", &filesystem.device]).map_err(|why| format!("{why}, or set fsck = false"))?;
     if ran.code.is_some_and(|code| code < ERRORS_LEFT) {
         return Ok(());
     }
     let (ended, said) = (ran.how(), ran.said);
-    Err(format!("{name} ended with {ended} and left errors: {said}. Repair it by hand, then run the package again"))
+    Err(format!(
+        "{name} failed with {ended} and left errors uncorrected: {said}. Repair the filesystem manually, then run \
+         the package again"
+    ))
 }
 
 fn refusal(errno: Errno, filesystem: &FilesystemResource) -> String {
     let FilesystemResource { filesystem: word, options, .. } = filesystem;
     let remedy = match errno {
-        Errno::ENODEV => format!("this kernel knows no filesystem '{word}'; see /proc/filesystems"),
+        Errno::ENODEV => format!("this kernel does not support filesystem type '{word}'; see /proc/filesystems"),
         Errno::EINVAL => {
-            format!("no {word} is on it, or it does not know one of its options ({}); see dmesg", options.join(","))
+            format!(
+                "the device has no {word} filesystem, or a mount option is invalid ({}); see dmesg",
+                options.join(",")
+            )
         }
-        Errno::EBADE => "the LUN refuses this node's writes: a newer owner has it".to_owned(),
-        Errno::EBUSY => "it is in use already".to_owned(),
-        _ => "see the kernel's log (dmesg)".to_owned(),
+        Errno::EBADE => "the LUN rejects this node's writes because a newer owner has reserved it".to_owned(),
+        Errno::EBUSY => "the device is already in use".to_owned(),
+        _ => "see the kernel log (dmesg)".to_owned(),
     };
     format!("mount: {}; {remedy}", errno.desc())
 }
@@ -128,7 +136,10 @@ pub fn stop(filesystem: &FilesystemResource, others: &Others, mark: Option<&Mark
 pub fn leave(filesystem: &FilesystemResource, others: &Others) -> Result<(), String> {
     let FilesystemResource { device, .. } = filesystem;
     holders::device_is_free(Path::new(device)).map_err(|why| {
-        format!("{device}: {why}. It was so before the package's start, and is left alone; until that ends, no node may mount it")
+        format!(
+            "{device}: {why}. This use predates the package's start, so pkgctl does not interrupt it; no node may \
+             mount the device until it is free"
+        )
     })?;
     // It ended while the start was under way.
     stop(filesystem, others, None)
@@ -146,13 +157,13 @@ fn take_away(device: &str, mount: &str) -> Result<(), String> {
     let hides =
         mounts::reached(&table, &directory).filter(|top| top.point != directory && there.clone().next().is_some());
     if let Some(other) = hides {
-        return Err(format!("{} is mounted over it at {}; unmount that first", other.source, other.point));
+        return Err(format!("{} is mounted over this filesystem at {}; unmount it first", other.source, other.point));
     }
     // The last is on top. Below it is at most what `share` has made.
     for mounted in there.rev() {
         let ours = is_of(mounted, device) || is_share(mounted, &table, &directory);
         if !ours {
-            return Err(format!("{} is mounted over it at {mount}; unmount that first", mounted.source));
+            return Err(format!("{} is mounted over this filesystem at {mount}; unmount it first", mounted.source));
         }
         unmount(&directory)?;
     }
@@ -168,10 +179,10 @@ fn unmount(directory: &str) -> Result<(), String> {
     };
     match holders::patiently(attempt) {
         Some(Ok(())) => Ok(()),
-        Some(Err(errno)) => Err(format!("{directory} cannot be unmounted: {}; see dmesg", errno.desc())),
+        Some(Err(errno)) => Err(format!("cannot unmount {directory}: {}; see dmesg", errno.desc())),
         None => {
             let who = holders::told(&holders::of_mount(directory));
-            Err(format!("{directory} is in use and stays mounted{who}. End them"))
+            Err(format!("{directory} is in use and stays mounted{who}. Stop whatever is using it"))
         }
     }
 }

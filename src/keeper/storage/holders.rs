@@ -46,7 +46,7 @@ pub fn device_is_free(path: &Path) -> Result<(), String> {
         Some(Ok(())) => Ok(()),
         Some(Err(e)) if block::is_absence(&e) => Ok(()),
         Some(Err(e)) => Err(e.to_string()),
-        None => Err(format!("it is in use on this node{}", told(&of_device(path)))),
+        None => Err(format!("the device is in use on this node{}", told(&of_device(path)))),
     }
 }
 
@@ -71,7 +71,7 @@ pub fn of_mount(point: &str) -> Vec<String> {
     let below = mounts::of_process(None).unwrap_or_default();
     let below = below.iter().filter(|m| m.point != point && Path::new(&m.point).starts_with(point));
     found.extend(below.map(|m| format!("a mount at {}", m.point)));
-    found.extend(block::loops_below(point).into_iter().map(|(device, file)| format!("{device}, made of {file}")));
+    found.extend(block::loops_below(point).into_iter().map(|(device, file)| format!("{device}, backed by {file}")));
     let swaps = fs::read_to_string("/proc/swaps").unwrap_or_default();
     let files = swaps.lines().skip(1).filter_map(|line| line.split_whitespace().next());
     found.extend(files.filter(|file| Path::new(file).starts_with(point)).map(|file| format!("swap on {file}")));
@@ -87,8 +87,8 @@ pub fn of_device(path: &Path) -> Vec<String> {
     found.extend(processes().filter_map(|process| process.has_open(&node)));
     if found.is_empty() {
         found.push(
-            "the kernel itself, although nothing on this node is seen to use it: a filesystem that is frozen (mount it \
-             again and thaw it: fsfreeze -u), an export, or a process in a container"
+            "the kernel holds it with no visible user, possibly for a frozen filesystem (mount it again and thaw it \
+             with fsfreeze -u), an export, or a process in a container"
                 .to_owned(),
         );
     }
@@ -101,7 +101,7 @@ fn stacked(name: &str) -> String {
     let (map, uuid) = (read("name"), read("uuid"));
     let map = map.trim();
     match group_of(map).filter(|_| uuid.starts_with("LVM-")) {
-        Some(group) => format!("LVM's volume {map}, which is active ('vgchange -an {group}' ends that)"),
+        Some(group) => format!("active LVM volume {map} (deactivate it with 'vgchange -an {group}')"),
         None if map.is_empty() => format!("{name}, stacked on it"),
         None => format!("{map} ({name}), stacked on it"),
     }
@@ -128,7 +128,7 @@ fn mounts_of(number: DeviceNumber) -> Vec<String> {
         let Some(table) = process.mounts() else { continue };
         seen.insert(namespace);
         let mounted = table.into_iter().filter(|m| m.device == number);
-        found.extend(mounted.map(|m| format!("mounted at {} as {} sees it", m.point, process.name())));
+        found.extend(mounted.map(|m| format!("mounted at {} in the mount namespace of {}", m.point, process.name())));
     }
     found
 }
@@ -171,13 +171,13 @@ impl Process {
         let what = if on(self.link("cwd")) {
             "has its working directory there"
         } else if on(self.link("root")) {
-            "has its root there"
+            "has its root directory there"
         } else if on(self.link("exe")) {
-            "is run from there"
+            "runs an executable from there"
         } else if self.descriptors().any(|path| path.starts_with(point)) {
             "has a file open there"
         } else if self.maps(point).unwrap_or(false) {
-            "has a file of it in its memory"
+            "has a file there mapped into memory"
         } else {
             return None;
         };

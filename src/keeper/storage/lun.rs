@@ -17,7 +17,9 @@ pub fn start(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRep
         let device = BlockDevice::open(Path::new(&lun.device)).map_err(|e| absent(&e))?;
         if block::number(device.path()).is_ok_and(block::has_several_legs) {
             return Err(
-                "it consists of several disks, and a reservation covers only one. Define a lun for each".to_owned()
+                "the device consists of several disks, but a reservation covers only one; define a lun resource for \
+                 each disk"
+                    .to_owned(),
             );
         }
         holders::device_is_free(device.path())?;
@@ -53,11 +55,12 @@ fn without_the_lost(device: &BlockDevice) -> Option<String> {
         let node = map::node(*path).map_or_else(|| path.to_string(), |node| node.display().to_string());
         names.push(match map.fail(*path) {
             Ok(()) => node,
-            Err(errno) => format!("{node} (which the map still uses: {})", errno.desc()),
+            Err(errno) => format!("{node} (still used by the multipath map: {})", errno.desc()),
         });
     }
     Some(format!(
-        "taken without {} of its paths, which did not answer: {}. Each is registered and used as soon as it is back",
+        "LUN reserved without {} of its paths, which did not respond: {}. Each path will be registered and used when \
+         it recovers",
         lost.len(),
         names.join(", ")
     ))
@@ -80,7 +83,7 @@ pub fn stop(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRepo
     let mut device = match (BlockDevice::open(path), &free) {
         (Ok(device), _) => device,
         (Err(e), _) if block::is_absence(&e) => return Ok(()).into(),
-        (Err(e), Ok(())) => return left(lun, &format!("it cannot be opened ({e})")),
+        (Err(e), Ok(())) => return left(lun, &format!("cannot open the device ({e})")),
         // Nobody can be asked who has it now.
         (Err(_), Err(why)) => return Err(format!("{}: {why}", lun.device)).into(),
     };
@@ -96,20 +99,20 @@ pub fn stop(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRepo
     match give_up(&mut device, key) {
         // Taking it begins with the same question: what cannot be asked was never registered.
         Ok(()) | Err(PrFault::Unsupported { .. }) => Ok(()).into(),
-        Err(fault) => left(lun, &format!("this node's registration could not be ended ({fault})")),
+        Err(fault) => left(lun, &format!("cannot unregister this node's key ({fault})")),
     }
 }
 
 fn left(lun: &LunResource, why: &str) -> TaskReport {
     let note =
-        format!("{}: {why}. This node has no part in the LUN any more, or the next owner ends what it has", lun.device);
+        format!("{}: {why}. If this node is still registered with the LUN, the next owner will preempt it", lun.device);
     TaskReport { note: Some(note), ..Ok(()).into() }
 }
 
 fn absent(e: &io::Error) -> String {
     match block::is_absence(e) {
-        true => "there is no such device on this node. See that the LUN is mapped to it (lsblk), and that the name is \
-                 the same on every node"
+        true => "there is no such device on this node; check that the LUN is mapped to this node (lsblk) and has the \
+             same name on every node"
             .to_owned(),
         false => e.to_string(),
     }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+pub use crate::host::block::lvm_system_id as system_id;
+
 /// The question: every field of the group that this release of LVM knows, and each device.
 pub const FIELDS: &str = "vg_all,pv_name,pv_uuid,pv_missing";
 
@@ -74,20 +76,20 @@ impl Group {
     pub fn obstacle(&self, own: &str) -> Option<String> {
         if self.is_shared {
             return Some(
-                "lvmlockd shares it among nodes, and a package's group belongs to one node at a time: see 'vgchange \
-                 --lock-type none'"
+                "the volume group is shared through lvmlockd, but a package needs a group that belongs to one node \
+                 at a time; see 'vgchange --lock-type none'"
                     .to_owned(),
             );
         }
         if self.is_exported {
-            return Some("it is exported; end that with 'vgimport'".to_owned());
+            return Some("the volume group is exported; import it with 'vgimport'".to_owned());
         }
         // LVM changes the owner on all devices or on none. Who owns it already can go on without a mirror's half.
         (self.owner != own && !self.missing.is_empty()).then(|| {
             format!(
-                "not all of its devices are on this node, so that it cannot be taken over; LVM misses {}. See that each of \
-                 its LUNs is mapped to this node (lsblk) and that LVM may use it (lvmdevices). One that is lost for good is \
-                 taken out with 'vgreduce --removemissing'",
+                "cannot take over the volume group because devices are missing on this node: {}. Check that each of \
+                 its LUNs is mapped to this node (lsblk) and that LVM may use it (lvmdevices). Remove a permanently \
+                 lost device with 'vgreduce --removemissing'",
                 self.missing.join(", ")
             )
         })
@@ -115,11 +117,6 @@ impl Group {
 
 fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
-}
-
-/// The system ID in the answer to `lvm systemid`; none where the node has none.
-pub fn system_id(said: &str) -> Option<&str> {
-    said.trim().strip_prefix("system ID:").map(str::trim).filter(|id| !id.is_empty())
 }
 
 /// The volumes that should be active and are not, of a list of `name|active|skipped on purpose`.
@@ -185,7 +182,7 @@ mod tests {
         let group = Group::read(&is_missing).unwrap();
         assert_eq!((group.devices.join(" ").as_str(), group.obstacle("n1")), ("/dev/sda", None));
         let others = [
-            (is_missing.clone(), "LVM misses bbb"),
+            (is_missing.clone(), "missing on this node: bbb"),
             (SAID.replace("\"vg_exported\":\"\"", "\"vg_exported\":\"exported\""), "vgimport"),
             (SAID.replace("\"vg_shared\":\"\"", "\"vg_shared\":\"shared\""), "--lock-type none"),
         ];

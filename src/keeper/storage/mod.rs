@@ -144,3 +144,7 @@ impl From<Result<(), String>> for TaskReport {
         Self { outcome, note: None, is_watched: false, mark: None }
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use TaskReport as Answer;

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::clock::boot_now;
 use crate::host::mounts::{self, Mounted};
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 
 /// Time between two looks for what nobody tells of.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -53,16 +53,16 @@ impl Mark {
     /// Why programs do not find it any more as it was; none if they do.
     fn trouble(&self, table: &[Mounted]) -> Option<String> {
         let point = &self.point;
-        let Some(own) = self.find(table) else { return Some(format!("{point} was unmounted by somebody else")) };
+        let Some(own) = self.find(table) else { return Some(format!("{point} was unmounted by another process")) };
         if own.point != *point {
-            return Some(format!("{point} was moved to {} by somebody else", own.point));
+            return Some(format!("{point} was moved to {} by another process", own.point));
         }
         match mounts::reached(table, point) {
             Some(other) if other.id != self.id => {
-                Some(format!("{} was mounted over {point}, at {}, by somebody else", other.source, other.point))
+                Some(format!("{} was mounted over {point}, at {}, by another process", other.source, other.point))
             }
             Some(_) | None if own.is_read_only && !self.is_read_only => Some(format!(
-                "{point} takes no more writes: its filesystem has stopped after errors, or somebody has made it read-only; \
+                "{point} is no longer writable: the filesystem shut down after errors or was remounted read-only; \
                  see dmesg"
             )),
             Some(_) | None => None,
@@ -73,7 +73,7 @@ impl Mark {
     fn has_stopped(&self) -> Option<String> {
         let point = &self.point;
         let is_dead = stat(point.as_str()) == Err(Errno::EIO);
-        is_dead.then(|| format!("{point} takes no more writes: its filesystem has stopped after errors; see dmesg"))
+        is_dead.then(|| format!("{point} is no longer writable: the filesystem shut down after errors; see dmesg"))
     }
 }
 
@@ -296,7 +296,7 @@ mod tests {
         let over_it = told(&|table| table.push(mounted(3, 2, 2, "/srv/x")));
         assert!(over_it.contains("/dev/loop2 was mounted over /srv/x, at /srv/x"), "{over_it}");
         assert!(told(&|table| table.push(mounted(3, 1, 2, "/srv"))).contains("over /srv/x, at /srv,"));
-        assert!(told(&|table| table[1].is_read_only = true).contains("takes no more writes"));
+        assert!(told(&|table| table[1].is_read_only = true).contains("is no longer writable"));
     }
 
     #[test]
@@ -313,7 +313,7 @@ mod tests {
             watch.add(place.clone(), gone.clone()).unwrap();
             let mut rings = [PollFd::new(losses.as_fd(), PollFlags::POLLIN)];
             assert_eq!(poll(&mut rings, 20_000_u16), Ok(1), "the {time} loss");
-            assert_eq!(losses.next(), Some((place.clone(), "/srv/x was unmounted by somebody else".to_owned())));
+            assert_eq!(losses.next(), Some((place.clone(), "/srv/x was unmounted by another process".to_owned())));
             assert_eq!(losses.next(), None);
         }
     }

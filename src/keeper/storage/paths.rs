@@ -56,7 +56,7 @@ pub fn watch(lun: &LunResource, key: ReservationKey) -> TaskReport {
             Ok(None) => return Err(format!("{}: {}", lun.device, overtaken())).into(),
             // No path answers just now.
             Err(why) if said.as_ref() == Some(&why) => wait(None, WHILE_ALL_ARE_THERE),
-            Err(why) => eprintln!("{}: {}; it is tried again", lun.device, said.insert(why)),
+            Err(why) => eprintln!("{}: {}; retrying", lun.device, said.insert(why)),
         }
     }
 }
@@ -64,7 +64,7 @@ pub fn watch(lun: &LunResource, key: ReservationKey) -> TaskReport {
 /// None if this ownership is not registered any more.
 fn begin(lun: &LunResource, key: ReservationKey) -> Result<Option<Watch>, String> {
     let mut device = BlockDevice::open(lun.device.as_ref()).map_err(|e| e.to_string())?;
-    let map = device.map().ok_or("it is no multipath map any more")?;
+    let map = device.map().ok_or("the device is no longer a multipath map")?;
     let keys = device.keys().map_err(|e| e.to_string())?;
     let Some(key) = keys.into_iter().find(|other| other.is_of(key)) else { return Ok(None) };
     let first = map.paths().ok().flatten().unwrap_or_default().into_iter().next();
@@ -74,7 +74,7 @@ fn begin(lun: &LunResource, key: ReservationKey) -> Result<Option<Watch>, String
 }
 
 fn overtaken() -> String {
-    "another node has taken the LUN: nothing that is written here reaches it any more".to_owned()
+    "another node has taken over the LUN, which now rejects writes from this node".to_owned()
 }
 
 impl Watch {
@@ -91,14 +91,14 @@ impl Watch {
                     Ok(Tended::Missing) => is_one_missing = true,
                     Ok(Tended::Back) => {
                         let name = name_of(path);
-                        let text = format!("{device}: the path {name} is back; it is registered, and used again");
+                        let text = format!("{device}: path {name} has recovered and is registered and in use again");
                         return TaskReport { note: Some(text), is_watched: true, ..Ok(()).into() };
                     }
                     Ok(Tended::Overtaken) => return Err(format!("{device}: {}", overtaken())).into(),
                     Err(fault) => {
                         is_one_missing = true;
                         if faults.insert(path, fault.clone()).as_ref() != Some(&fault) {
-                            eprintln!("{device}: the path {} is not used: {fault}; it is tried again", name_of(path));
+                            eprintln!("{device}: cannot use path {}: {fault}; retrying", name_of(path));
                         }
                     }
                 }
@@ -176,7 +176,7 @@ impl Watch {
         let own = self.key.meaning().map(|meaning| meaning.token);
         for stray in device.keys().unwrap_or_default() {
             if !stray.is_of(self.key) && self.key.sibling(stray).is_some_and(|token| Some(token) < own) {
-                eprintln!("an older owner's key {stray} was registered again, and is ended");
+                eprintln!("key {stray} of a previous owner was registered again; removing it");
                 // If it is refused, the next look finds it again, or that this ownership is over.
                 let _ = device.preempt(self.key, stray, Abort::No);
             }
@@ -195,7 +195,7 @@ enum Tended {
 }
 
 fn failed(why: &str) -> PrFault {
-    PrFault::Failed { what: "look at a path", why: why.to_owned() }
+    PrFault::Failed { what: "check a path", why: why.to_owned() }
 }
 
 fn events() -> io::Result<Socket> {

@@ -30,19 +30,19 @@ pub(super) const NO_DEADLINE: &str = "-";
 /// Runs the role, with a socket to the keeper as standard input.
 pub fn run(words: &[OsString]) -> ExitCode {
     let Some((parent, first)) = parse(words) else {
-        eprintln!("pkgctl storage is started by the keeper, not by people; nothing was done");
+        eprintln!("pkgctl storage is an internal command started by the keeper; nothing was done");
         return ExitCode::from(2);
     };
     let line = match io::stdin().as_fd().try_clone_to_owned() {
         Ok(fd) => Arc::new(Packets::from_fd(fd)),
         Err(error) => {
-            eprintln!("pkgctl storage: its socket is missing: {error}; nothing was done");
+            eprintln!("pkgctl storage: the control socket is missing: {error}; nothing was done");
             return ExitCode::FAILURE;
         }
     };
     let told = match begin(&line, parent, first) {
         Ok(order) => answer(&line, &carry_out(&order)),
-        Err(errno) => answer(&line, &Err(format!("its process could not be set up: {}", errno.desc())).into()),
+        Err(errno) => answer(&line, &Err(format!("cannot set up the storage helper process: {}", errno.desc())).into()),
     };
     // If the keeper is gone there is nobody left to tell.
     told.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)

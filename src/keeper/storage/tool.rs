@@ -45,13 +45,13 @@ impl Ran {
 pub fn run(name: &str, arguments: &[&str]) -> Result<Ran, String> {
     let paths = DIRECTORIES.iter().map(|dir| PathBuf::from(dir).join(name));
     let Some(path) = paths.into_iter().find(|path| path.exists()) else {
-        return Err(format!("there is no {name} on this node; install it"));
+        return Err(format!("{name} is not installed on this node; install it"));
     };
     let mut command = Command::new(path);
     command.args(arguments).stdin(Stdio::null()).env("LC_ALL", "C");
     // SAFETY: one system call, between fork and exec.
     unsafe { command.pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from)) };
-    let Output { status, stdout, stderr } = command.output().map_err(|e| format!("{name} cannot be run: {e}"))?;
+    let Output { status, stdout, stderr } = command.output().map_err(|e| format!("cannot run {name}: {e}"))?;
     let (said, errors) = (in_a_line(&[&stdout[..], &stderr[..]].concat()), in_a_line(&stderr));
     Ok(Ran { code: status.code(), output: String::from_utf8_lossy(&stdout).into_owned(), said, errors })
 }

@@ -40,8 +40,8 @@ pub fn start(resource: &VolumeGroupResource, others: &Others) -> Result<(), Stri
 fn own_id() -> Result<String, String> {
     let said = ask(&["systemid"])?;
     system_id(&said).map(str::to_owned).ok_or_else(|| {
-        "LVM has no system ID on this node, by which other nodes would leave the group alone. Set system_id_source = \
-         \"uname\" in the section global of /etc/lvm/lvm.conf on every node of the package"
+        "LVM has no system ID on this node, which it needs to keep other nodes from using the volume group. Set \
+         system_id_source = \"uname\" in the global section of /etc/lvm/lvm.conf on every node of the package"
             .to_owned()
     })
 }
@@ -51,8 +51,8 @@ fn look(name: &str) -> Result<Group, String> {
     let ran = run(LVM, &arguments)?;
     Group::read(&ran.output).ok_or_else(|| {
         format!(
-            "LVM does not find it on this node ({}). See that its LUNs are mapped to this node (lsblk), and that LVM may use \
-             them (lvmdevices, and filter in /etc/lvm/lvm.conf)",
+            "LVM cannot find the volume group on this node ({}). Check that its LUNs are mapped to this node (lsblk) \
+             and that LVM may use them (lvmdevices, and filter in /etc/lvm/lvm.conf)",
             ran.complaint()
         )
     })
@@ -69,9 +69,9 @@ fn lies_on_luns(group: &Group, others: &Others) -> Result<(), String> {
     match group.devices.iter().find(|device| !block::number(Path::new(device)).is_ok_and(is_reserved)) {
         None => Ok(()),
         Some(device) => Err(format!(
-            "its device {device} lies on no lun of the package, or only partly, so that nothing would keep another node \
-             from writing to it. Put a [[resource]] with kind = \"lun\" above it for each of its devices, and for each leg of \
-             an array"
+            "physical volume {device} is not fully covered by the package's lun resources, so another node could \
+             write to it. Add a [[resource]] with kind = \"lun\" before the volume group for each of its devices and \
+             for each member of a RAID array"
         )),
     }
 }
@@ -84,8 +84,8 @@ fn activate(name: &str) -> Result<(), String> {
     match inactive(&volumes)[..] {
         [] => Ok(()),
         ref idle => Err(format!(
-            "LVM does not activate {}: see volume_list in the section activation of /etc/lvm/lvm.conf, which names what this \
-             node may activate",
+            "LVM did not activate {}; check volume_list in the activation section of /etc/lvm/lvm.conf, which limits \
+             the volumes that this node may activate",
             idle.join(", ")
         )),
     }
@@ -97,7 +97,7 @@ fn ask<S: AsRef<str>>(arguments: &[S]) -> Result<String, String> {
     let ran = run(LVM, &arguments)?;
     match ran.code {
         Some(0) => Ok(ran.output),
-        _ => Err(format!("'{}' ended with {}: {}", arguments.join(" "), ran.how(), ran.complaint())),
+        _ => Err(format!("'{}' failed with {}: {}", arguments.join(" "), ran.how(), ran.complaint())),
     }
 }
 
@@ -123,7 +123,7 @@ pub fn stop(resource: &VolumeGroupResource) -> Result<(), String> {
     let who: BTreeSet<String> = left.iter().flat_map(|(_, device)| holders::of_device(device)).collect();
     let who: Vec<String> = who.into_iter().collect();
     Err(format!(
-        "{name}: {} stays active, because it is in use on this node{}. End them",
+        "{name}: {} stays active because it is in use on this node{}. Stop whatever is using it",
         volumes.join(", "),
         holders::told(&who)
     ))
@@ -137,7 +137,10 @@ pub fn stop(resource: &VolumeGroupResource) -> Result<(), String> {
 pub fn leave(resource: &VolumeGroupResource) -> Result<(), String> {
     active(&resource.group).iter().try_for_each(|(map, device)| {
         holders::device_is_free(device).map_err(|why| {
-            format!("{}: {map}: {why}. It was active before the package's start, and is left alone", resource.group)
+            format!(
+                "{}: {map}: {why}. The volume was active before the package started, so pkgctl does not deactivate it",
+                resource.group
+            )
         })
     })
 }

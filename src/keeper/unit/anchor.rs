@@ -18,7 +18,7 @@ use nix::unistd::{pause, pipe2};
 use super::line;
 use crate::host::own_files;
 use crate::host::packets::{Packets, Wait};
-use crate::keeper::protocol::Exit;
+use crate::keeper_protocol::Exit;
 
 /// Nobody else is to take a service's lease.
 const PRIVATE_MODE: u32 = 0o700;
@@ -39,7 +39,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         return ExitCode::FAILURE;
     }
     let unit = unit.to_string_lossy();
-    println!("pkgctl: {unit} has ended; see `journalctl -u {unit}`");
+    println!("pkgctl: {unit} has stopped; see `journalctl -u {unit}`");
     match how(&unit) {
         Some(Exit::Code(code)) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
         Some(Exit::Signal(number)) => {

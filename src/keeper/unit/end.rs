@@ -10,9 +10,9 @@ use nix::poll::{PollTimeout, poll};
 use nix::sys::signal::Signal;
 
 use super::cgroup;
-use super::tag::Tag;
 use crate::host::process::signal_all;
 use crate::host::units::bond::Binding;
+use crate::host::units::tag::Tag;
 
 const LOOK_EVERY_MS: u16 = 2;
 /// Looks at an empty cgroup after which nothing more is expected in it: a fifth of a second.
@@ -23,7 +23,7 @@ const LOOKS_MAX: u32 = 30_000;
 /// Runs the role.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let [unit] = arguments else {
-        eprintln!("pkgctl end is started by systemd, not by people; nothing was done");
+        eprintln!("pkgctl end is an internal command started by systemd; nothing was done");
         return ExitCode::from(2);
     };
     let unit = unit.to_string_lossy();

@@ -17,9 +17,7 @@
 //! An `unfenced` service is not killed: PID 1 stops it gracefully when its lease ends.
 
 mod anchor;
-pub mod cgroup;
 mod end;
-pub(crate) mod tag;
 mod tie;
 
 use std::path::{Path, PathBuf};
@@ -32,3 +30,5 @@ pub fn line(unit: &str) -> PathBuf {
 pub use anchor::run as run_anchor;
 pub use end::run as run_end;
 pub use tie::run as run_tie;
+
+pub use crate::host::units::cgroup;

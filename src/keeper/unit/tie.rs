@@ -17,13 +17,13 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, getpgid, getpgrp, getpid};
 
-use super::tag::{Tag, Tracker};
 use super::{cgroup, line};
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::{Process, signal_all};
 use crate::host::sched;
 use crate::host::systemd::Systemd;
 use crate::host::units::bond::Binding;
+use crate::host::units::tag::{Tag, Tracker};
 
 /// fcntl(2): with which signal the owner of a descriptor is told. The libc crate does not have it.
 const F_SETSIG: libc::c_int = 10;
@@ -38,7 +38,7 @@ const LISTENS_WITHIN_MS: u16 = 2000;
 /// Runs the role.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let [unit] = arguments else {
-        eprintln!("pkgctl lease is started by systemd, not by people; nothing was done");
+        eprintln!("pkgctl lease is an internal command started by systemd; nothing was done");
         return ExitCode::from(2);
     };
     let unit = unit.to_string_lossy();
@@ -46,8 +46,8 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!(
-                "{unit} belongs to a package that does not run on this node ({error}); it was not started. `pkgctl status` says \
-                 where it runs, `pkgctl move` brings it here"
+                "cannot start {unit}: it belongs to a package that does not run on this node ({error}); use `pkgctl \
+                 status` to see where the package runs, or `pkgctl move` to move it here"
             );
             ExitCode::FAILURE
         }

@@ -78,7 +78,7 @@ impl DemoCluster {
     ) -> Result<Self> {
         let lab = Lab::build(LabSpec::new(binary.clone(), nodes).command(command))?;
         if profile == Profile::Fast && !lab.realtime() {
-            bail!("the fast profile needs SCHED_FIFO, which is refused here (not root, or in a container)");
+            bail!("the fast profile needs SCHED_FIFO, which is not permitted here (not root, or in a container)");
         }
         let cluster = Self {
             lab,
@@ -89,12 +89,12 @@ impl DemoCluster {
         let first = nodes.first().context("a cluster needs a node")?;
         cluster.wait_for_agent(first)?;
         cluster.verb(first, &["cluster", "init", "--name", "demo", "--profile", profile.word()])?;
-        say(&format!("{first} has made the cluster"));
+        say(&format!("{first} created the cluster"));
         for node in &nodes[1..] {
             cluster.wait_for_agent(node)?;
             let token = cluster.verb(first, &["cluster", "token"])?;
             cluster.verb(node, &["cluster", "join", token.lines().next().unwrap_or_default()])?;
-            say(&format!("{node} has joined and votes"));
+            say(&format!("{node} joined as a voter"));
         }
         cluster.define(&cluster.owned(first))?;
         cluster.verb(first, &["run", PACKAGE])?;
@@ -146,7 +146,7 @@ impl DemoCluster {
             let is_well = on == On::Owner || self.well_nodes(&view).len() == self.owners().len();
             (view["state"] == "running" && is_well).then_some(())
         });
-        runs.context("the package does not run as it was defined last")
+        runs.context("the package is not running with its latest definition")
     }
 
     /// Stores another definition of the package, although that restarts it.
@@ -246,7 +246,7 @@ impl DemoCluster {
             let live = nodes.iter().all(|n| n["session"].is_u64() && n["silent"] == false);
             (live && nodes.len() == self.nodes.len() && status["cluster"]["leader"].is_string()).then_some(())
         });
-        whole.context("the cluster was not whole again in time")?;
+        whole.context("the cluster did not recover in time")?;
         // The agent of the node asked may just be coming back.
         let ran = wait_until(WHOLE_WITHIN, || self.verb(&self.nodes[0], &["run", PACKAGE]).ok());
         ran.map(|_| ()).with_context(|| format!("the agent of {} does not answer", self.nodes[0]))
@@ -270,3 +270,7 @@ impl DemoCluster {
         Ok(at)
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use DemoCluster as Cluster;

@@ -22,25 +22,25 @@ const GOOD_RUN: Duration = Duration::from_millis(1200);
 pub enum Fault {
     /// The owner loses power
     PowerOff,
-    /// The owner, which is also Raft's leader, loses power
+    /// The owner, which is also the Raft leader, loses power
     PowerOffLeader,
-    /// Raft's leader, which owns nothing, loses power
+    /// The Raft leader, which runs no package, loses power
     LeaderKill,
     /// The program is killed
     ProgramKill,
     /// The owner's agent is killed
     AgentKill,
-    /// Every process of ours on the owner is frozen
+    /// All pkgctl processes on the owner are frozen
     Freeze,
-    /// The owner's link is cut both ways
+    /// The owner's network link is cut in both directions
     LinkCut,
-    /// The owner hears nothing
+    /// All traffic to the owner is dropped
     LinkCutIn,
-    /// The owner is not heard
+    /// All traffic from the owner is dropped
     LinkCutOut,
-    /// A planned move
+    /// A switchover (planned move)
     Move,
-    /// A planned move of an address whose program runs on every node
+    /// A switchover of an address whose program runs on every node
     MoveAddress,
     /// `pkgctl stop` on the owner
     Stop,
@@ -89,17 +89,17 @@ impl Fault {
     fn sentence(self, owner: &str, leader: &str) -> String {
         match self {
             Fault::PowerOff => format!("{owner} loses power"),
-            Fault::PowerOffLeader => format!("{owner}, which also leads the cluster, loses power"),
-            Fault::LeaderKill => format!("{leader}, which leads the cluster, loses power"),
+            Fault::PowerOffLeader => format!("{owner}, which is also the leader, loses power"),
+            Fault::LeaderKill => format!("the leader, {leader}, loses power"),
             Fault::ProgramKill => "its program is killed".to_owned(),
-            Fault::AgentKill => format!("the agent of {owner} is killed"),
-            Fault::Freeze => format!("every process of pkgctl on {owner} is frozen"),
-            Fault::LinkCut => format!("the link of {owner} is cut"),
-            Fault::LinkCutIn => format!("{owner} hears nothing any more"),
-            Fault::LinkCutOut => format!("{owner} is not heard any more"),
-            Fault::Move => "it is moved: `pkgctl move testpkg1`".to_owned(),
-            Fault::MoveAddress => "its program runs on every node, and the address is moved".to_owned(),
-            Fault::Stop => format!("it is stopped there: `pkgctl stop testpkg1` on {owner}"),
+            Fault::AgentKill => format!("the agent on {owner} is killed"),
+            Fault::Freeze => format!("all pkgctl processes on {owner} are frozen"),
+            Fault::LinkCut => format!("the network link of {owner} is cut"),
+            Fault::LinkCutIn => format!("all traffic to {owner} is dropped"),
+            Fault::LinkCutOut => format!("all traffic from {owner} is dropped"),
+            Fault::Move => "switchover with `pkgctl move testpkg1`".to_owned(),
+            Fault::MoveAddress => "switchover of the address only (the program runs on every node)".to_owned(),
+            Fault::Stop => format!("`pkgctl stop testpkg1` is run on {owner}"),
         }
     }
 
@@ -163,7 +163,7 @@ pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<Fa
     let done = inject(cluster, fault, &owner)?;
     let ends = |node: &str| !fault.changes_owner() || node != owner;
     let healed_in_time = story::follow(&observer, done.at, WHOLE_WITHIN, ends, say).is_some();
-    let other = cluster.nodes.iter().find(|node| **node != done.node).context("no other node can be asked")?;
+    let other = cluster.nodes.iter().find(|node| **node != done.node).context("there is no other node to query")?;
     story::reasons(|| cluster.ledger_of(other), done.at, fault.ends_with(), say);
     undo(cluster, fault, &done, &owner)?;
     cluster.whole()?;
@@ -172,7 +172,7 @@ pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<Fa
     let moved = next != owner;
     let good = healed_in_time && verdict.double_activity.is_zero() && moved == fault.changes_owner();
     let story = match next_token == token {
-        true => format!("{owner} kept it (token {token})"),
+        true => format!("{owner} is still the owner (token {token})"),
         false => format!("{owner} (token {token}) → {next} (token {next_token}): {reason}"),
     };
     Ok(FaultOutcome { fault, at: done.at, verdict, good, story })
@@ -192,7 +192,7 @@ fn prepare(cluster: &DemoCluster, fault: Fault) -> Result<()> {
                 // One that is back before it is missed leads on.
                 let missed =
                     wait_until(WHOLE_WITHIN, || cluster.leader().ok().filter(|now| !now.is_empty() && *now != leader));
-                missed.context("no other node took the lead")?;
+                missed.context("no other node became the leader")?;
                 cluster.lab.power_on(&leader)?;
                 cluster.whole()?;
                 leader = cluster.leader()?;
@@ -280,3 +280,7 @@ fn settle(
     let window = FaultWindow { at, owner: owner.to_owned(), from, to };
     Ok(judge(&window, &probes, &cluster.lab.lives()?, fault.probe_every()))
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use FaultOutcome as Outcome;

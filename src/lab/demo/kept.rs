@@ -12,7 +12,7 @@ pub(super) fn wait(cluster: &DemoCluster, teller: &Teller) -> Result<()> {
     [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].into_iter().for_each(|signal| signals.add(signal));
     signals.thread_block().context("cannot wait for signals")?;
     let binary = std::env::current_exe()?.display().to_string();
-    teller.say("the cluster stays until Ctrl-C. In another terminal, for `pkgctl` on a node:");
+    teller.say("the cluster runs until you press Ctrl-C. To run `pkgctl` on a node, use another terminal:");
     for node in &cluster.nodes {
         let (pid, disk) = (cluster.lab.init_pid(node)?, cluster.lab.place(node).disk.display().to_string());
         teller.plain(&format!("alias {node}=\"{binary} lab-enter {pid} {binary} --root {disk}\""));
@@ -20,9 +20,9 @@ pub(super) fn wait(cluster: &DemoCluster, teller: &Teller) -> Result<()> {
     teller.plain("n1 status testpkg1");
     teller.plain("n2 move testpkg1");
     let pid = cluster.lab.init_pid(&cluster.nodes[0])?;
-    teller.say("and for any other command there:");
+    teller.say("to open a shell on a node:");
     teller.plain(&format!("{binary} lab-enter {pid} sh"));
     signals.wait().context("cannot wait for signals")?;
-    teller.say("taking the cluster down");
+    teller.say("shutting down the cluster");
     Ok(())
 }

@@ -28,16 +28,16 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// Show a failover on this machine, in network namespaces; needs no root and nothing installed
 #[derive(Debug, Parser)]
 pub struct DemoArgs {
-    /// Only this fault [default: a handful, in under a minute]
+    /// Inject only this fault [default: several faults, in under a minute]
     #[arg(long, value_enum)]
     pub fault: Option<Fault>,
-    /// Timing of the cluster; `fast` needs SCHED_FIFO
+    /// Timing profile of the cluster; `fast` needs SCHED_FIFO
     #[arg(long, value_enum, default_value_t = DemoProfile::Default)]
     pub profile: DemoProfile,
     /// Leave the cluster running and print how to enter its nodes
     #[arg(long)]
     pub keep: bool,
-    /// Cut the owner's link with the leases switched off: it goes on acting, and the observer must see it
+    /// Cut the owner's link with leases disabled, to verify that the observer detects split-brain
     #[arg(long, hide = true, conflicts_with_all = ["fault", "keep"])]
     pub without_leases: bool,
 }
@@ -74,13 +74,16 @@ pub fn run(args: &DemoArgs, json: bool) -> ExitCode {
 
 fn show(args: &DemoArgs, json: bool) -> Result<bool> {
     let teller = Teller::new(json);
-    let binary = std::env::current_exe().context("cannot find this program's own file")?;
+    let binary = std::env::current_exe().context("cannot find the pkgctl executable")?;
     let profile = Profile::from(args.profile);
     if args.without_leases {
         return show_unleased(binary, profile, &teller);
     }
     if args.fault.is_none() {
-        teller.say("first a test of the observer: leases are not enforced, so that two nodes act at once, and it must see them");
+        teller.say(
+            "self-test: with leases disabled, two nodes become active at once, and the observer must detect this \
+             split-brain",
+        );
         let seen = unleased(binary.clone(), profile, &teller)?;
         teller.observed(&seen);
     }
@@ -120,7 +123,10 @@ fn unleased(binary: PathBuf, profile: Profile, teller: &Teller) -> Result<FaultO
     let seen = observed::run_unleased(binary, &NODES, profile, &|text| teller.say(text));
     let seen = seen.context("without leases")?;
     if seen.verdict.double_activity.is_zero() {
-        bail!("without leases two nodes acted, and the observer did not see it: its word is worth nothing here");
+        bail!(
+            "self-test failed: the observer did not detect the split-brain with leases disabled, so its results \
+             cannot be trusted on this machine"
+        );
     }
     Ok(seen)
 }

@@ -23,15 +23,18 @@ pub fn run_unleased(binary: PathBuf, nodes: &[&str], profile: Profile, say: &dyn
     let (owner, token, _) = cluster.owner()?;
     let observer = cluster.watch(PROBE_EVERY)?;
     let from = Moment::now();
-    say(&format!("link-cut, without leases: testpkg1 runs on {owner}; its link is cut, and nothing ends what it does"));
+    say(&format!(
+        "link-cut, without leases: testpkg1 runs on {owner}; its network link is cut, and nothing stops the package \
+         there"
+    ));
     let at = cluster.lab.cut(&owner, Direction::Both)?;
     let other = story::follow(&observer, at, WHOLE_WITHIN, |node| node != owner, say);
-    let other = other.context("no other node took over from the one that was cut off")?;
+    let other = other.context("no other node took over from the isolated node")?;
     observer
         .wait_for_answer(other.ended.after(BOTH_ACT), WHOLE_WITHIN, |_| true)
         .context("the node that took over stopped answering")?;
     let window = FaultWindow { at, owner: owner.clone(), from, to: Moment::now() };
     let verdict = judge(&window, &observer.finish(), &cluster.lab.lives()?, PROBE_EVERY);
-    let story = format!("{owner} (token {token}) went on acting beside its successor");
+    let story = format!("{owner} (token {token}) stayed active alongside the new owner");
     Ok(FaultOutcome { fault: Fault::LinkCut, at, verdict, good: false, story })
 }

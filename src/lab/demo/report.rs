@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::fault::FaultOutcome;
-use crate::cli::print_table;
 use crate::engine::Profile;
 use crate::lab::Moment;
+use crate::table::print_table;
 
 /// Tells what happens, as it happens, with the time since the start.
 pub(super) struct Teller {
@@ -39,12 +39,12 @@ impl Teller {
 
     pub(super) fn observed(&self, seen: &FaultOutcome) {
         let both = ms(seen.verdict.double_activity);
-        self.say(&format!("the observer saw two nodes acting for {both} ms: {}", seen.story));
+        self.say(&format!("the observer saw two active nodes for {both} ms: {}", seen.story));
     }
 
     pub(super) fn outcome(&self, outcome: &FaultOutcome) {
         let v = &outcome.verdict;
-        let other = v.first_other.map_or_else(String::new, |t| format!(", another node after {} ms", ms(t)));
+        let other = v.first_other.map_or_else(String::new, |t| format!(", another node answered after {} ms", ms(t)));
         self.say(&format!("{}: outage {} ms{other}; {}", outcome.fault.word(), ms(v.outage), outcome.story));
     }
 
@@ -61,7 +61,7 @@ impl Teller {
                 ms(v.double_activity),
                 v.failed.to_string(),
                 ms(v.stall),
-                if o.good { "healed" } else { "NOT AS IT SHOULD" }.to_owned(),
+                if o.good { "healed" } else { "FAILED" }.to_owned(),
             ]
         };
         anstream::println!();
@@ -69,8 +69,9 @@ impl Teller {
             ["FAULT", "OUTAGE ms", "FIRST OTHER ms", "TWO ACTING ms", "FAILED PROBES", "OWN STALL ms", "VERDICT"];
         print_table(&head, &outcomes.iter().map(row).collect::<Vec<_>>());
         anstream::println!(
-            "(a probe is a new connection every 5 ms, for move-address every ms; own stall: the longest this machine kept the \
-             observer)"
+            "(FIRST OTHER: time until another node answered. TWO ACTING: time with two active nodes (split-brain).\n \
+             OWN STALL: longest stall of the observer itself. A probe is a new connection every 5 ms, or every 1 ms \
+             for move-address.)"
         );
     }
 

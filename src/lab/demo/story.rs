@@ -30,14 +30,14 @@ pub(super) fn follow(
             match &probe.result {
                 ProbeResult::Answered(reply) if ends(&reply.node) => {
                     let (after, node) = (probe.ended.since(at), &reply.node);
-                    say(&line(after, &format!("the client is answered by {node} (token {})", reply.token)));
+                    say(&line(after, &format!("{node} answers the client (token {})", reply.token)));
                     return Some(probe.clone());
                 }
                 ProbeResult::Answered(_) => {}
                 _ if silent => {}
                 _ => {
                     silent = true;
-                    say(&line(probe.sent.since(at), "the first request of the client that is not answered"));
+                    say(&line(probe.sent.since(at), "first unanswered client request"));
                 }
             }
         }

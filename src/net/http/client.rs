@@ -98,7 +98,7 @@ pub enum HttpError {
         why: String,
     },
     /// The request was sent and no whole answer came.
-    #[error("{why}. The request may or may not have been carried out; `pkgctl status` shows")]
+    #[error("{why}. The request may or may not have been carried out; check with `pkgctl status`")]
     Lost {
         /// What happened.
         why: String,
@@ -157,7 +157,7 @@ impl Endpoint {
         let work = async {
             let (head, body) = self.exchange_within(call.connect_within, call.request()?).await?.into_parts();
             let body = Limited::new(body, ANSWER_MAX_BYTES).collect().await;
-            let lost = |e| HttpError::Lost { why: format!("the agent's answer broke off: {e}") };
+            let lost = |e| HttpError::Lost { why: format!("the agent's response was interrupted: {e}") };
             let body = body.map_err(lost)?.to_bytes().to_vec();
             Ok(HttpResponse { status: head.status.as_u16(), headers: head.headers, body })
         };
@@ -196,7 +196,8 @@ impl Endpoint {
         let work = self.connect();
         let late = |_| self.unreachable(&format!("no connection within {connect_within:?}"));
         let stream = timeout(connect_within, work).await.map_err(late)??;
-        let lost = |e: hyper::Error| HttpError::Lost { why: format!("{} broke off: {}", self.name(), cause(&e)) };
+        let lost =
+            |e: hyper::Error| HttpError::Lost { why: format!("lost the connection to {}: {}", self.name(), cause(&e)) };
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
         // Ends by itself with the answer's body or when both are dropped; its error comes out of the sender too.
         tokio::spawn(connection);
@@ -227,7 +228,7 @@ impl Endpoint {
     fn name(&self) -> String {
         match self {
             Endpoint::Unix(_) => "the agent".into(),
-            Endpoint::Plain(address) => format!("what answers at {address}"),
+            Endpoint::Plain(address) => format!("the server at {address}"),
             Endpoint::Tls { address, .. } => format!("the agent at {address}"),
         }
     }
@@ -258,8 +259,8 @@ fn no_socket(path: &std::path::Path, error: &io::Error) -> String {
     let path = path.display();
     match error.kind() {
         io::ErrorKind::PermissionDenied => format!(
-            "this user may not use {path}: run it as root, or as a member of the group {GROUP} where there is one \
-             (membership is as good as root)"
+            "permission denied for {path}: run the command as root, or as a member of the group {GROUP} if it exists \
+             (membership is equivalent to root access)"
         ),
         _ => format!("cannot reach the agent at {path} ({error})"),
     }
@@ -297,7 +298,9 @@ impl Lines {
             match self.body.frame().await {
                 Some(Ok(frame)) => self.have.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
                 Some(Err(e)) => {
-                    return Err(HttpError::Lost { why: format!("the agent's answer broke off: {}", cause(&e)) });
+                    return Err(HttpError::Lost {
+                        why: format!("the agent's response was interrupted: {}", cause(&e)),
+                    });
                 }
                 None => self.ended = true,
             }

@@ -21,7 +21,7 @@ pub use client::{ANSWER_TIME_MAX, CONNECT_TIME_MAX, Call, Endpoint, HttpError, H
 pub use hyper::Method;
 pub use plain::serve_plain;
 pub use server::{serve_stream, serve_unix};
-pub use unix::{GROUP, SocketError, UnixDoor};
+pub use unix::{ApiSocket, GROUP, SocketError};
 
 /// Who asks; every request carries it as an extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,3 +49,7 @@ impl fmt::Display for Caller {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{ApiSocket as UnixDoor, HttpResponse as Answer};

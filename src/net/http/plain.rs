@@ -35,7 +35,7 @@ pub async fn serve_plain(address: SocketAddr, router: axum::Router) {
                     open.spawn(serve(stream, from, router.clone(), seat));
                 }
                 Err(e) => {
-                    tracing::warn!("cannot accept plain HTTP: {e}; trying again");
+                    tracing::warn!("cannot accept a plain HTTP connection: {e}; retrying");
                     sleep(ACCEPT_PAUSE).await;
                 }
             },
@@ -49,12 +49,15 @@ async fn bound(address: SocketAddr) -> TcpListener {
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
-                tracing::info!("plain HTTP on {address}: keys for whoever reaches it (docs/reference/security.md)");
+                tracing::info!(
+                    "serving plain HTTP on {address}: anyone who can connect has access to the key/value store \
+                     (docs/reference/security.md)"
+                );
                 return listener;
             }
             Err(e) => {
                 if !std::mem::replace(&mut told, true) {
-                    tracing::error!("cannot listen on http_listen = \"{address}\": {e}. It is tried again every 5 s");
+                    tracing::error!("cannot listen on http_listen = \"{address}\": {e}; retrying every 5 s");
                 }
                 sleep(BIND_PAUSE).await;
             }

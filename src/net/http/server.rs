@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::{Caller, UnixDoor};
+use super::{ApiSocket, Caller};
 
 /// How long a request's head may take, waiting for it on an idle connection included.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
@@ -37,48 +37,48 @@ pub async fn serve_stream(router: axum::Router, stream: impl AsyncRead + AsyncWr
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX).max_buf_size(HEAD_MAX_BYTES);
     builder.max_header_size(HEAD_MAX_BYTES);
     if let Err(e) = builder.serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!("connection of {who} ended: {e}");
+        tracing::debug!("connection from {who} closed: {e}");
     }
 }
 
 /// Serves the agent's socket until the future is dropped, which ends every connection. If its name is taken away, it is
 /// bound again, unless another live process has the name.
-pub async fn serve_unix(mut door: UnixDoor, router: axum::Router) {
+pub async fn serve_unix(mut api_socket: ApiSocket, router: axum::Router) {
     let mut open = JoinSet::new();
     let mut look = interval(LOOK_EVERY);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut lost = None;
     loop {
         tokio::select! {
-            accepted = door.listener().accept(), if open.len() < LOCAL_MAX => {
+            accepted = api_socket.listener().accept(), if open.len() < LOCAL_MAX => {
                 let peer = accepted.and_then(|(stream, _)| Ok((stream.peer_cred()?.uid(), stream)));
                 match peer {
                     Ok((uid, stream)) => {
                         open.spawn(serve_stream(router.clone(), stream, Caller::Local { uid }));
                     }
                     Err(e) => {
-                        tracing::warn!("cannot accept on the local socket: {e}; trying again");
+                        tracing::warn!("cannot accept on the local socket: {e}; retrying");
                         sleep(ACCEPT_PAUSE).await;
                     }
                 }
             }
             Some(_) = open.join_next() => {}
-            _ = look.tick() => door = keep_name(door, &mut lost),
+            _ = look.tick() => api_socket = keep_name(api_socket, &mut lost),
         }
     }
 }
 
-/// Answers the door, or another one where it has lost its name. Why that is not possible is said once in a row.
-fn keep_name(door: UnixDoor, lost: &mut Option<String>) -> UnixDoor {
-    if door.has_its_name() {
+/// Answers the api_socket, or another one where it has lost its name. Why that is not possible is said once in a row.
+fn keep_name(api_socket: ApiSocket, lost: &mut Option<String>) -> ApiSocket {
+    if api_socket.has_its_name() {
         *lost = None;
-        return door;
+        return api_socket;
     }
-    match door.bind_again() {
+    match api_socket.bind_again() {
         Ok(again) => {
             tracing::warn!(
-                "{} was taken away, so that nobody could ask this agent; it is there again",
-                door.path().display()
+                "{} was removed, which made this agent unreachable; the socket has been recreated",
+                api_socket.path().display()
             );
             *lost = None;
             again
@@ -87,11 +87,12 @@ fn keep_name(door: UnixDoor, lost: &mut Option<String>) -> UnixDoor {
             let why = why.to_string();
             if lost.as_ref() != Some(&why) {
                 tracing::error!(
-                    "the local socket has lost its name, and nobody can ask this agent: {why}. It is tried again every second"
+                    "cannot recreate the local socket, so local commands cannot reach this agent: {why}; retrying \
+                     every second"
                 );
                 *lost = Some(why);
             }
-            door
+            api_socket
         }
     }
 }
@@ -121,20 +122,20 @@ mod tests {
     async fn a_name_that_another_live_process_has_is_left_to_it_until_it_is_gone() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
-        let (mut door, mut lost) = (UnixDoor::bind(&path).unwrap(), None);
+        let (mut api_socket, mut lost) = (ApiSocket::bind(&path).unwrap(), None);
         std::fs::remove_file(&path).unwrap();
         let other = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let theirs = SocketFile::at(&path).unwrap();
         for _ in 0..2 {
-            door = keep_name(door, &mut lost);
+            api_socket = keep_name(api_socket, &mut lost);
             assert!(theirs.is_at(&path), "it was stolen");
-            assert!(lost.as_ref().is_some_and(|why| why.contains("served by a running agent")), "{lost:?}");
+            assert!(lost.as_ref().is_some_and(|why| why.contains("in use by a running agent")), "{lost:?}");
         }
         other.set_nonblocking(true).unwrap();
         assert!(other.accept().is_err(), "it was disturbed");
         drop(other);
         until_dead(&path);
-        let _door = keep_name(door, &mut lost);
+        let _api_socket = keep_name(api_socket, &mut lost);
         assert!(!theirs.is_at(&path) && look(&path).unwrap() == Found::Live, "what nobody serves is replaced");
         assert_eq!(lost, None);
     }

@@ -25,7 +25,7 @@ const GROUP_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
     /// Somebody serves it.
-    #[error("{path} is served by a running agent already; stop that one first, or give this one another --root")]
+    #[error("{path} is in use by a running agent; stop that agent first, or use a different --root")]
     InUse {
         /// The socket.
         path: PathBuf,
@@ -50,13 +50,13 @@ pub enum SocketError {
 
 /// The bound socket; dropping it takes its name away, unless another agent has taken it over.
 #[derive(Debug)]
-pub struct UnixDoor {
+pub struct ApiSocket {
     listener: UnixListener,
     path: PathBuf,
     file: SocketFile,
 }
 
-impl UnixDoor {
+impl ApiSocket {
     /// Binds the socket for the group [`GROUP`]. Lives inside a tokio runtime.
     ///
     /// # Errors
@@ -74,16 +74,17 @@ impl UnixDoor {
         };
         let dir = path.parent().unwrap_or(Path::new("/"));
         // Mode 0700, by tempfile's word.
-        let private = tempfile::Builder::new().prefix(".api.").tempdir_in(dir).map_err(fail("make a directory for"))?;
+        let private =
+            tempfile::Builder::new().prefix(".api.").tempdir_in(dir).map_err(fail("create a directory for"))?;
         let fresh = private.path().join("sock");
         let listener = UnixListener::bind(&fresh).map_err(fail("bind"))?;
         fs::set_permissions(&fresh, Permissions::from_mode(0o600)).map_err(fail("set the mode of"))?;
-        let file = SocketFile::at(&fresh).map_err(fail("look at"))?;
-        fs::rename(&fresh, &path).map_err(fail("put in place"))?;
+        let file = SocketFile::at(&fresh).map_err(fail("inspect"))?;
+        fs::rename(&fresh, &path).map_err(fail("create"))?;
         let (socket, (finished, done)) = (path.clone(), channel());
         let lookup = std::thread::Builder::new().name("pkgctl-group".into()).spawn(move || {
             if let Some(Err(e)) = group().filter(|_| file.is_at(&socket)).map(|gid| share(&socket, gid)) {
-                tracing::warn!("the local socket is not given to group {GROUP}: {e}; only this user can use it");
+                tracing::warn!("cannot give group {GROUP} access to the local socket: {e}; only this user can use it");
             }
             let _ = finished.send(());
         });
@@ -101,7 +102,7 @@ impl UnixDoor {
         self.file.is_at(&self.path)
     }
 
-    /// Binds another socket under the same name, for a door that has lost it. Connections to this one go on.
+    /// Binds another socket under the same name, for a api_socket that has lost it. Connections to this one go on.
     ///
     /// # Errors
     /// [`SocketError`]; [`SocketError::InUse`] if another process has the name.
@@ -122,7 +123,7 @@ impl UnixDoor {
     }
 }
 
-impl Drop for UnixDoor {
+impl Drop for ApiSocket {
     fn drop(&mut self) {
         if self.file.is_at(&self.path) {
             // A name that stays behind is replaced at the next start.
@@ -141,7 +142,7 @@ fn check_free(path: &Path) -> Result<(), SocketError> {
         Ok(Found::Nothing | Found::Dead) => Ok(()),
         Ok(Found::Live) => Err(SocketError::InUse { path: path.into() }),
         Ok(Found::NotASocket) => Err(SocketError::NotASocket { path: path.into() }),
-        Err(source) => Err(SocketError::Io { what: "look at", path: path.into(), source }),
+        Err(source) => Err(SocketError::Io { what: "inspect", path: path.into(), source }),
     }
 }
 
@@ -165,11 +166,11 @@ mod tests {
         let path = dir.path().join("api.sock");
         let own = nix::unistd::getegid();
         block(|| {
-            let door = UnixDoor::bind_for(path.clone(), || None).unwrap();
+            let api_socket = ApiSocket::bind_for(path.clone(), || None).unwrap();
             assert_eq!(mode(&path), 0o600);
-            drop(door);
+            drop(api_socket);
             assert!(!path.exists());
-            let _door = UnixDoor::bind_for(path.clone(), move || Some(own)).unwrap();
+            let _api_socket = ApiSocket::bind_for(path.clone(), move || Some(own)).unwrap();
             assert_eq!(mode(&path), 0o660);
         });
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "nothing stays behind");
@@ -182,9 +183,9 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         until_dead(&path);
         block(|| {
-            let door = UnixDoor::bind_for(path.clone(), || None).unwrap();
-            assert!(matches!(UnixDoor::bind_for(path.clone(), || None), Err(SocketError::InUse { .. })));
-            drop(door);
+            let api_socket = ApiSocket::bind_for(path.clone(), || None).unwrap();
+            assert!(matches!(ApiSocket::bind_for(path.clone(), || None), Err(SocketError::InUse { .. })));
+            drop(api_socket);
         });
     }
 
@@ -193,7 +194,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
         fs::write(&path, "precious").unwrap();
-        assert!(matches!(block(|| UnixDoor::bind_for(path.clone(), || None)), Err(SocketError::NotASocket { .. })));
+        assert!(matches!(block(|| ApiSocket::bind_for(path.clone(), || None)), Err(SocketError::NotASocket { .. })));
         assert_eq!(fs::read_to_string(&path).unwrap(), "precious");
     }
 
@@ -202,10 +203,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
         block(|| {
-            let door = UnixDoor::bind_for(path.clone(), || None).unwrap();
+            let api_socket = ApiSocket::bind_for(path.clone(), || None).unwrap();
             fs::remove_file(&path).unwrap();
-            let _other = UnixDoor::bind_for(path.clone(), || None).unwrap();
-            drop(door);
+            let _other = ApiSocket::bind_for(path.clone(), || None).unwrap();
+            drop(api_socket);
             assert!(path.exists());
         });
     }

@@ -25,13 +25,13 @@ use crate::net::tls;
 /// # Errors
 /// What went wrong, without the address, which may hold a secret.
 pub async fn post(url: &str, body: Vec<u8>, within: Duration) -> Result<(), String> {
-    let late = |_| format!("there was no answer within {within:?}");
+    let late = |_| format!("no response within {within:?}");
     timeout(within, deliver(url, body)).await.map_err(late)?
 }
 
 async fn deliver(url: &str, body: Vec<u8>) -> Result<(), String> {
-    let uri: Uri = url.parse().map_err(|e| format!("the address cannot be read: {e}"))?;
-    let host = uri.host().ok_or("the address names no host")?;
+    let uri: Uri = url.parse().map_err(|e| format!("invalid URL: {e}"))?;
+    let host = uri.host().ok_or("the URL has no host")?;
     let is_secret = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_secret { 443 } else { 80 });
     let bare = host.trim_start_matches('[').trim_end_matches(']');
@@ -45,7 +45,7 @@ async fn deliver(url: &str, body: Vec<u8>) -> Result<(), String> {
         .header(CONNECTION, "close")
         .body(Full::<Bytes>::from(body))
         .map_err(|e| e.to_string())?;
-    let broke_off = |e: hyper::Error| format!("{host} broke off: {e}");
+    let broke_off = |e: hyper::Error| format!("lost the connection to {host}: {e}");
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broke_off)?;
     let driven = tokio::spawn(connection);
     let answer = sender.send_request(request).await.map_err(broke_off);
@@ -64,14 +64,14 @@ async fn encrypted(host: &str, stream: TcpStream) -> Result<Box<dyn Stream>, Str
     let loaded = blocking::run("CA certificates", rustls_native_certs::load_native_certs).await;
     roots.add_parsable_certificates(loaded.map_err(|e| e.to_string())?.certs);
     if roots.is_empty() {
-        return Err("this machine has no certificates of authorities: install ca-certificates".to_owned());
+        return Err("this machine has no CA certificates: install ca-certificates".to_owned());
     }
     let builder = ClientConfig::builder_with_provider(tls::provider().into());
     let builder = builder.with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
     let config = builder.with_root_certificates(roots).with_no_client_auth();
-    let name = ServerName::try_from(host.to_owned()).map_err(|e| format!("'{host}' is no host: {e}"))?;
+    let name = ServerName::try_from(host.to_owned()).map_err(|e| format!("'{host}' is not a valid host name: {e}"))?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    Ok(Box::new(stream.map_err(|e| format!("{host} does not prove who it is: {e}"))?))
+    Ok(Box::new(stream.map_err(|e| format!("TLS handshake with {host} failed: {e}"))?))
 }
 
 #[cfg(test)]
@@ -118,6 +118,6 @@ mod tests {
     async fn nobody_is_told_who_does_not_prove_who_it_is() {
         let (url, _heard) = served("this is no TLS").await;
         let why = post(&format!("https://{url}"), b"{}".to_vec(), WITHIN).await.unwrap_err();
-        assert!(why.contains("does not prove who it is") || why.contains("install ca-certificates"), "{why}");
+        assert!(why.contains("TLS handshake with") || why.contains("install ca-certificates"), "{why}");
     }
 }

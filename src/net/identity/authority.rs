@@ -37,7 +37,7 @@ impl Authority {
     /// # Errors
     /// [`IdentityError::Certificate`] when the name cannot stand in one.
     pub fn create(cluster: ClusterId, name: &str) -> Result<Self, IdentityError> {
-        let bad = |e: rcgen::Error| IdentityError::Certificate { which: "authority's certificate", why: e.to_string() };
+        let bad = |e: rcgen::Error| IdentityError::Certificate { which: "CA certificate", why: e.to_string() };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(bad)?;
         let mut params = params(&format!("pkgctl cluster {name} {cluster}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -51,12 +51,12 @@ impl Authority {
     /// # Errors
     /// When certificate or key do not read, or do not belong together.
     pub fn load(cluster: ClusterId, certificate_pem: &str, key_pem: &str) -> Result<Self, IdentityError> {
-        let bad = |why: String| IdentityError::Certificate { which: "authority's certificate", why };
+        let bad = |why: String| IdentityError::Certificate { which: "CA certificate", why };
         let key = KeyPair::from_pem(key_pem).map_err(|e| IdentityError::Key { why: e.to_string() })?;
         let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(|e| bad(e.to_string()))?;
         let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|e| bad(e.to_string()))?;
         if *parsed.public_key().subject_public_key.data != *key.public_key_raw() {
-            return Err(bad("its key is another one".into()));
+            return Err(bad("it does not match the private key".into()));
         }
         let issuer = Issuer::from_ca_cert_der(&der, key).map_err(|e| bad(e.to_string()))?;
         Ok(Self { cluster, certificate: certificate_pem.into(), issuer })
@@ -104,7 +104,7 @@ impl Authority {
     ) -> Result<String, IdentityError> {
         let bad = |why: String| IdentityError::Request { why };
         if csr_pem.len() > REQUEST_MAX_BYTES {
-            return Err(bad(format!("it has {} bytes, {REQUEST_MAX_BYTES} are allowed", csr_pem.len())));
+            return Err(bad(format!("it has {} bytes; the maximum is {REQUEST_MAX_BYTES}", csr_pem.len())));
         }
         let request = CertificateSigningRequestParams::from_pem(csr_pem).map_err(|e| bad(e.to_string()))?;
         if *request.public_key.algorithm() != PKCS_ECDSA_P256_SHA256 {

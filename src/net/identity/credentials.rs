@@ -81,15 +81,15 @@ impl Credentials {
                 .map_err(|e| IdentityError::Certificate { which, why: e.to_string() })
         };
         let certificate = read("certificate", certificate_pem)?;
-        let authority = read("authority's certificate", authority_pem)?;
+        let authority = read("CA certificate", authority_pem)?;
         let key =
             PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(|e| IdentityError::Key { why: e.to_string() })?;
         let bearer = Bearer::of(&certificate)?;
         let bad = |why: String| IdentityError::Certificate { which: "certificate", why };
         CertifiedKey::from_der(vec![certificate.clone()], key.clone_key(), &tls::provider())
-            .map_err(|e| bad(format!("it does not belong to the private key ({e})")))?;
+            .map_err(|e| bad(format!("it does not match the private key ({e})")))?;
         check_signature(&certificate, &authority, &bearer.subject)
-            .map_err(|e| bad(format!("it is not signed by the authority ({e})")))?;
+            .map_err(|e| bad(format!("it is not signed by the CA ({e})")))?;
         Ok(Self { bearer, chain: vec![certificate, authority.clone()], authority, key })
     }
 
@@ -127,7 +127,7 @@ pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
 /// [`IdentityError::Certificate`] when it does not read.
 pub fn fingerprint_pem(pem: &str) -> Result<[u8; 32], IdentityError> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes())
-        .map_err(|e| IdentityError::Certificate { which: "authority's certificate", why: e.to_string() })?;
+        .map_err(|e| IdentityError::Certificate { which: "CA certificate", why: e.to_string() })?;
     Ok(fingerprint(&certificate))
 }
 
@@ -175,9 +175,9 @@ mod tests {
         assert_eq!(good.bearer().subject, Subject::Node(NodeId(7)));
         assert!(!format!("{good:?} {key:?}").contains("PRIVATE"));
         let wrong_key = Credentials::parse(&certificate, &stray.pem(), ours.certificate_pem()).unwrap_err();
-        assert!(wrong_key.to_string().contains("does not belong to the private key"), "{wrong_key}");
+        assert!(wrong_key.to_string().contains("does not match the private key"), "{wrong_key}");
         let wrong_ca = Credentials::parse(&certificate, &key.pem(), other.certificate_pem()).unwrap_err();
-        assert!(wrong_ca.to_string().contains("not signed by the authority"), "{wrong_ca}");
+        assert!(wrong_ca.to_string().contains("not signed by the CA"), "{wrong_ca}");
     }
 
     #[test]
@@ -200,7 +200,7 @@ mod tests {
         for (parts, word) in [
             (("", key.pem(), ours.certificate_pem()), "the certificate"),
             ((certificate.as_str(), String::new(), ours.certificate_pem()), "private key"),
-            ((certificate.as_str(), key.pem(), "x"), "authority's certificate"),
+            ((certificate.as_str(), key.pem(), "x"), "CA certificate"),
         ] {
             let refused = Credentials::parse(parts.0, &parts.1, parts.2).unwrap_err().to_string();
             assert!(refused.contains(word), "{refused}");

@@ -111,7 +111,7 @@ pub fn private_dir(dir: &Path) -> Result<(), IdentityError> {
     let made = DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir);
     made.map_err(|source| IdentityError::Io { what: "create", path: dir.into(), source })?;
     let found = fs::symlink_metadata(dir);
-    let found = found.map_err(|source| IdentityError::Io { what: "look at", path: dir.into(), source })?;
+    let found = found.map_err(|source| IdentityError::Io { what: "inspect", path: dir.into(), source })?;
     check_private(dir, &found, DIR_MODE)
 }
 
@@ -143,7 +143,7 @@ pub(in crate::net) fn read_private(path: &Path) -> Result<Option<String>, Identi
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(fail("read")(source)),
     };
-    check_private(path, &file.metadata().map_err(fail("look at"))?, KEY_MODE)?;
+    check_private(path, &file.metadata().map_err(fail("inspect"))?, KEY_MODE)?;
     bounded::read_open_text(&file, PEM_LIMIT).map(Some).map_err(fail("read"))
 }
 

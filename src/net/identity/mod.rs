@@ -44,8 +44,8 @@ pub enum IdentityError {
     },
     /// Others may read what must be private.
     #[error(
-        "{path} has mode {mode:04o}, so that others than its owner can get at the node's key; nothing was started. \
-         `chmod {wanted:04o} {path}`; if somebody may have read it, join this node again under a new identity"
+        "{path} has mode {mode:04o}, which lets other users access the node's private key; nothing was started. Run \
+         `chmod {wanted:04o} {path}`; if the key may have been read, join this node again under a new identity"
     )]
     Exposed {
         /// Which file or directory.
@@ -57,7 +57,8 @@ pub enum IdentityError {
     },
     /// Somebody else owns it.
     #[error(
-        "{path} belongs to user {owner}, not to user {me} who runs this program; nothing was started. `chown {me} {path}`"
+        "{path} belongs to user {owner}, but pkgctl is running as user {me}; nothing was started. Run `chown {me} \
+         {path}`"
     )]
     Owner {
         /// Which file or directory.
@@ -68,9 +69,7 @@ pub enum IdentityError {
         me: u32,
     },
     /// Some of the node's identity is there and some is not.
-    #[error(
-        "{missing} is missing although {present} is there; restore it, or remove {present} and join this node again"
-    )]
+    #[error("{missing} is missing although {present} exists; restore it, or remove {present} and join this node again")]
     Incomplete {
         /// What is there.
         present: PathBuf,
@@ -158,9 +157,9 @@ impl Bearer {
         let names = parsed.subject_alternative_name().map_err(|e| bad(e.to_string()))?;
         let names = names.map(|n| n.value.general_names.as_slice()).unwrap_or_default();
         let [GeneralName::DNSName(name)] = names else {
-            return Err(bad(format!("it carries {} names, not one DNS name of pkgctl", names.len())));
+            return Err(bad(format!("it contains {} names; expected exactly one pkgctl DNS name", names.len())));
         };
-        Self::parse(name).ok_or_else(|| bad(format!("its name '{name}' is not one of pkgctl")))
+        Self::parse(name).ok_or_else(|| bad(format!("'{name}' is not a pkgctl certificate name")))
     }
 }
 

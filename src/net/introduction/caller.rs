@@ -24,7 +24,7 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub enum IntroductionError {
     /// Nothing is known of whoever may be there.
-    #[error("nobody answers at {address}: {why}")]
+    #[error("cannot reach {address}: {why}")]
     Unreachable {
         /// Where.
         address: SocketAddr,
@@ -32,13 +32,13 @@ pub enum IntroductionError {
         why: String,
     },
     /// The machine there refuses the connection.
-    #[error("nobody listens at {address}")]
+    #[error("nothing is listening on {address}")]
     NobodyListens {
         /// Where.
         address: SocketAddr,
     },
     /// Its kernel takes the connection, and then nothing is heard: it may be frozen.
-    #[error("{address} says nothing: no handshake within {CONNECT_TIME_MAX:?}")]
+    #[error("{address} is unresponsive: no handshake within {CONNECT_TIME_MAX:?}")]
     Silent {
         /// Where.
         address: SocketAddr,
@@ -50,7 +50,7 @@ pub enum IntroductionError {
         address: SocketAddr,
     },
     /// Something answers there that is no cluster port.
-    #[error("what answers at {address} is no cluster port of pkgctl: {why}")]
+    #[error("{address} is not a pkgctl cluster port: {why}")]
     NotOurs {
         /// Where.
         address: SocketAddr,
@@ -59,15 +59,15 @@ pub enum IntroductionError {
     },
     /// It has another secret, or somebody stands in between.
     #[error(
-        "what answers at {address} did not prove that it has this node's secret, and was told nothing: compare what \
-         `pkgctl cluster secret` says on both nodes; if it is the same, somebody answers in the other's place"
+        "the peer at {address} did not prove that it has this node's secret, so nothing was disclosed to it: compare \
+         the output of `pkgctl cluster secret` on both nodes; if it matches, another host is impersonating the peer"
     )]
     Unproved {
         /// Where.
         address: SocketAddr,
     },
     /// It serves as many others as it can, again and again.
-    #[error("{address} is busy with other nodes that want to come in: ask again in a moment")]
+    #[error("{address} is busy with other joining nodes: try again in a moment")]
     Busy {
         /// Where.
         address: SocketAddr,
@@ -81,7 +81,7 @@ pub enum IntroductionError {
         why: String,
     },
     /// It answered and then fell silent or made no sense.
-    #[error("{address} broke off: {why}")]
+    #[error("the exchange with {address} was interrupted: {why}")]
     BrokeOff {
         /// Where.
         address: SocketAddr,
@@ -89,7 +89,7 @@ pub enum IntroductionError {
         why: TalkError,
     },
     /// The token that it gave is none.
-    #[error("{address} gave something else than a join token: {why}")]
+    #[error("{address} returned an invalid join token: {why}")]
     Token {
         /// Where.
         address: SocketAddr,

@@ -44,7 +44,7 @@ pub async fn serve_asker<T: Tokens>(
     if let Some(why) = prove(stream, channel, Purpose::Join, secret).await? {
         return Ok(Some(why));
     }
-    let late = || Err("the cluster did not take a token into its log in time; try again in a moment".to_owned());
+    let late = || Err("the cluster timed out issuing a join token; try again in a moment".to_owned());
     let (answer, refused) = match timeout(TOKEN_TIME_MAX, tokens.token(there)).await.unwrap_or_else(|_| late()) {
         Ok(token) => (ToCaller::Token { token }, None),
         Err(why) => (ToCaller::Refused { why: why.clone() }, Some(why)),
@@ -140,22 +140,25 @@ fn usable(
 ) -> Result<SharedSecret, (String, String)> {
     let both = |why: String| (why.clone(), why);
     if version != VERSION {
-        let why =
-            format!("one node speaks version {version} of introductions, the other {VERSION}: install the same pkgctl");
+        let why = format!(
+            "the nodes use different versions of the shared-secret join protocol ({version} and {VERSION}): \
+                 install the same pkgctl release on both"
+        );
         return Err(both(why));
     }
     match (purpose, serves) {
         (Purpose::Join, Purpose::Join) | (Purpose::Invite, Purpose::Invite) => {}
         (Purpose::Join, Purpose::Invite) => return Err(both(IN_NO_CLUSTER.to_owned())),
-        (Purpose::Invite, Purpose::Join) => return Err(both("that node is in a cluster already".to_owned())),
+        (Purpose::Invite, Purpose::Join) => return Err(both("that node is already in a cluster".to_owned())),
     }
     match secret {
         Ok(Some(secret)) => Ok(secret),
         Ok(None) => Err(both(
-            "that node has no secret: copy /etc/pkgctl/secret there (`pkgctl cluster secret` makes it), or use a token: \
-             `pkgctl cluster token` on a member, `pkgctl cluster join TOKEN` on the new node"
+            "that node has no secret: copy /etc/pkgctl/secret to it (`pkgctl cluster secret` creates the file), or \
+             use a join token: run `pkgctl cluster token` on a member, then `pkgctl cluster join TOKEN` on the new \
+             node"
                 .to_owned(),
         )),
-        Err(why) => Err(("that node cannot use its secret; its log says why".to_owned(), why)),
+        Err(why) => Err(("that node cannot use its secret; see its log".to_owned(), why)),
     }
 }

@@ -128,8 +128,8 @@ pub struct Newcomer {
 }
 
 /// Who connects shows neither more nor less than this when the secret is another one.
-const OTHER_SECRET: &str = "the two nodes do not have the same secret: compare what `pkgctl cluster secret` says on both, \
-                            and copy the file from one to the other";
+const OTHER_SECRET: &str = "the two nodes do not have the same secret: compare the output of `pkgctl cluster secret` on both, and copy the \
+     file from one to the other";
 
 /// What the TLS connection exports; one of its two ends.
 ///

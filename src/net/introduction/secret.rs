@@ -37,8 +37,8 @@ pub struct SharedSecret([u8; BYTES]);
 pub enum SecretError {
     /// Others can read the file, or it is another user's.
     #[error(
-        "{path} is not private: {why}. Nothing was done with it. `chmod 0600 {path}`; if somebody may have read it, make \
-         another with `pkgctl cluster secret --renew` and carry it to every node"
+        "{path} is not private: {why}. The secret was not used. Run `chmod 0600 {path}`; if it may have been read, \
+         create a new one with `pkgctl cluster secret --renew` and copy it to every node"
     )]
     Exposed {
         /// Which file.
@@ -48,8 +48,8 @@ pub enum SecretError {
     },
     /// It holds something else.
     #[error(
-        "{path} holds no secret of pkgctl, or a part of one: copy it again, whole, from a node where \
-         `pkgctl cluster secret` made it"
+        "{path} does not contain a complete pkgctl secret: copy the file again from the node where `pkgctl cluster \
+         secret` created it"
     )]
     Damaged {
         /// Which file.
@@ -88,7 +88,7 @@ impl SharedSecret {
     /// Eight digits by which people see whether two nodes have the same one.
     pub fn mark(&self) -> String {
         let mark = hmac::sign(&self.key(), b"pkgctl secret: its mark for people");
-        mark.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&mark.as_ref()[..4])
     }
 
     /// The text of its file.
@@ -136,9 +136,10 @@ fn of_file(path: &Path, error: IdentityError) -> SecretError {
         IdentityError::Exposed { mode, .. } => {
             SecretError::Exposed { path: path.into(), why: format!("its mode is {mode:04o}") }
         }
-        IdentityError::Owner { owner, me, .. } => {
-            SecretError::Exposed { path: path.into(), why: format!("it is user {owner}'s, and this runs as user {me}") }
-        }
+        IdentityError::Owner { owner, me, .. } => SecretError::Exposed {
+            path: path.into(),
+            why: format!("it belongs to user {owner}, but pkgctl is running as user {me}"),
+        },
         IdentityError::Incomplete { .. }
         | IdentityError::Certificate { .. }
         | IdentityError::Key { .. }

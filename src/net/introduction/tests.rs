@@ -142,7 +142,7 @@ async fn words_out_of_turn_another_version_and_another_purpose_end_the_talk() {
     let hello = |version, purpose| ToListener::Hello { version, purpose, nonce: [3; BYTES] };
     for (first, words) in [
         (hello(VERSION + 1, Purpose::Join), "install the same pkgctl"),
-        (hello(VERSION, Purpose::Invite), "in a cluster already"),
+        (hello(VERSION, Purpose::Invite), "already in a cluster"),
     ] {
         let (mut caller, mut listener) = duplex(1 << 16);
         say(&mut caller, &first).await.unwrap();

@@ -97,7 +97,7 @@ impl Waiting {
                 Ok(()) => said.clear(),
                 Err(why) => {
                     if why != said {
-                        tracing::warn!("no invitation can be taken: {why}");
+                        tracing::warn!("cannot accept invitations: {why}");
                     }
                     said = why;
                     sleep(LOOK_EVERY).await;
@@ -130,7 +130,7 @@ impl Waiting {
         let outcome = invitee.join(invitation).await;
         let told = outcome.as_ref().map(|(newcomer, _)| *newcomer).map_err(Clone::clone);
         if let Err(e) = tell(&mut stream, told).await {
-            tracing::debug!("the inviter at {there} does not hear what came of it: {e}");
+            tracing::debug!("cannot report the result to the inviting node at {there}: {e}");
         }
         match outcome {
             Ok((_, done)) => {
@@ -138,7 +138,7 @@ impl Waiting {
                 pending().await
             }
             Err(why) => {
-                tracing::warn!("the invitation by {there} came to nothing: {why}");
+                tracing::warn!("the invitation from {there} failed: {why}");
                 Ok(())
             }
         }
@@ -175,7 +175,7 @@ async fn invitation<I: Invitee>(
             }
             Some(ended) = open.join_next() => match ended {
                 Ok((Ok((stream, invitation)), there)) => return (stream, there, invitation),
-                Ok((Err(why), there)) => refusals.add(there, &format!("no invitation: {why}")),
+                Ok((Err(why), there)) => refusals.add(there, &format!("invitation rejected: {why}")),
                 // A panic in one has been reported by the panic hook and ends only that one.
                 Err(_) => {}
             },
@@ -197,7 +197,7 @@ async fn hear(
     let mut stream = accepted.map_err(|e| tls::explain(&e))?;
     let Some(_place) = places.take(there.ip()) else {
         let _ = put_off(&mut stream).await;
-        return Err("too many are under way".to_owned());
+        return Err("too many invitations are in progress".to_owned());
     };
     drop(pass);
     let channel = channel(stream.get_ref().1).map_err(|e| e.to_string())?;

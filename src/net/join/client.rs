@@ -34,9 +34,7 @@ const BACKLOG: u32 = 8;
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// This node's own port is not free.
-    #[error(
-        "{protocol} {address} of this node cannot be used: {source}. Choose an address of this node and a free port"
-    )]
+    #[error("cannot listen on {protocol} {address}: {source}. Choose an address of this node and a free port")]
     Port {
         /// Which of the two.
         protocol: &'static str,
@@ -47,8 +45,8 @@ pub enum JoinError {
     },
     /// The member does not answer, or is another one.
     #[error(
-        "the member at {address} cannot be asked: {why}. See that pkgctl-agent runs there and that tcp {} is open \
-         between this node and it",
+        "cannot contact the member at {address}: {why}. Check that pkgctl-agent is running there and that tcp {} is \
+         open between the two nodes",
         .address.port()
     )]
     Member {
@@ -59,7 +57,8 @@ pub enum JoinError {
     },
     /// The member answered and then fell silent or made no sense.
     #[error(
-        "the member at {address} broke off: {why}. Join again with the same token: if this node was already taken in, it gets the same id"
+        "the exchange with the member at {address} was interrupted: {why}. Join again with the same token: if this \
+         node was already added, it gets the same id"
     )]
     BrokeOff {
         /// Its address, from the token.
@@ -68,7 +67,7 @@ pub enum JoinError {
         why: TalkError,
     },
     /// The member has no place for one more join, again and again.
-    #[error("the member at {address} lets in as many others as it can at once: join again with the same token")]
+    #[error("the member at {address} is busy with other joining nodes: join again with the same token")]
     Busy {
         /// Its address, from the token.
         address: SocketAddr,
@@ -77,7 +76,7 @@ pub enum JoinError {
     #[error("{0}")]
     Refused(String),
     /// The answer does not fit the token.
-    #[error("the answer of the member is not usable: {0}. Make a new token with `pkgctl cluster token` and join again")]
+    #[error("the member's response is invalid: {0}. Create a new token with `pkgctl cluster token` and join again")]
     Answer(String),
 }
 
@@ -208,14 +207,16 @@ impl Joiner {
     /// The answer must be of the authority in the token, and of the cluster that the member proved to be of.
     fn check(&self, welcome: &Welcome, stream: &ClientStream) -> Result<(), String> {
         if fingerprint_pem(&welcome.authority).map_err(|e| e.to_string())? != self.token.authority {
-            return Err("its authority is not the one in the token".into());
+            return Err("its CA does not match the join token".into());
         }
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let certificate = certificate.ok_or("the member showed no certificate")?;
+        let certificate = certificate.ok_or("the member presented no certificate")?;
         let member = crate::net::identity::Bearer::of(certificate).map_err(|e| e.to_string())?;
         match member.subject {
             Subject::Node(_) if member.cluster == welcome.cluster => Ok(()),
-            Subject::Node(_) | Subject::Client(_) => Err("it is of another cluster than the member".into()),
+            Subject::Node(_) | Subject::Client(_) => {
+                Err("it names a different cluster than the member's certificate".into())
+            }
         }
     }
 }

@@ -216,13 +216,13 @@ pub enum TalkError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// A message does not decode.
-    #[error("a message of the join protocol does not decode: {0}")]
+    #[error("cannot decode a join protocol message: {0}")]
     Form(#[from] codec::DecodeError),
     /// A message out of turn.
-    #[error("a message of the join protocol came out of turn")]
+    #[error("unexpected join protocol message")]
     OutOfTurn,
     /// Nothing came in time.
-    #[error("nothing came within {within:?}")]
+    #[error("no message received within {within:?}")]
     Silent {
         /// How long was waited.
         within: Duration,

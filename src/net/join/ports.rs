@@ -31,8 +31,10 @@ pub(super) async fn prove_tcp(from: IpAddr, to: SocketAddr, proof: Nonce) -> Res
     };
     match timeout(PROOF_TIME_MAX, work).await {
         Ok(Ok(answer)) if answer_to(&probe, proof) == Some(answer) => Ok(()),
-        Ok(Ok(_)) => Err("something else answers there".into()),
-        Ok(Err(e)) if e.kind() == io::ErrorKind::UnexpectedEof => Err("something else answers there".into()),
+        Ok(Ok(_)) => Err("a different service answers on that port".into()),
+        Ok(Err(e)) if e.kind() == io::ErrorKind::UnexpectedEof => {
+            Err("a different service answers on that port".into())
+        }
         Ok(Err(e)) => Err(e.to_string()),
         Err(_) => Err(format!("no answer within {PROOF_TIME_MAX:?}")),
     }
@@ -125,7 +127,7 @@ mod tests {
             assert_eq!(prove_tcp(LOOPBACK, tcp, Nonce(1)).await, Ok(()));
             assert_eq!(prove_udp(LOOPBACK, udp, Nonce(1)).await, Ok(()));
             let stranger = prove_tcp(LOOPBACK, tcp, Nonce(2)).await;
-            assert_eq!(stranger, Err("something else answers there".into()));
+            assert_eq!(stranger, Err("a different service answers on that port".into()));
             let stranger = prove_udp(LOOPBACK, udp, Nonce(2)).await;
             assert!(stranger.unwrap_err().contains("no answer within"));
         };
@@ -146,6 +148,6 @@ mod tests {
             stream.read_exact(&mut probe).await.unwrap();
         };
         let (proved, ()) = tokio::join!(prove_tcp(LOOPBACK, address, Nonce(1)), hang_up);
-        assert_eq!(proved, Err("something else answers there".into()));
+        assert_eq!(proved, Err("a different service answers on that port".into()));
     }
 }

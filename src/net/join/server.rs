@@ -72,8 +72,8 @@ async fn consider<J: JoinService>(
     let admitted = timeout(ADMIT_TIME_MAX, service.admit(digest, ask)).await;
     Ok(admitted.unwrap_or_else(|_| {
         Err(format!(
-            "the cluster did not take the node in within {ADMIT_TIME_MAX:?}: it may have no leader (`pkgctl status` on a \
-             member). Join again with the same token; if the node was taken in after all, it gets the same id"
+            "the cluster did not add the node within {ADMIT_TIME_MAX:?}: it may have no leader (run `pkgctl status` \
+             on a member). Join again with the same token; if the node was already added, it gets the same id"
         ))
     }))
 }
@@ -82,7 +82,8 @@ async fn consider<J: JoinService>(
 fn check(ask: &JoinRequest, source: IpAddr) -> Result<(), String> {
     if ask.version != JoinRequest::version(ask.witness) {
         return Err(format!(
-            "this node speaks version {} of the join protocol, the member speaks {VERSION}: install the same pkgctl on both",
+            "this node uses version {} of the join protocol, but the member uses {VERSION}: install the same pkgctl \
+             release on both",
             ask.version
         ));
     }
@@ -90,12 +91,12 @@ fn check(ask: &JoinRequest, source: IpAddr) -> Result<(), String> {
         return Err("the announced address has port 0: give this node a fixed port".into());
     }
     if ask.links.len() > LINKS_MAX {
-        return Err(format!("{} links are announced, {LINKS_MAX} are possible", ask.links.len()));
+        return Err(format!("this node announces {} links; the maximum is {LINKS_MAX}", ask.links.len()));
     }
     if ask.address.ip().to_canonical() != source.to_canonical() {
         return Err(format!(
-            "this node announces the address {}, but its request came from {source}: announce an address of this node \
-             that the member sees as it is, without address translation between them",
+            "this node announces the address {}, but its request came from {source}: use an address that the member \
+             can reach without NAT",
             ask.address.ip()
         ));
     }
@@ -124,7 +125,7 @@ async fn prove(
     for (protocol, outcome) in [("tcp", tcp), ("udp", udp)] {
         if let Err(why) = outcome {
             problems.push(format!(
-                "{protocol} port {port} of {name} ({there}) cannot be reached from the member ({here}): {why}. Let \
+                "{protocol} port {port} of {name} ({there}) cannot be reached from the member ({here}): {why}. Allow \
                  {protocol} {port} from {here} through the firewall of {name}."
             ));
         }
@@ -133,8 +134,9 @@ async fn prove(
     if !matches!(answered, Some((from, Message::Pong { nonce: n, .. })) if from == keeper.node && n == nonce) {
         let (member, port) = (keeper.address.ip(), keeper.address.port());
         problems.push(format!(
-            "udp port {port} of the member ({member}) did not answer datagrams from {name} ({there}). Let udp {port} from \
-             {there} through the firewall of the member, and see there that its keeper runs (`pkgctl status`)."
+            "udp port {port} of the member ({member}) did not answer datagrams from {name} ({there}). Allow udp \
+             {port} from {there} through the firewall of the member, and check that its keeper is running (`pkgctl \
+             status`)."
         ));
     }
     Ok(problems)
@@ -229,7 +231,7 @@ mod tests {
         assert!(why.contains("tcp port 1 of n2 (127.0.0.1) cannot be reached"), "{why}");
         assert!(why.contains("udp port 1 of n2 (127.0.0.1) cannot be reached"), "{why}");
         assert!(why.contains("udp port 9 of the member (127.0.0.1) did not answer"), "{why}");
-        assert!(why.contains("Let tcp 1 from 127.0.0.1 through the firewall of n2"), "{why}");
+        assert!(why.contains("Allow tcp 1 from 127.0.0.1 through the firewall of n2"), "{why}");
         assert!(why.contains("Nothing was changed"), "{why}");
     }
 
@@ -272,10 +274,10 @@ mod tests {
     async fn another_version_and_too_many_links_are_refused_by_name() {
         let mut newer = ask("right", "127.0.0.1:1");
         newer.version = VERSION + 1;
-        assert!(refusal(&answers(newer).await).contains("install the same pkgctl on both"));
+        assert!(refusal(&answers(newer).await).contains("install the same pkgctl release on both"));
         let mut linked = ask("right", "127.0.0.1:1");
         linked.links = vec![linked.address; LINKS_MAX + 1];
-        assert!(refusal(&answers(linked).await).contains("links are announced"));
+        assert!(refusal(&answers(linked).await).contains("links; the maximum is"));
     }
 
     #[tokio::test]

@@ -75,7 +75,7 @@ impl Ear {
         match (kind == reply::REMOVED).then(|| Removed::about(&self.me, body)).flatten() {
             Some(removed) => {
                 self.told.tell(removed, by);
-                format!("this node was removed from the cluster by entry {}", removed.index)
+                format!("this node was removed from the cluster (log entry {})", removed.index)
             }
             None => String::from_utf8_lossy(body).into_owned(),
         }
@@ -187,7 +187,7 @@ impl Link {
             }
             state.waiting.retain(|waiting| !waiting.is_closed());
             if state.waiting.len() >= WAITING_MAX {
-                return Err(format!("{WAITING_MAX} calls already wait for a connection"));
+                return Err(format!("{WAITING_MAX} calls are already waiting for a connection"));
             }
             let (waiting, turn) = oneshot::channel();
             state.waiting.push_back(waiting);

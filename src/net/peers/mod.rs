@@ -145,7 +145,7 @@ impl Peers for TlsPeers {
     ) -> Result<Vec<u8>, PeerError> {
         let unsent = |why: String| PeerError::Unreachable { node: to, address, why };
         if body.len() > BODY_MAX_BYTES {
-            return Err(unsent(format!("the request has {} bytes, {BODY_MAX_BYTES} are accepted", body.len())));
+            return Err(unsent(format!("the request has {} bytes; the maximum is {BODY_MAX_BYTES}", body.len())));
         }
         let link = self.link(to, address, Lane::of(call)).map_err(|e| unsent(e.to_string()))?;
         link.call(call, body, within).await

@@ -23,10 +23,10 @@ pub enum ConnectionError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// A frame got stuck.
-    #[error("a frame was not through after {FRAME_TIME_MAX:?}")]
+    #[error("a frame transfer timed out after {FRAME_TIME_MAX:?}")]
     Stuck,
     /// A call that this version does not know.
-    #[error("it made call {0}, which this version of pkgctl does not know")]
+    #[error("the peer sent request type {0}, which this version of pkgctl does not support")]
     UnknownCall(u8),
 }
 

@@ -7,7 +7,7 @@ const CLUSTER: &str = "pkgctl-of/";
 
 /// By which clients ask for the cluster whose authority has this SHA-256.
 pub fn cluster_name(authority: &[u8; 32]) -> String {
-    authority[..8].iter().fold(CLUSTER.to_owned(), |name, byte| format!("{name}{byte:02x}"))
+    format!("{CLUSTER}{}", hex::encode(&authority[..8]))
 }
 
 /// The part of that name by which people tell clusters apart.

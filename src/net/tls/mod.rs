@@ -81,7 +81,7 @@ pub enum TlsError {
         who: Bearer,
     },
     /// The other side speaks TLS but not our protocol.
-    #[error("what answers there does not speak {}: is it a pkgctl agent of this version?", String::from_utf8_lossy(.wanted.alpn()))]
+    #[error("the server does not support the protocol {}: is it a pkgctl agent of this version?", String::from_utf8_lossy(.wanted.alpn()))]
     NotSpoken {
         /// What was wanted.
         wanted: Service,
@@ -177,7 +177,7 @@ impl ServerTls {
             (Service::Join | Service::Introduction, _) => None,
             (Service::Peer | Service::Http, Some(certificate)) => Some(Bearer::of(certificate)?),
             (Service::Peer | Service::Http, None) => {
-                return Err(TlsError::Handshake("no certificate was shown".into()));
+                return Err(TlsError::Handshake("no certificate was presented".into()));
             }
         };
         match bearer {
@@ -309,8 +309,8 @@ fn no_handshake(e: &io::Error) -> TlsError {
     let why = explain(e);
     TlsError::Handshake(if other {
         format!(
-            "it does not speak TLS ({why}). Is this the port of plain HTTP (`http_listen` in agent.toml)? Name the cluster port \
-             (`listen`, {PORT_DEFAULT} where nothing else is set)"
+            "the server does not speak TLS ({why}). Is this the plain HTTP port (`http_listen` in agent.toml)? Use \
+             the cluster port (`listen`, {PORT_DEFAULT} by default)"
         )
     } else {
         why
@@ -327,21 +327,23 @@ pub fn explain(error: &io::Error) -> String {
     };
     match tls {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "its certificate is not signed by this cluster's authority: it belongs to another cluster".into()
+            "the peer's certificate is not signed by this cluster's CA: it belongs to another cluster".into()
         }
         rustls::Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
-            "its certificate has expired, or this node's clock is wrong".into()
+            "the peer's certificate has expired, or this node's clock is wrong".into()
         }
         rustls::Error::AlertReceived(alert) => match alert {
-            AlertDescription::CertificateRequired => "it demands a certificate of the cluster".into(),
+            AlertDescription::CertificateRequired => "the peer requires a certificate issued by the cluster".into(),
             AlertDescription::UnknownCA | AlertDescription::DecryptError | AlertDescription::BadCertificate => {
-                "it does not accept our certificate: it belongs to another cluster".into()
+                "the peer does not accept our certificate: it belongs to another cluster".into()
             }
-            AlertDescription::CertificateExpired => "our certificate has expired, or its clock is wrong".into(),
-            AlertDescription::NoApplicationProtocol => "it does not offer this service: is its pkgctl older?".into(),
-            other => format!("it refused with the TLS alert {other:?}"),
+            AlertDescription::CertificateExpired => "our certificate has expired, or the peer's clock is wrong".into(),
+            AlertDescription::NoApplicationProtocol => {
+                "the peer does not offer this service: does it run an older pkgctl?".into()
+            }
+            other => format!("the peer refused the connection with TLS alert {other:?}"),
         },
-        rustls::Error::NoCertificatesPresented => "no certificate was shown".into(),
+        rustls::Error::NoCertificatesPresented => "no certificate was presented".into(),
         rustls::Error::General(why) => why.clone(),
         other => other.to_string(),
     }
@@ -355,7 +357,7 @@ mod tests {
     fn a_port_that_does_not_speak_tls_is_taken_for_the_one_of_plain_http() {
         let said = |e: rustls::Error| no_handshake(&io::Error::new(io::ErrorKind::InvalidData, e)).to_string();
         let plain = said(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType));
-        assert!(plain.contains("port of plain HTTP") && plain.contains("cluster port"), "{plain}");
+        assert!(plain.contains("plain HTTP port") && plain.contains("cluster port"), "{plain}");
         assert!(!said(rustls::Error::NoCertificatesPresented).contains("plain HTTP"));
     }
 }

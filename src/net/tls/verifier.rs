@@ -69,7 +69,7 @@ fn store(authority: &CertificateDer<'_>) -> Result<RootCertStore, Error> {
 
 fn check_name(bearer: &Bearer, expect: Option<Expect>) -> Result<(), Error> {
     let Subject::Node(id) = bearer.subject else {
-        return Err(Error::General(format!("it proved to be {}, not a member", bearer.subject)));
+        return Err(Error::General(format!("the peer authenticated as {}, not a member", bearer.subject)));
     };
     let (cluster, node) = match expect {
         None => return Ok(()),
@@ -81,7 +81,7 @@ fn check_name(bearer: &Bearer, expect: Option<Expect>) -> Result<(), Error> {
     }
     if id != node {
         return Err(Error::General(format!(
-            "it proved to be node {id}, not node {node}: the address is another node's"
+            "the peer authenticated as node {id}, not node {node}: the address belongs to another node"
         )));
     }
     Ok(())

@@ -76,18 +76,18 @@ pub(super) fn explain(message: &str, line: &str) -> (String, String) {
     let say = |what: &str, remedy: &str| (what.to_owned(), remedy.to_owned());
     match (message, pair) {
         (m, Some((key, ""))) if m.starts_with("string values must be quoted") => {
-            (format!("{} has no value", quoted(key)), "write a value after the '=', or take the line out".to_owned())
+            (format!("{} has no value", quoted(key)), "write a value after the '=', or remove the line".to_owned())
         }
         (m, Some((key, value))) if unquoted(m, value) => match value.chars().next() {
             Some('[') => {
-                say("text must stand in double quotes", "put every word of the list in quotes: [\"a\", \"b\"]")
+                say("strings must be in double quotes", "put every string in the list in quotes: [\"a\", \"b\"]")
             }
             Some('{') => {
-                say("text must stand in double quotes", "put every text of the table in quotes: { key = \"text\" }")
+                say("strings must be in double quotes", "put every string in the table in quotes: { key = \"text\" }")
             }
             _ => {
                 let bare = value.trim_matches(['"', '\'', '“', '”']);
-                say("text must stand in double quotes", &format!("write {key} = \"{bare}\""))
+                say("strings must be in double quotes", &format!("write {key} = \"{bare}\""))
             }
         },
         (m, _) if m.starts_with("key with no value") => match line.trim().split_once(':') {
@@ -95,9 +95,9 @@ pub(super) fn explain(message: &str, line: &str) -> (String, String) {
                 let value = value.trim();
                 let bare = !value.starts_with(['"', '\'', '[', '{']);
                 let value = if bare { format!("\"{value}\"") } else { value.to_owned() };
-                say("a key and its value are joined by '='", &format!("write {} = {value}", key.trim()))
+                say("expected '=' between the key and its value", &format!("write {} = {value}", key.trim()))
             }
-            None => say("this is no line of the form key = value", "write key = value, or begin a comment with #"),
+            None => say("expected a line of the form key = value", "write key = value, or begin a comment with #"),
         },
         (m, _) if m.starts_with("unclosed array table") || m.starts_with("unclosed table") => {
             let header = closed_header(line).unwrap_or_else(|| "[[resource]]".to_owned());
@@ -110,20 +110,20 @@ pub(super) fn explain(message: &str, line: &str) -> (String, String) {
             say("the table that begins here is not closed", "end it with }")
         }
         (m, _) if m.starts_with("duplicate key") => match line.trim_start().starts_with('[') {
-            true => say("this header stands in the file already", "use [[…]], with two brackets each time, for a list"),
-            false => say("this key stands here already", "keep one of the two lines"),
+            true => say("duplicate table header", "for a list of tables, use double brackets in every header: [[…]]"),
+            false => say("duplicate key", "keep one of the two lines"),
         },
         (m, _) if m.starts_with("invalid basic string") || m.starts_with("invalid literal string") => {
-            say("the closing quote is missing", "end the text with the quote it began with, on the same line")
+            say("the closing quote is missing", "close the string with a matching quote on the same line")
         }
         (m, _) if m.starts_with("invalid multi-line") => {
-            say("the text that begins here is never closed", "end it with the three quotes it began with")
+            say("the multi-line string that begins here is not closed", "close it with three matching quotes")
         }
         (m, _) if m.starts_with("missing escaped value") => {
             say("'\\' in double quotes begins an escape", "write \\\\ for a backslash, or use single quotes: 'a\\b'")
         }
         (m, _) if m.starts_with("missing comma") => say("a comma is missing here", "put a comma between the elements"),
-        (m, _) => say(m, "write key = value; text stands in double quotes, lists in [ ]"),
+        (m, _) => say(m, "write key = value, with strings in double quotes and lists in [ ]"),
     }
 }
 

@@ -42,8 +42,8 @@ impl<'t> Keys<'t> {
                 .map(meant)
                 .or_else(|| elsewhere(word))
                 .or_else(|| nearest(word, known).map(meant))
-                .unwrap_or_else(|| format!("take it out; keys here: {}", known.join(", ")));
-            report.add(key.span(), format!("{} has no key {}", self.whose, quoted(word)), remedy);
+                .unwrap_or_else(|| format!("remove it; valid keys: {}", known.join(", ")));
+            report.add(key.span(), format!("{} does not accept the key {}", self.whose, quoted(word)), remedy);
         }
     }
 
@@ -90,7 +90,7 @@ impl<'t> Keys<'t> {
             report.add(
                 span,
                 format!("'{key}' has no unit"),
-                format!("write {key} = \"{number}s\" if seconds are meant"),
+                format!("write {key} = \"{number}s\" if you mean seconds"),
             );
             return default;
         }
@@ -100,7 +100,7 @@ impl<'t> Keys<'t> {
             Err(bad) => report.add(span, format!("{} is not a duration", quoted(given.get_ref())), bad.to_string()),
             Ok(length) if !limits.contains(&length) => report.add(
                 span,
-                format!("'{key}' must lie between {} and {}", spoken(*limits.start()), spoken(*limits.end())),
+                format!("'{key}' must be between {} and {}", spoken(*limits.start()), spoken(*limits.end())),
                 format!("write for example {example}, which is the default"),
             ),
             Ok(length) => return length,
@@ -142,7 +142,7 @@ impl<'t> Keys<'t> {
     pub fn texts(&self, key: &str, example: &str, report: &mut Diagnostics) -> Option<At<Vec<At<&'t str>>>> {
         let value = self.get(key)?;
         let DeValue::Array(elements) = value.get_ref() else {
-            let what = format!("'{key}' must be a list of texts, not {}", kind_of(value.get_ref()));
+            let what = format!("'{key}' must be a list of strings, not {}", kind_of(value.get_ref()));
             report.add(value.span(), what, format!("write {example}"));
             return None;
         };
@@ -158,7 +158,7 @@ pub fn text<'t>(value: &'t At<DeValue<'t>>, key: &str, example: &str, report: &m
             report.add(
                 value.span(),
                 format!("'{key}' contains a NUL byte"),
-                "take \\u0000 out; nothing can be given it",
+                "remove \\u0000; it cannot be passed to the operating system",
             );
             None
         }
@@ -166,7 +166,7 @@ pub fn text<'t>(value: &'t At<DeValue<'t>>, key: &str, example: &str, report: &m
         other => {
             report.add(
                 value.span(),
-                format!("'{key}' must be text, not {}", kind_of(other)),
+                format!("'{key}' must be a string, not {}", kind_of(other)),
                 format!("write {example}"),
             );
             None
@@ -178,7 +178,7 @@ pub fn text<'t>(value: &'t At<DeValue<'t>>, key: &str, example: &str, report: &m
 pub fn name<N: FromStr<Err = BadName>>(given: &At<&str>, report: &mut Diagnostics) -> Option<N> {
     let name = given.get_ref().parse();
     if name.is_err() {
-        report.add(given.span(), format!("{} is not a name", quoted(given.get_ref())), BadName::RULE);
+        report.add(given.span(), format!("{} is not a valid name", quoted(given.get_ref())), BadName::RULE);
     }
     name.ok()
 }
@@ -191,10 +191,10 @@ fn spoken(limit: Millis) -> humantime::FormattedDuration {
 /// A value's type with its article.
 pub fn kind_of(value: &DeValue<'_>) -> &'static str {
     match value {
-        DeValue::String(_) => "text",
+        DeValue::String(_) => "a string",
         DeValue::Integer(_) => "an integer",
-        DeValue::Float(_) => "a fraction",
-        DeValue::Boolean(_) => "true or false",
+        DeValue::Float(_) => "a floating-point number",
+        DeValue::Boolean(_) => "a boolean",
         DeValue::Datetime(_) => "a date",
         DeValue::Array(_) => "a list",
         DeValue::Table(_) => "a table",

@@ -20,3 +20,7 @@ pub mod suggest;
 pub use keys::{At, Keys};
 pub use report::Diagnostics;
 pub use sheet::Sheet;
+
+#[doc(hidden)]
+#[deprecated]
+pub use Diagnostics as Report;

@@ -60,3 +60,7 @@ impl Diagnostics {
         Some(Problems { file: sheet.file.clone(), problems, unlisted })
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use Diagnostics as Report;

@@ -47,7 +47,7 @@ impl Sheet {
     /// `plain` is what is read, `text` what is shown.
     fn of(file: &str, text: &str, plain: &str, max_bytes: usize) -> Result<Self, Problems> {
         if text.len() > max_bytes {
-            let what = format!("the file has {} bytes; at most {max_bytes} are read", text.len());
+            let what = format!("the file is {} bytes long; the maximum is {max_bytes}", text.len());
             return Err(too_large(file, &what));
         }
         let (mended, damage) = repair::mend(plain);
@@ -63,8 +63,8 @@ impl Sheet {
 
     /// For a reader that could not make a value although nothing was reported: a defect of the reader, told as such.
     pub fn unreadable(&self) -> Problems {
-        let what = "this file cannot be read, and pkgctl cannot say why";
-        let remedy = "compare it with pkg-templates/template.toml, and report this as a defect of pkgctl";
+        let what = "cannot parse this file: unknown error";
+        let remedy = "compare it with pkg-templates/template.toml, and report this as a pkgctl bug";
         let problems = vec![place(&self.lines, 1, 1, 1, what, remedy)];
         Problems { file: self.file.clone(), problems, unlisted: 0 }
     }
@@ -120,7 +120,7 @@ pub(super) fn line_starts(text: &str) -> Vec<usize> {
 
 /// The one problem of a file that is too large.
 pub fn too_large(file: &str, what: &str) -> Problems {
-    let remedy = "check that this is the right file; move long scripts into files of their own and name them here";
+    let remedy = "check that this is the right file; move long scripts into separate files and refer to them by path";
     Problems { file: file.to_owned(), problems: vec![place(&[], 1, 1, 1, what, remedy)], unlisted: 0 }
 }
 

@@ -41,7 +41,7 @@ pub fn nearest<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
     if let Some(meant) = also_called(&given, known) {
         return Some(meant);
     }
-    let (distance, best) = known.iter().map(|word| (edits(&given, word), *word)).min()?;
+    let (distance, best) = known.iter().map(|word| (strsim::osa_distance(&given, word), *word)).min()?;
     let near_enough = distance <= 1 + best.len() / 4;
     near_enough.then_some(best)
 }
@@ -53,25 +53,6 @@ pub fn choice(known: &[&str]) -> String {
         [only] => (*only).to_owned(),
         [first @ .., last] => format!("{} or {last}", first.join(", ")),
     }
-}
-
-/// Edit distance: insertions, deletions, substitutions, swaps of neighbours.
-fn edits(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let substitute = rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut best = substitute.min(rows[i - 1][j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            row.push(best);
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]

@@ -22,26 +22,26 @@ pub static SCHEMA: Schema = Schema {
             "device",
             "path below `/dev`",
             "required",
-            "a `lun` above it in the file, or a partition of one (`…-part1`)",
+            "an earlier `lun`, a partition of one (`…-part1`), or a logical volume of an earlier `volume_group`",
         ),
         Field::new(
             "mount",
             "absolute path",
             "required",
-            "the mount point; made if it is not there. Not one that the system needs (`/`, `/usr`, `/dev` …)",
+            "mount point, created if missing; not a system directory (`/`, `/usr`, `/dev` …)",
         ),
-        Field::new("type", "text", "required", "`ext4`, `xfs` …: a filesystem on a block device"),
+        Field::new("type", "string", "required", "`ext4`, `xfs` …: a filesystem on a block device"),
         Field::new(
             "options",
-            "list of texts",
+            "list of strings",
             "none",
-            "mount options, one each; those for fstab (`_netdev`, `nofail`) are refused",
+            "one mount option per string; fstab options (`_netdev`, `nofail`) are refused",
         ),
         Field::new(
             "fsck",
             "true or false",
             "`false`",
-            "run `fsck.TYPE -p` before it is mounted; errors left fail the start",
+            "run `fsck.TYPE -p` before mounting; uncorrected errors fail the start",
         )
         .live(),
         UNFENCED,
@@ -196,8 +196,9 @@ pub(in crate::package) fn is_below(path: &str, directory: &str) -> bool {
 fn mount(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
     let path = *given.get_ref();
     if is_systems_own(path) {
-        let what = format!("{} is the system's own: a mount there would hide what the node needs", quoted(path));
-        report.add(given.span(), what, format!("write a directory for this package, for example {MOUNT}"));
+        let what =
+            format!("{} is a system directory: a mount there would hide files that the node needs", quoted(path));
+        report.add(given.span(), what, format!("use a dedicated directory, for example {MOUNT}"));
         return None;
     }
     plain_path(given, report)
@@ -208,7 +209,7 @@ fn filesystem(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
     let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'_' | b'-' | b'.');
     let named = !word.is_empty() && word.len() <= TYPE_MAX_BYTES && word.bytes().all(plain);
     let what = if !named {
-        format!("{} is no filesystem's name", quoted(word))
+        format!("{} is not a valid filesystem type", quoted(word))
     } else if NOT_ON_A_DEVICE.contains(&word) {
         format!("{} is not the type of a filesystem on a block device", quoted(word))
     } else {
@@ -221,7 +222,7 @@ fn filesystem(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
 fn options(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<String> {
     let Some(given) = keys.texts("options", OPTIONS, report) else { return Vec::new() };
     if given.get_ref().len() > OPTIONS_MAX {
-        let what = format!("{} mount options; at most {OPTIONS_MAX} can be", given.get_ref().len());
+        let what = format!("{} mount options are listed; the maximum is {OPTIONS_MAX}", given.get_ref().len());
         report.add(given.span(), what, "keep those that differ from the filesystem's defaults");
     }
     for one in given.get_ref() {
@@ -240,8 +241,8 @@ fn unfit(option: &str) -> Option<(&'static str, String)> {
     }
     if word.is_empty() || option.len() > OPTION_MAX_BYTES || option.chars().any(|c| c.is_whitespace() || c.is_control())
     {
-        return Some(("is no mount option", format!("write for example {OPTIONS}")));
+        return Some(("is not a valid mount option", format!("write for example {OPTIONS}")));
     }
     let here = !NOT_HERE.contains(&word) && !word.starts_with("x-") && !word.starts_with("comment");
-    (!here).then(|| ("is not an option of a filesystem: it is for fstab or mount(8)", "take it out".to_owned()))
+    (!here).then(|| ("is an option for fstab or mount(8), not for the filesystem", "remove it".to_owned()))
 }

@@ -41,7 +41,7 @@ impl<'s> Hold<'s> {
     /// What is still going on when a start is late, where that is something to look at.
     pub fn starting(self) -> Option<String> {
         match self {
-            Hold::Verbs(verbs) => Some(format!("`{}` had not ended", verbs.command(Verb::Start).join(" "))),
+            Hold::Verbs(verbs) => Some(format!("`{}` was still running", verbs.command(Verb::Start).join(" "))),
             Hold::Unit(unit) => Some(format!("see `systemctl status {}`", unit.unit)),
             Hold::Mount(filesystem) => Some(format!("{} was not mounted yet", filesystem.device)),
             Hold::Volumes(volumes) => Some(format!("volume group {} was not active yet", volumes.group)),

@@ -14,21 +14,16 @@ use crate::package::{Claim, Millis, Thing};
 pub static SCHEMA: Schema = Schema {
     word: "ip",
     whose: "an ip resource",
-    about: "an address that clients reach it by",
+    about: "a floating IP address",
     timeout: Millis::from_secs(10),
     fields: &[
         Field::new(
             "address",
-            "text `ADDRESS/PREFIX`",
+            "string `ADDRESS/PREFIX`",
             "required",
             "IPv4 or IPv6, with the prefix length of its network",
         ),
-        Field::new(
-            "device",
-            "text, 1 to 15 bytes",
-            "required",
-            "the interface on that network, the same on every node of the list",
-        ),
+        Field::new("device", "string, 1 to 15 bytes", "required", "network interface, the same on every listed node"),
     ],
     has_processes: false,
     asks_itself: false,
@@ -106,7 +101,7 @@ fn read_address(given: &str) -> Result<(IpAddr, u8), (String, String)> {
     let ip: IpAddr = address.parse().map_err(|_| {
         (
             format!("{} is not an IP address", quoted(address)),
-            format!("write {ADDRESS} or an IPv6 address; no host name"),
+            format!("write {ADDRESS} or an IPv6 address; host names are not supported"),
         )
     })?;
     let (bits, usual) = if ip.is_ipv4() { (32, 24) } else { (128, 64) };
@@ -137,12 +132,12 @@ fn netmask(text: &str) -> Option<u8> {
 
 /// Why an address cannot float, and what to write.
 fn unfit(ip: IpAddr, prefix: u8) -> Option<(&'static str, String)> {
-    let free = || "write a free address of the network that clients reach".to_owned();
+    let free = || "use a free address on a network that clients can reach".to_owned();
     if ip.is_unspecified() {
-        return Some(("no address of any host", free()));
+        return Some(("the unspecified address", free()));
     }
     if ip.is_loopback() {
-        return Some(("a loopback address, which no client reaches", free()));
+        return Some(("a loopback address, which clients cannot reach", free()));
     }
     if ip.is_multicast() {
         return Some(("a multicast address", free()));
@@ -165,9 +160,9 @@ fn device(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
     let what = if name.is_empty() || name == "." || name == ".." || bad_char.is_some() {
         format!("{} is not an interface name", quoted(name))
     } else if name.len() > DEVICE_MAX_BYTES {
-        format!("{} is longer than an interface name can be", quoted(name))
+        format!("{} is longer than the limit for interface names", quoted(name))
     } else if name == "lo" {
-        "the loopback interface is reached by no client, and no lease can be enforced on it".to_owned()
+        "cannot use the loopback interface: clients cannot reach it, and a lease cannot be enforced on it".to_owned()
     } else {
         return Some(name.to_owned());
     };
@@ -208,12 +203,12 @@ mod tests {
             ("10.0.0.100/255.255.255.128", "must be 1 to 32", "/25"),
             ("10.0.0.100/255.0.255.0", "must be 1 to 32", "/24"),
             ("fd00::7/129", "must be 1 to 128", "/64"),
-            ("web.example/24", "not an IP address", "no host name"),
+            ("web.example/24", "not an IP address", "host names are not supported"),
             ("10.0.0.256/24", "not an IP address", "10.0.0.100/24"),
             ("10.0.0.0/24", "network itself", "free address"),
             ("10.0.0.255/24", "broadcast", "free address"),
             ("255.255.255.255/32", "broadcast", "free address"),
-            ("0.0.0.0/24", "no address of any host", "free address"),
+            ("0.0.0.0/24", "the unspecified address", "free address"),
             ("127.0.0.1/8", "loopback", "free address"),
             ("::1/128", "loopback", "free address"),
             ("224.0.0.1/24", "multicast", "free address"),

@@ -22,18 +22,23 @@ pub static SCHEMA: Schema = Schema {
             "device",
             "path below `/dev`",
             "required",
-            "the whole LUN, the same name on every node: `/dev/disk/by-id/…`, `/dev/mapper/…` for multipath",
+            "the whole LUN, with the same path on every node: `/dev/disk/by-id/…`, or `/dev/mapper/…` for multipath",
         ),
         Field::new(
             "abort",
             "true or false",
             "`true`",
-            "commands that the old owner has under way are ended when it is preempted; `false` for targets that cannot \
-             (Linux's own, LIO, hangs in it behind tcm_loop: seen with 6.1)",
+            "abort the previous owner's outstanding commands on preemption; set `false` if the target cannot (LIO \
+             behind tcm_loop hangs on Linux 6.1)",
         )
         .live(),
-        Field::new("preempt_foreign", "true or false", "`false`", "take it even from keys that are not this cluster's")
-            .live(),
+        Field::new(
+            "preempt_foreign",
+            "true or false",
+            "`false`",
+            "also preempt reservation keys from outside this cluster",
+        )
+        .live(),
     ],
     has_processes: false,
     asks_itself: false,
@@ -103,7 +108,7 @@ pub fn device(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
         return Some(path);
     }
     let what = format!("{} is not below /dev", quoted(&path));
-    report.add(given.span(), what, format!("name the block device, the same on every node of the list: {DEVICE}"));
+    report.add(given.span(), what, format!("use a block device path that is the same on every listed node: {DEVICE}"));
     None
 }
 
@@ -112,13 +117,13 @@ pub fn plain_path(given: &At<&str>, report: &mut Diagnostics) -> Option<String> 
     let path = *given.get_ref();
     let odd = |part: &str| part.is_empty() || part == "." || part == "..";
     let (what, remedy) = if !path.starts_with('/') {
-        ("is not an absolute path", "write the whole path, from / on")
+        ("is not an absolute path", "use a path that begins with /")
     } else if path.len() > PATH_MAX_BYTES {
-        ("is longer than a path may be here", "use a shorter path")
+        ("exceeds the maximum path length", "use a shorter path")
     } else if path.chars().any(|c| c.is_whitespace() || c.is_control()) {
-        ("has a blank or a control character in it", "use a path without them")
+        ("contains whitespace or a control character", "use a path without them")
     } else if path[1..].split('/').any(odd) {
-        ("is not written in the shortest way", "write it without '//', '.', '..' and a '/' at the end")
+        ("is not a normalized path", "write it without '//', '.', '..' or a trailing '/'")
     } else {
         return Some(path.to_owned());
     };

@@ -24,12 +24,12 @@ use crate::package::{Millis, Thing};
 pub static SCHEMA: Schema = Schema {
     word: "ocf",
     whose: "an ocf resource",
-    about: "a resource agent of Pacemaker's",
+    about: "an OCF resource agent",
     timeout: Millis::from_secs(60),
     fields: &[
         Field::new(
             "agent",
-            "text `PROVIDER:TYPE`",
+            "string `PROVIDER:TYPE`",
             "required",
             "the agent below `/usr/lib/ocf/resource.d`: `heartbeat:nginx`",
         ),
@@ -37,7 +37,7 @@ pub static SCHEMA: Schema = Schema {
             "parameters",
             "table",
             "empty",
-            "what the agent is given; `pcs resource describe` and its own manual name them",
+            "agent parameters, as listed by `pcs resource describe` or the agent's manual",
         ),
         RESTARTS,
         RESTART_WINDOW,
@@ -160,15 +160,15 @@ impl Verbs for OcfResource {
             (Verb::Ask | Verb::Start, Some(190 | 191)) => return None,
             // Not running is the goal of a stop.
             (Verb::Stop, Some(7)) => return None,
-            (_, Some(1 | 9)) => "it has failed",
-            (_, Some(2)) => "an argument is wrong",
-            (_, Some(3)) => "the agent does not know the action",
-            (_, Some(4)) => "it lacks a permission",
-            (_, Some(5)) => "something that it needs is not installed",
-            (_, Some(6)) => "its configuration is wrong",
-            (_, Some(7)) => "it is not running",
+            (_, Some(1 | 9)) => "the resource has failed",
+            (_, Some(2)) => "an argument is invalid",
+            (_, Some(3)) => "the OCF agent does not implement the action",
+            (_, Some(4)) => "the OCF agent has insufficient permissions",
+            (_, Some(5)) => "a required component is not installed",
+            (_, Some(6)) => "the resource is misconfigured",
+            (_, Some(7)) => "the resource is not running",
             (_, Some(code)) => return Some(format!("exit code {code}")),
-            (_, None) => "a signal ended the agent",
+            (_, None) => "the OCF agent was killed by a signal",
         };
         Some(words.to_owned())
     }
@@ -212,13 +212,13 @@ fn agent(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
                 keys.get(UNFENCED.key).is_some_and(|value| matches!(value.get_ref(), DeValue::Boolean(true)));
             let is_accepted = unfenced && ALLOWED_IF_UNFENCED.contains(&name.as_str());
             if let Some((_, why)) = NOT_HERE.iter().find(|(refused, _)| *refused == name && !is_accepted) {
-                report.add(given.span(), format!("{} is of no use here", quoted(text)), *why);
+                report.add(given.span(), format!("OCF agent {} is not supported", quoted(text)), *why);
                 return None;
             }
             Some(name)
         }
         _ => {
-            let what = format!("{} names no agent", quoted(text));
+            let what = format!("{} is not a valid OCF agent name", quoted(text));
             report.add(given.span(), what, format!("write provider and type, for example {AGENT}"));
             None
         }
@@ -242,7 +242,7 @@ fn parameters(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, Str
             DeValue::Boolean(truth) => truth.to_string(),
             DeValue::Float(number) => number.to_string(),
             other @ (DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_)) => {
-                let what = format!("{} must be text, not {}", quoted(word), kind_of(other));
+                let what = format!("{} must be a string, not {}", quoted(word), kind_of(other));
                 report.add(value.span(), what, format!("write {word} = \"…\""));
                 continue;
             }
@@ -251,7 +251,7 @@ fn parameters(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, Str
         if word.is_empty() || !plain || text.contains('\0') {
             report.add(
                 name.span(),
-                format!("{} is no parameter of an agent", quoted(word)),
+                format!("{} is not a valid OCF parameter", quoted(word)),
                 format!("write {PARAMETERS}"),
             );
         }
@@ -284,7 +284,7 @@ mod tests {
             ("nginx", "write provider and type"),
             ("heartbeat:../nginx", "write provider and type"),
             ("ocf::heartbeat:IPaddr2", "use kind = \"ip\""),
-            ("ocf:linbit:drbd", "nobody is promoted here"),
+            ("ocf:linbit:drbd", "requires promotion"),
         ] {
             let said = read(written).unwrap_err();
             assert!(said.contains(words), "{written}: {said}");

@@ -21,26 +21,26 @@ pub static SCHEMA: Schema = Schema {
     about: "a program in the foreground",
     timeout: Millis::from_secs(30),
     fields: &[
-        Field::new("command", "list of texts", "required", "absolute path, then each argument; no shell and no search path"),
-        Field::new("user", "name or number", "root", "whom it runs as; must exist on every node of the list"),
-        Field::new("working_directory", "absolute path", "`/`", "where it starts"),
-        Field::new("environment", "table of texts", "empty", "added to its environment"),
-        Field::new("stop_signal", "name or number", "`\"SIGTERM\"`", "asks it to stop in good order").live(),
+        Field::new(
+            "command",
+            "list of strings",
+            "required",
+            "absolute path, then each argument; no shell and no search path",
+        ),
+        Field::new("user", "name or number", "root", "user to run as; must exist on every listed node"),
+        Field::new("working_directory", "absolute path", "`/`", "initial working directory"),
+        Field::new("environment", "table of strings", "empty", "additional environment variables"),
+        Field::new("stop_signal", "name or number", "`\"SIGTERM\"`", "signal for a graceful stop").live(),
         Field::new(
             "restarts",
             "0 to 1000",
             "`3`",
-            "restarts in place within `restart_window`; then the package moves. One that keeps ending within a second is \
-             restarted after pauses, 100 ms doubling to 10 s",
+            "local restarts allowed within `restart_window` before failover. Repeated exits within a second delay \
+             the restart by 100 ms, doubling up to 10 s",
         )
         .live(),
-        Field::new(
-            "restart_window",
-            "duration, 1 s to 7 days",
-            "`\"10m\"`",
-            "the sliding window in which restarts are counted",
-        )
-        .live(),
+        Field::new("restart_window", "duration, 1 s to 7 days", "`\"10m\"`", "sliding window for counting restarts")
+            .live(),
         UNFENCED,
     ],
     has_processes: true,
@@ -159,7 +159,7 @@ pub fn command(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<String>>
         let words: Vec<String> = line.split_whitespace().map(|w| format!("{w:?}")).collect();
         let remedy = match words.is_empty() {
             true => format!("write {COMMAND}"),
-            false => format!("write command = [{}]; no shell takes it apart", words.join(", ")),
+            false => format!("write command = [{}]; the command is not parsed by a shell", words.join(", ")),
         };
         report.add(value.span(), "'command' must be a list: the program, then each argument", remedy);
         return None;
@@ -180,11 +180,11 @@ fn absolute(given: &At<&str>, key: &str, report: &mut Diagnostics) -> Option<Str
         return Some(path.to_owned());
     }
     let (what, remedy) = match (key, path.starts_with('/')) {
-        ("command", true) => ("is a directory", "write the program's own path".to_owned()),
+        ("command", true) => ("is a directory", "use the path of the executable".to_owned()),
         ("command", false) => {
-            ("is not an absolute path", format!("write the whole path, as 'command -v {path}' shows it"))
+            ("is not an absolute path", format!("use the absolute path that 'command -v {path}' prints"))
         }
-        (_, _) => ("is not an absolute path", "write the whole path, from / on".to_owned()),
+        (_, _) => ("is not an absolute path", "use a path that begins with /".to_owned()),
     };
     report.add(given.span(), format!("{} {what}", quoted(path)), remedy);
     None
@@ -197,7 +197,7 @@ fn user(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
         DeValue::Integer(number) => number.to_string(),
         DeValue::String(_) => (*text(value, "user", USER, report)?.get_ref()).to_owned(),
         other => {
-            let what = format!("'user' must be a user's name or number, not {}", kind_of(other));
+            let what = format!("'user' must be a user name or UID, not {}", kind_of(other));
             report.add(value.span(), what, format!("write {USER}"));
             return None;
         }
@@ -205,7 +205,7 @@ fn user(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     if is_user(&given) {
         return Some(given);
     }
-    report.add(value.span(), format!("{} is no user's name or number", quoted(&given)), format!("write {USER}"));
+    report.add(value.span(), format!("{} is not a valid user name or UID", quoted(&given)), format!("write {USER}"));
     None
 }
 
@@ -224,7 +224,7 @@ fn is_user(text: &str) -> bool {
 fn environment(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, String> {
     let Some(value) = keys.get("environment") else { return BTreeMap::new() };
     let DeValue::Table(table) = value.get_ref() else {
-        let what = format!("'environment' must be a table of names and texts, not {}", kind_of(value.get_ref()));
+        let what = format!("'environment' must be a table of strings, not {}", kind_of(value.get_ref()));
         report.add(value.span(), what, "write environment = { LANG = \"C.UTF-8\", PORT = \"8080\" }");
         return BTreeMap::new();
     };
@@ -232,15 +232,15 @@ fn environment(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, St
     for (name, value) in table {
         let word = name.get_ref().as_ref();
         if word.starts_with(OWN_PREFIX) {
-            let what = format!("{} begins with {OWN_PREFIX}, which pkgctl keeps for itself", quoted(word));
+            let what = format!("{} begins with {OWN_PREFIX}, which is reserved for pkgctl", quoted(word));
             report.add(
                 name.span(),
                 what,
-                "choose a name that begins otherwise; PKG_TOKEN and its like are set already",
+                "use a different prefix; pkgctl sets PKG_TOKEN and related variables automatically",
             );
         } else if !is_variable(word) {
             let remedy = "use a-z A-Z 0-9 _ and begin with a letter or _";
-            report.add(name.span(), format!("{} is not the name of a variable", quoted(word)), remedy);
+            report.add(name.span(), format!("{} is not a valid variable name", quoted(word)), remedy);
         }
         let scalar = match value.get_ref() {
             DeValue::Integer(number) => number.to_string(),
@@ -276,7 +276,7 @@ fn stop_signal(keys: &Keys<'_>, report: &mut Diagnostics) -> i32 {
             DeValue::String(name) => quoted(name),
             other => kind_of(other).to_owned(),
         };
-        report.add(value.span(), format!("{given} is no signal that ends a program"), signal::REMEDY);
+        report.add(value.span(), format!("{given} is not a valid stop signal"), signal::REMEDY);
         STOP_SIGNAL_DEFAULT
     })
 }

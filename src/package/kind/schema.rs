@@ -66,7 +66,7 @@ pub(super) const UNFENCED: Field = Field::new(
     "unfenced",
     "true or false",
     "`false`",
-    "it lies on no `lun` of this package, and you know what follows",
+    "allow storage outside this package's `lun` resources, at the risk of two nodes writing simultaneously",
 )
 .live();
 

@@ -19,7 +19,7 @@ pub static SCHEMA: Schema = Schema {
     about: "a control script, or an init script",
     timeout: Millis::from_secs(60),
     fields: &[
-        Field::new("script", "absolute path", "required", "the script; the same on every node of the list"),
+        Field::new("script", "absolute path", "required", "path of the script, the same on every listed node"),
         RESTARTS,
         RESTART_WINDOW,
         UNFENCED,
@@ -79,9 +79,9 @@ impl Verbs for ScriptResource {
             (_, Some(0)) => None,
             // Up, with something to mend.
             (Verb::Ask, Some(2)) => None,
-            (Verb::Ask, Some(1 | 3)) => Some("it is down".to_owned()),
+            (Verb::Ask, Some(1 | 3)) => Some("the service is down".to_owned()),
             (_, Some(code)) => Some(format!("exit code {code}")),
-            (_, None) => Some("a signal".to_owned()),
+            (_, None) => Some("the script was killed by a signal".to_owned()),
         }
     }
 
@@ -112,7 +112,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ScriptResource>
             return Some(path.to_owned());
         }
         let what = format!("{} is not the absolute path of a script", quoted(path));
-        report.add(given.span(), what, "write the whole path, from / on");
+        report.add(given.span(), what, "use a file path that begins with /");
         None
     });
     let (restarts, restart_window) = read_restarts(keys, report);

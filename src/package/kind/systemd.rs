@@ -15,10 +15,10 @@ use crate::package::{Claim, Millis, Thing};
 pub static SCHEMA: Schema = Schema {
     word: "systemd",
     whose: "a systemd resource",
-    about: "a service of systemd's, as it is installed",
+    about: "an installed systemd service",
     timeout: Millis::from_secs(90),
     fields: &[
-        Field::new("unit", "name of a service", "required", "the same on every node of the list: `nginx.service`"),
+        Field::new("unit", "service name", "required", "the same on every listed node: `nginx.service`"),
         RESTARTS,
         RESTART_WINDOW,
         UNFENCED,
@@ -88,23 +88,23 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<SystemdResource
 pub(in crate::package) fn unit(word: &str) -> Result<String, (String, String)> {
     let bad = |what: &str, remedy: &str| Err((what.to_owned(), remedy.to_owned()));
     if let Some(other) = OTHERS.iter().find(|other| word.ends_with(**other)) {
-        return bad(&format!("is no service but a {}", &other[1..]), "name the service that does the work");
+        return bad(&format!("is a {} unit, not a service", &other[1..]), "specify the corresponding service unit");
     }
     let name = word.strip_suffix(SERVICE).unwrap_or(word);
     let is_proper = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     if name.is_empty() || !name.chars().all(is_proper) || name.starts_with('.') {
-        return bad("is not the name of a unit", &format!("write {EXAMPLE}, as `systemctl list-units` shows it"));
+        return bad("is not a valid unit name", &format!("write {EXAMPLE}, as `systemctl list-units` shows it"));
     }
     if name.ends_with('@') {
-        return bad("is a template", &format!("name one of its services: {name}NAME{SERVICE}"));
+        return bad("is a template", &format!("specify an instance: {name}NAME{SERVICE}"));
     }
     if name.starts_with("pkgctl-") {
-        return bad("is pkgctl's own", "a package cannot hold what holds it");
+        return bad("is part of pkgctl", "specify another unit; a package cannot manage pkgctl's own services");
     }
     if name.len() + SERVICE.len() > NAME_MAX_BYTES {
         return bad(
             &format!("is longer than {NAME_MAX_BYTES} bytes"),
-            "link it under a shorter name: Alias= in [Install]",
+            "copy the unit file to a shorter name; aliases are not supported",
         );
     }
     Ok(format!("{name}{SERVICE}"))

@@ -62,16 +62,10 @@ pub trait Verbs: Debug + Send + Sync {
 
 /// The keys that every kind has that can be started again in place.
 pub(super) const RESTARTS: Field =
-    Field::new("restarts", "0 to 1000", "`3`", "restarts in place within `restart_window`; then the package moves")
-        .live();
+    Field::new("restarts", "0 to 1000", "`3`", "local restarts allowed within `restart_window` before failover").live();
 /// See [`RESTARTS`].
-pub(super) const RESTART_WINDOW: Field = Field::new(
-    "restart_window",
-    "duration, 1 s to 7 days",
-    "`\"10m\"`",
-    "the sliding window in which restarts are counted",
-)
-.live();
+pub(super) const RESTART_WINDOW: Field =
+    Field::new("restart_window", "duration, 1 s to 7 days", "`\"10m\"`", "sliding window for counting restarts").live();
 
 pub(super) fn read_restarts(keys: &Keys<'_>, report: &mut Diagnostics) -> (u32, Millis) {
     let restarts = keys.number("restarts", RESTARTS_DEFAULT, 0..=RESTARTS_MAX, report);

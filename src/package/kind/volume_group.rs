@@ -13,16 +13,11 @@ use crate::package::{Claim, Millis, Thing};
 pub static SCHEMA: Schema = Schema {
     word: "volume_group",
     whose: "a volume_group resource",
-    about: "a volume group of LVM, active on the owner",
+    about: "an LVM volume group, active on the owner",
     // Every volume of it is activated.
     timeout: Millis::from_secs(60),
     fields: &[
-        Field::new(
-            "group",
-            "name of a volume group",
-            "required",
-            "as `vgs` shows it; its volumes are `/dev/GROUP/VOLUME`",
-        ),
+        Field::new("group", "volume group name", "required", "as `vgs` shows it; its volumes are `/dev/GROUP/VOLUME`"),
         UNFENCED,
     ],
     has_processes: false,
@@ -111,8 +106,12 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<VolumeGroupReso
     if is_name && !word.starts_with(['-', '.']) {
         return Some(VolumeGroupResource { group: word.to_owned(), unfenced });
     }
-    let what = format!("{} is not the name of a volume group", quoted(given.get_ref()));
-    report.add(given.span(), what, format!("write {EXAMPLE}, as 'vgs' shows it; a filesystem names the volume"));
+    let what = format!("{} is not a valid volume group name", quoted(given.get_ref()));
+    report.add(
+        given.span(),
+        what,
+        format!("write {EXAMPLE}, as 'vgs' shows it; specify the logical volume in a filesystem resource"),
+    );
     None
 }
 

@@ -9,8 +9,8 @@ use crate::package::file::Diagnostics;
 use crate::package::kind::Named;
 use crate::package::kind::volume_group::has_volume;
 
-const FENCE_IT: &str = "put a [[resource]] with kind = \"lun\" and the whole device above it. If the storage has no \
-                        reservations, and two nodes writing at once is a risk you take, write unfenced = true";
+const FENCE_IT: &str = "add a [[resource]] with kind = \"lun\" for the whole device above this resource. If the storage does not \
+     support reservations and you accept the risk of two nodes writing simultaneously, write unfenced = true";
 
 /// Reports what is wrong between the resources of a file.
 pub fn check(named: &[Named<'_>], report: &mut Diagnostics) {
@@ -24,8 +24,8 @@ pub fn check(named: &[Named<'_>], report: &mut Diagnostics) {
 fn check_lun(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics) {
     let Some((span, device)) = &this.lun else { return };
     if earlier.iter().filter_map(|other| other.lun.as_ref()).any(|(_, other)| overlap(other, device)) {
-        let what = format!("{} is the device of an earlier lun already", quoted(device));
-        report.add(span.clone(), what, "name each LUN once, as a whole device, or take this resource out");
+        let what = format!("{} is already the device of an earlier lun resource", quoted(device));
+        report.add(span.clone(), what, "list each LUN once, as a whole device, or remove this resource");
     }
 }
 
@@ -33,13 +33,13 @@ fn check_lun(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics) 
 fn check_group(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics) {
     let Some((span, group)) = &this.group else { return };
     if earlier.iter().filter_map(|other| other.group.as_ref()).any(|(_, other)| other == group) {
-        let what = format!("{} is the volume group of an earlier resource already", quoted(group));
-        report.add(span.clone(), what, "name each group once, or take this resource out");
+        let what = format!("{} is already the volume group of an earlier resource", quoted(group));
+        report.add(span.clone(), what, "list each volume group once, or remove this resource");
     }
     let is_unfenced = this.unfenced.as_ref().is_some_and(|(_, unfenced)| *unfenced);
     if !is_unfenced && earlier.iter().all(|other| other.lun.is_none()) {
         let what = format!(
-            "nothing would keep a node whose lease has ended from writing to {}: no lun is above it",
+            "a node could still write to {} after its lease expires: no lun resource precedes it",
             quoted(group)
         );
         report.add(span.clone(), what, FENCE_IT);
@@ -50,7 +50,7 @@ fn check_filesystem(this: &Named<'_>, earlier: &[Named<'_>], later: &[Named<'_>]
     if let Some((span, mount)) = &this.mount {
         let others = || earlier.iter().filter_map(|other| other.mount.as_ref());
         if others().any(|(_, other)| other == mount) {
-            let what = format!("{} is the mount point of an earlier resource already", quoted(mount));
+            let what = format!("{} is already the mount point of an earlier resource", quoted(mount));
             report.add(span.clone(), what, "give each filesystem a mount point of its own");
         }
         if let Some((_, inner)) = others().find(|(_, other)| is_below(other, mount)) {
@@ -60,8 +60,8 @@ fn check_filesystem(this: &Named<'_>, earlier: &[Named<'_>], later: &[Named<'_>]
     }
     let Some((span, device)) = &this.device else { return };
     if earlier.iter().filter_map(|other| other.device.as_ref()).any(|(_, other)| other == device) {
-        let what = format!("{} is the device of an earlier filesystem already", quoted(device));
-        report.add(span.clone(), what, "mount a device once, or take this resource out");
+        let what = format!("{} is already the device of an earlier filesystem", quoted(device));
+        report.add(span.clone(), what, "mount each device once, or remove this resource");
     }
     check_fence(this, (span, device), earlier, later, report);
 }
@@ -81,8 +81,8 @@ fn check_fence(
     let fenced = earlier.iter().any(fences);
     match &this.unfenced {
         Some((span, true)) if fenced => {
-            let what = "'unfenced' is wrong here: the filesystem lies on a lun or volume group of this package";
-            report.add(span.clone(), what, "take it out");
+            let what = "'unfenced' does not apply: the filesystem is on a lun or volume group of this package";
+            report.add(span.clone(), what, "remove it");
         }
         None | Some((_, false)) if !fenced && later.iter().any(fences) => {
             let what = format!("the lun or volume group of {} is started after its filesystem", quoted(device));
@@ -90,7 +90,7 @@ fn check_fence(
         }
         None | Some((_, false)) if !fenced => {
             let what = format!(
-                "nothing would keep a node whose lease has ended from writing to {}: no lun above has that device",
+                "a node could still write to {} after its lease expires: no earlier lun resource covers that device",
                 quoted(device)
             );
             report.add(span.clone(), what, FENCE_IT);

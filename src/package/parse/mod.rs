@@ -22,7 +22,7 @@ use super::file::sheet::too_large;
 use super::file::{Diagnostics, Keys, Sheet};
 use super::problem::{Problems, quoted};
 use super::text::to_toml;
-use super::{Finding, NodeName, Package, PackageName, Wishes, wishes};
+use super::{Constraints, Finding, NodeName, Package, PackageName, constraints};
 
 /// Keys of the file outside its resources.
 pub const KEYS: &[&str] = &[
@@ -62,7 +62,10 @@ pub fn parse(file_name: &str, text: &str) -> Result<Package, Problems> {
     let package = read(Sheet::read(file_name, text)?)?;
     let bytes = to_toml(&package).len();
     if bytes > DEFINITION_MAX_BYTES {
-        let what = format!("the definition has {bytes} bytes when written out; at most {DEFINITION_MAX_BYTES} can be");
+        let what = format!(
+            "the definition is {bytes} bytes long with all defaults written out; the maximum is \
+             {DEFINITION_MAX_BYTES}"
+        );
         return Err(too_large(file_name, &what));
     }
     Ok(package)
@@ -118,7 +121,7 @@ pub fn located(file_name: &str, text: &str, found: &[(String, Finding)], strange
         report.add(span, format!("on {who}: {}", finding.what), finding.remedy.clone());
     }
     for stranger in strangers {
-        let remedy = "write one that `pkgctl cluster status` shows, or have it join first";
+        let remedy = "use a node that `pkgctl cluster status` lists, or join this node to the cluster first";
         report.add(span_of_node(&table, stranger), format!("the cluster has no node '{stranger}'"), remedy);
     }
     report.finish(&sheet)
@@ -163,7 +166,7 @@ struct Draft {
     description: String,
     /// None in the place of each that is no name.
     nodes: Option<Vec<Option<NodeName>>>,
-    wishes: Wishes,
+    wishes: Constraints,
     resources: Option<Vec<resource::Read>>,
 }
 
@@ -179,10 +182,10 @@ impl Draft {
 fn draft(keys: &Keys<'_>, report: &mut Diagnostics) -> Draft {
     keys.check(KEYS, belongs_to_a_resource, report);
     let name = keys.need_text("name", NAME, report).and_then(|given| name::<PackageName>(&given, report));
-    let description = keys.text("description", "description = \"what it is for\"", report);
+    let description = keys.text("description", "description = \"web server\"", report);
     let all_nodes = lists_all_nodes(keys);
     let nodes = if all_nodes { Some(Vec::new()) } else { nodes(keys, report) };
-    let wishes = wishes::read(keys, all_nodes, report);
+    let wishes = constraints::read(keys, all_nodes, report);
     let resources = resources(keys, report);
     let description = description.map(|d| (*d.get_ref()).to_owned()).unwrap_or_default();
     Draft { name, description, nodes, wishes, resources }
@@ -207,7 +210,7 @@ fn nodes(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<Option<NodeNam
         return None;
     }
     if given.get_ref().len() > NODES_MAX {
-        let what = format!("{} nodes are listed; at most {NODES_MAX} can be", given.get_ref().len());
+        let what = format!("{} nodes are listed; the maximum is {NODES_MAX}", given.get_ref().len());
         report.add(given.span(), what, "list only nodes that may own this package");
     }
     let mut seen = BTreeMap::new();
@@ -215,11 +218,11 @@ fn nodes(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<Option<NodeNam
     for one in given.get_ref() {
         if seen.insert(*one.get_ref(), ()).is_some() {
             let what = format!("node {} is listed twice", quoted(one.get_ref()));
-            report.add(one.span(), what, "list it once, in the place of its preference");
+            report.add(one.span(), what, "list each node once, in order of preference");
         }
         if one.get_ref().trim() == ALL_NODES {
-            let what = "\"*\" means every node, and stands alone";
-            report.add(one.span(), what, format!("write nodes = [\"{ALL_NODES}\"], or names alone"));
+            let what = "\"*\" means every node and cannot be combined with node names";
+            report.add(one.span(), what, format!("write nodes = [\"{ALL_NODES}\"], or list only node names"));
             continue;
         }
         nodes.push(name::<NodeName>(one, report));
@@ -228,7 +231,7 @@ fn nodes(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<Option<NodeNam
 }
 
 fn resources(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<resource::Read>> {
-    let example = format!("{RESOURCE} and below it kind = \"ip\" or kind = \"program\"");
+    let example = format!("{RESOURCE} followed by kind = \"ip\" or kind = \"program\"");
     let value = keys.need("resource", &example, report)?;
     let DeValue::Array(elements) = value.get_ref() else {
         let what = format!("'resource' must be a list of tables, not {}", kind_of(value.get_ref()));
@@ -240,7 +243,7 @@ fn resources(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<resource::
         return None;
     }
     if elements.len() > RESOURCES_MAX {
-        let what = format!("the package has {} resources; at most {RESOURCES_MAX} are possible", elements.len());
+        let what = format!("the package has {} resources; the maximum is {RESOURCES_MAX}", elements.len());
         report.add(value.span(), what, "split it into several packages");
     }
     let mut tables = Vec::new();
@@ -260,3 +263,7 @@ fn resources(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<resource::
 mod properties;
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use super::compat::{filesystem, ip, lun, program};

@@ -9,9 +9,9 @@ use super::signal::by_number;
 use crate::package::kind::program;
 use crate::package::parse::{RESOURCES_MAX, parse, resource};
 use crate::package::{
-    Check, FilesystemResource, IpResource, Kind, LunResource, Millis, NodeName, OcfResource, On, Package, PackageName,
-    Page, ProgramResource, Question, Resource, ResourceName, ScriptResource, SystemdResource, VolumeGroupResource,
-    Wishes, check, to_toml,
+    Check, Constraints, FilesystemResource, IpResource, Kind, LunResource, Millis, NodeName, OcfResource, On, Package,
+    PackageName, Page, ProgramResource, Question, Resource, ResourceName, ScriptResource, SystemdResource,
+    VolumeGroupResource, check, to_toml,
 };
 
 const FULL: &str = include_str!("../../../pkg-templates/template.toml");
@@ -168,7 +168,7 @@ fn package() -> impl Strategy<Value = Package> {
             name: PackageName::new(name).unwrap(),
             description,
             nodes: nodes.into_iter().map(|n| NodeName::new(n).unwrap()).collect(),
-            wishes: Wishes::default(),
+            wishes: Constraints::default(),
             resources,
         }
     })

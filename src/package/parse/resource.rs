@@ -11,7 +11,7 @@ use super::devices;
 use crate::package::file::keys::name;
 use crate::package::file::suggest::{choice, nearest};
 use crate::package::file::{Diagnostics, Keys};
-use crate::package::kind::{KINDS, Named, Schema, systemd};
+use crate::package::kind::{self, Named, Schema, systemd};
 
 /// Keys of every resource.
 pub const KEYS: &[&str] = &["kind", "name", "on", "start_timeout", "stop_timeout", "check"];
@@ -25,7 +25,7 @@ const KIND: &str = "kind = \"ip\" or kind = \"program\"";
 
 /// Whether any kind of resource has this key, so that it only stands in the wrong place.
 pub fn is_key(key: &str) -> bool {
-    let is_known = KEYS.contains(&key) || KINDS.iter().any(|kind| kind.has(key));
+    let is_known = KEYS.contains(&key) || kind::KINDS.iter().any(|kind| kind.has(key));
     is_known && !super::KEYS.contains(&key)
 }
 
@@ -61,8 +61,8 @@ fn check_addresses(named: &[Named<'_>], names: &[Option<ResourceName>], report: 
         let Some((span, address)) = &named.address else { continue };
         if let Some(first) = taken.insert(address, name) {
             let whose = first.as_ref().map_or_else(|| "an earlier resource".to_owned(), |n| format!("resource '{n}'"));
-            let what = format!("{address} is the address of {whose} already");
-            report.add(span.clone(), what, "give each ip resource an address of its own, or take this one out");
+            let what = format!("{address} is already the address of {whose}");
+            report.add(span.clone(), what, "give each ip resource its own address, or remove this resource");
         }
     }
 }
@@ -74,7 +74,11 @@ fn check_units(named: &[Named<'_>], report: &mut Diagnostics) {
         if let Ok(unit) = systemd::unit(word)
             && !taken.insert(unit.clone())
         {
-            report.add(span, format!("{unit} is the unit of an earlier resource already"), "take one of the two out");
+            report.add(
+                span,
+                format!("{unit} is already the unit of an earlier resource"),
+                "remove one of the two resources",
+            );
         }
     }
 }
@@ -88,8 +92,8 @@ fn names(tables: &[Keys<'_>], report: &mut Diagnostics) -> Vec<Option<ResourceNa
         if let Some(text) = &text
             && !taken.insert((*text.get_ref()).to_owned())
         {
-            let what = format!("another resource is named {} already", quoted(text.get_ref()));
-            report.add(text.span(), what, "give it a name of its own, or none: it is then named after its kind");
+            let what = format!("another resource is already named {}", quoted(text.get_ref()));
+            report.add(text.span(), what, "use a unique name, or omit 'name' to name the resource after its kind");
         }
         given.push(text);
     }
@@ -126,12 +130,12 @@ fn kind_of_table(keys: &Keys<'_>) -> Option<&'static Schema> {
 }
 
 fn kind_of_word(word: &str) -> Option<&'static Schema> {
-    KINDS.iter().copied().find(|kind| kind.word == word)
+    kind::KINDS.iter().copied().find(|kind| kind.word == word)
 }
 
 /// The word of every kind.
 fn words() -> Vec<&'static str> {
-    KINDS.iter().map(|kind| kind.word).collect()
+    kind::KINDS.iter().map(|kind| kind.word).collect()
 }
 
 fn kind(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<&'static Schema> {
@@ -145,9 +149,9 @@ fn kind(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<&'static Schema> {
     if kind_of_word(word).is_none() {
         let remedy = match meant {
             Some(kind) => format!("did you mean '{}'?", kind.word),
-            None => format!("the kinds are {}", choice(&words())),
+            None => format!("use one of {}", choice(&words())),
         };
-        report.add(given.span(), format!("there is no kind {}", quoted(word)), remedy);
+        report.add(given.span(), format!("unknown resource kind {}", quoted(word)), remedy);
     }
     meant
 }
@@ -183,10 +187,13 @@ fn on(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> On {
     let (what, remedy) = match word {
         "owner" => return On::Owner,
         "every-node" if schema.has_processes => return On::EveryNode,
-        "every-node" => (format!("{} is on one node at a time", schema.whose), "take 'on' out".to_owned()),
-        _ => {
-            (format!("'on' cannot be {}", quoted(word)), "write on = \"every-node\", or take it out: owner".to_owned())
+        "every-node" => {
+            (format!("{} can only be active on one node at a time", schema.whose), "remove 'on'".to_owned())
         }
+        _ => (
+            format!("'on' cannot be {}", quoted(word)),
+            "write on = \"every-node\", or remove the key to use the default, \"owner\"".to_owned(),
+        ),
     };
     report.add(given.span(), what, remedy);
     On::Owner
@@ -201,16 +208,23 @@ fn refuse_to_ask_the_owner(keys: &Keys<'_>, check: Option<&Check>, floating: &[I
     });
     let Some(asked) = asked.filter(|asked| floating.contains(&asked.ip())) else { return };
     let Some(value) = keys.get("check") else { return };
-    let what = format!("{} is answered by the node that owns the package, whichever that is", asked.ip());
-    report.add(value.span(), what, format!("ask this node itself, for example at 127.0.0.1:{}", asked.port()));
+    let what =
+        format!("{} is the floating IP, so every node would check the package's owner instead of itself", asked.ip());
+    report.add(value.span(), what, format!("check a local address, for example 127.0.0.1:{}", asked.port()));
 }
 
 /// Where a key that this kind does not have belongs.
 fn elsewhere(schema: &Schema, key: &str) -> Option<String> {
     if super::KEYS.contains(&key) {
-        return Some("it belongs to the package: move it above the first [[resource]]".to_owned());
+        return Some("this key belongs to the package: move it above the first [[resource]]".to_owned());
     }
-    let others = KINDS.iter().filter(|other| other.word != schema.word && other.has(key));
+    let others = kind::KINDS.iter().filter(|other| other.word != schema.word && other.has(key));
     let whose: Vec<&str> = others.map(|other| other.whose).collect();
-    (!whose.is_empty()).then(|| format!("only {} has it; move it there or take it out", choice(&whose)))
+    (!whose.is_empty()).then(|| format!("only {} accepts this key; move it there or remove it", choice(&whose)))
 }
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use crate::package::compat::{
+    FILESYSTEM_TIMEOUT_DEFAULT, IP_TIMEOUT_DEFAULT, KINDS, LATER_KINDS, LUN_TIMEOUT_DEFAULT, PROGRAM_TIMEOUT_DEFAULT,
+};

@@ -67,7 +67,7 @@ fn a_broken_line_does_not_hide_the_problems_after_it() {
 #[test]
 fn a_key_of_the_other_kind_is_told_where_it_belongs() {
     let text = problems(&GOOD.replace("device = \"eth0\"", "device = \"eth0\"\nuser = \"x\"")).to_string();
-    assert!(text.contains("only a program resource has it"), "{text}");
+    assert!(text.contains("only a program resource accepts this key"), "{text}");
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn resources_of_one_kind_are_numbered_and_names_are_unique() {
     let package = parse("p", &more).unwrap();
     assert_eq!(package.resources[2].name.as_str(), "program-2");
     let twice = more.replace("kind = \"program\"", "kind = \"program\"\nname = \"web\"");
-    assert!(problems(&twice).to_string().contains("'web' already"));
+    assert!(problems(&twice).to_string().contains("already named 'web'"));
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn one_address_cannot_float_twice() {
 /// yields exactly one problem: what a slip breaks besides itself is not the operator's.
 const SLIPS: &[(&str, &str, usize, &str)] = &[
     ("name = \"testpkg1\"\n", "\n", 1, "needs 'name'"),
-    ("\"testpkg1\"", "\"-x\"", 1, "is not a name"),
-    ("\"testpkg1\"", "7", 1, "'name' must be text, not an integer"),
+    ("\"testpkg1\"", "\"-x\"", 1, "is not a valid name"),
+    ("\"testpkg1\"", "7", 1, "'name' must be a string, not an integer"),
     ("\"testpkg1\"", "testpkg1", 1, "write name = \"testpkg1\""),
     ("\"testpkg1\"", "\"testpkg1", 1, "closing quote"),
     ("name = ", "name: ", 1, "write name = \"testpkg1\""),
@@ -98,7 +98,7 @@ const SLIPS: &[(&str, &str, usize, &str)] = &[
     ("\"testpkg1\"", "\"a\\u0000b\"", 1, "NUL byte"),
     ("\"n1\", \"n2\"", "\"n1\", \"n1\"", 2, "listed twice"),
     ("\"n1\", \"n2\"", "", 2, "no node could ever own"),
-    ("\"n1\", \"n2\"", "\"n1\", 2", 2, "'nodes' must be text, not an integer"),
+    ("\"n1\", \"n2\"", "\"n1\", 2", 2, "'nodes' must be a string, not an integer"),
     ("[\"n1\", \"n2\"]", "\"n1\"", 2, "must be a list"),
     ("\"n2\"]", "\"n2\"", 2, "end it with ]"),
     ("\"n1\", \"n2\"]", "\n\"n1\",\n\"n2\" # both\n", 2, "end it with ]"),
@@ -120,16 +120,16 @@ const SLIPS: &[(&str, &str, usize, &str)] = &[
     ("\"/usr/sbin/x\"", "\"x\"", 11, "command -v x"),
     ("\"-f\"", "\"\\u0000\"", 11, "NUL byte"),
     ("\"-f\"]", "\"-f\"", 11, "end it with ]"),
-    ("\"-f\"]", "\"-f\"]\nuser = \"a:b\"", 12, "no user's name"),
-    ("\"-f\"]", "\"-f\"]\nstop_signal = \"SIGKIL\"", 12, "no signal"),
-    ("\"-f\"]", "\"-f\"]\nstop_signal = 0", 12, "no signal"),
+    ("\"-f\"]", "\"-f\"]\nuser = \"a:b\"", 12, "not a valid user name"),
+    ("\"-f\"]", "\"-f\"]\nstop_signal = \"SIGKIL\"", 12, "not a valid stop signal"),
+    ("\"-f\"]", "\"-f\"]\nstop_signal = 0", 12, "not a valid stop signal"),
     ("\"-f\"]", "\"-f\"]\nrestarts = -1", 12, "from 0 to 1000"),
     ("\"-f\"]", "\"-f\"]\nworking_directory = \"srv\"", 12, "absolute"),
-    ("\"-f\"]", "\"-f\"]\nenvironment = { PKG_TOKEN = \"1\" }", 12, "keeps for itself"),
+    ("\"-f\"]", "\"-f\"]\nenvironment = { PKG_TOKEN = \"1\" }", 12, "reserved for pkgctl"),
     ("\"-f\"]", "\"-f\"]\nenvironment = { A = 1 }", 12, "write A = \"1\""),
     ("\"-f\"]", "\"-f\"]\nenvironment = { A = \"1\"", 12, "end it with }"),
-    ("\"-f\"]", "\"-f\"]\nkind = \"ip\"", 12, "stands here already"),
-    ("\"-f\"]", "\"-f\"]\ncheck = { tcp = localhost:80 }", 12, "every text of the table in quotes"),
+    ("\"-f\"]", "\"-f\"]\nkind = \"ip\"", 12, "duplicate key"),
+    ("\"-f\"]", "\"-f\"]\ncheck = { tcp = localhost:80 }", 12, "every string in the table in quotes"),
 ];
 
 #[test]
@@ -283,7 +283,7 @@ fn a_filesystem_on_no_lun_must_say_that_nothing_fences_it() {
     let bare = STORED.replace("[[resource]]\nkind = \"lun\"\ndevice = \"/dev/disk/by-id/wwn-0x5000\"\n", "");
     let found = problems(&bare);
     assert_eq!((found.count(), found.problems[0].line), (1, 7), "{found}");
-    assert!(found.to_string().contains("keep a node whose lease has ended from writing"), "{found}");
+    assert!(found.to_string().contains("a node could still write to"), "{found}");
     let package = parse("p", &format!("{bare}unfenced = true\n")).unwrap();
     assert_eq!(package.guarantee(&package.resources[0]), Guarantee::Nothing);
 }
@@ -299,26 +299,26 @@ fn a_filesystem_may_lie_on_a_volume_group_on_luns() {
     let (head, _) = STORED.split_once("[[resource]]").unwrap();
     let bare = format!("{head}{group}[[resource]]{filesystem}");
     let found = problems(&bare);
-    assert!(found.count() == 1 && found.to_string().contains("no lun is above it"), "{found}");
+    assert!(found.count() == 1 && found.to_string().contains("no lun resource precedes it"), "{found}");
     let package = parse("p", &bare.replace("\"vg1\"\n", "\"vg1\"\nunfenced = true\n")).unwrap();
     assert!(package.resources.iter().all(|resource| package.guarantee(resource) == Guarantee::Nothing));
 }
 
 /// As [`SLIPS`], of the file with storage.
 const STORED_SLIPS: &[(&str, &str, usize, &str)] = &[
-    ("options = [\"noatime\"]\n", "unfenced = true\n", 13, "lies on a lun or volume group of this package"),
+    ("options = [\"noatime\"]\n", "unfenced = true\n", 13, "is on a lun or volume group of this package"),
     ("[\"noatime\"]", "\"noatime\"", 13, "must be a list"),
     ("[\"noatime\"]", "[\"noatime,nodev\"]", 13, "\"noatime\", \"nodev\""),
     ("[\"noatime\"]", "[\"_netdev\"]", 13, "for fstab"),
-    ("[\"noatime\"]", "[\"\"]", 13, "no mount option"),
+    ("[\"noatime\"]", "[\"\"]", 13, "not a valid mount option"),
     ("\"ext4\"", "\"nfs\"", 12, "not the type of a filesystem on a block device"),
-    ("\"ext4\"", "\"EXT 4\"", 12, "no filesystem's name"),
+    ("\"ext4\"", "\"EXT 4\"", 12, "not a valid filesystem type"),
     ("type = \"ext4\"\n", "type = \"ext4\"\nfsck = \"yes\"\n", 13, "write fsck = true"),
     ("\"/srv/db\"", "\"srv/db\"", 11, "absolute"),
-    ("\"/srv/db\"", "\"/srv//db\"", 11, "shortest way"),
-    ("\"/srv/db\"", "\"/\"", 11, "system's own"),
-    ("\"/srv/db\"", "\"/proc/x\"", 11, "system's own"),
-    ("\"/srv/db\"", "\"/srv/my db\"", 11, "blank"),
+    ("\"/srv/db\"", "\"/srv//db\"", 11, "not a normalized path"),
+    ("\"/srv/db\"", "\"/\"", 11, "system directory"),
+    ("\"/srv/db\"", "\"/proc/x\"", 11, "system directory"),
+    ("\"/srv/db\"", "\"/srv/my db\"", 11, "whitespace"),
     ("mount = \"/srv/db\"\n", "\n", 8, "needs 'mount'"),
     (
         "device = \"/dev/disk/by-id/wwn-0x5000\"\n",
@@ -374,10 +374,7 @@ fn what_runs_on_every_node_is_a_program_that_is_not_asked_at_the_address_of_one(
     assert_eq!(parse("testpkg1.toml", &crate::package::to_toml(&package)).unwrap(), package);
 
     let found = problems(&everywhere("check = { tcp = \"10.0.0.100:80\" }\n")).to_string();
-    assert!(
-        found.contains("10.0.0.100 is answered by the node that owns the package") && found.contains("127.0.0.1:80"),
-        "{found}"
-    );
+    assert!(found.contains("10.0.0.100 is the floating IP") && found.contains("127.0.0.1:80"), "{found}");
     let found = problems(&GOOD.replace("device = ", "on = \"every-node\"\ndevice = ")).to_string();
     assert!(found.contains("on one node at a time"), "{found}");
     let found = problems(&everywhere("").replace("every-node", "all")).to_string();

@@ -34,7 +34,7 @@ impl DiskTime {
                 let (sender, receiver) = oneshot::channel();
                 let run = move || drop(sender.send(work()));
                 std::thread::Builder::new().name("pkgctl-snapshot".into()).spawn(run)?;
-                receiver.await.unwrap_or_else(|_| Err(io::Error::other("the snapshot's thread ended")))
+                receiver.await.unwrap_or_else(|_| Err(io::Error::other("the snapshot thread exited")))
             }
         }
     }

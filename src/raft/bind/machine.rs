@@ -107,7 +107,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<Types<Rt>> for Machine<Rt> {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotFile) -> io::Result<()> {
         let (claimed, found) = (meta.last_log_id.map(mark), data.head.last);
         if claimed != found {
-            return Err(io::Error::other(format!("a snapshot said to reach {claimed:?} reaches {found:?}")));
+            return Err(io::Error::other(format!("the snapshot should end at {claimed:?} but ends at {found:?}")));
         }
         let snapshots = self.snapshots.clone();
         let place = move || {

@@ -126,7 +126,7 @@ impl<Rt: AsyncRuntime, P: Peers> Remote<Rt, P> {
                 }
                 Ok(SnapshotTaken::Next(next)) if next > at => at = next,
                 Ok(SnapshotTaken::Next(_)) if setbacks == SETBACKS_MAX => {
-                    return Err(unreachable(format!("node {} does not keep the parts of a snapshot", self.to)));
+                    return Err(unreachable(format!("node {} repeatedly discarded snapshot chunks", self.to)));
                 }
                 Ok(SnapshotTaken::Next(next)) => {
                     setbacks += 1;

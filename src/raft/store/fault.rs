@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 /// trying again would report success for bytes that are gone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the store in {} failed while {doing}: {why}. What was acknowledged is safe; this node writes, votes and leads \
-     no more and stops its packages in order. {}", .dir.display(), self.remedy()
+    "the store in {} failed while {doing}: {why}. Acknowledged writes are safe; this node no longer writes, votes or \
+     leads, and stops its packages gracefully. {}", .dir.display(), self.remedy()
 )]
 pub struct StoreFailure {
     /// The store's directory.
@@ -28,8 +28,9 @@ impl StoreFailure {
         if self.full {
             "Free space on that filesystem, then restart pkgctl-agent on this node"
         } else {
-            "Check the disk (dmesg). If it is sound, restart pkgctl-agent on this node; if not, replace it, \
-             `pkgctl cluster remove` this node on another member, and `pkgctl cluster join` it again as a new node"
+            "Check the disk (dmesg). If it is healthy, restart pkgctl-agent on this node. Otherwise replace it, run \
+             `pkgctl cluster remove` for this node on another member, and rejoin as a new node with `pkgctl cluster \
+             join`"
         }
     }
 }
@@ -93,6 +94,10 @@ impl From<StoreFailure> for io::Error {
         io::Error::other(fault)
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use StoreFailure as Fault;
 
 #[cfg(test)]
 mod tests {

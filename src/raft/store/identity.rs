@@ -71,7 +71,10 @@ impl Identity {
         let damaged = |what: String| OpenError::Damaged { dir: dir.into(), what: format!("{IDENTITY_FILE}: {what}") };
         let file: NodeFile = serde_json::from_str(&text).map_err(|e| damaged(e.to_string()))?;
         if file.version != VERSION {
-            return Err(damaged(format!("version {}, this program reads {VERSION}", file.version)));
+            return Err(damaged(format!(
+                "the file has version {}, but this release reads version {VERSION}",
+                file.version
+            )));
         }
         if file.engine != T::NAME {
             return Err(OpenError::Engine { dir: dir.into(), made_by: file.engine, this: T::NAME });
@@ -123,7 +126,7 @@ pub fn create_with<T: Table>(
     disk: Arc<dyn Disk>,
     begin: Option<(Snapshot, Vote)>,
 ) -> Result<(), OpenError> {
-    make_directory(dir).map_err(|e| OpenError::io(dir, "making it", &e))?;
+    make_directory(dir).map_err(|e| OpenError::io(dir, "creating it", &e))?;
     let _lock = StoreLock::take(dir)?;
     if Identity::read::<T>(dir)?.is_some() {
         return Err(OpenError::Exists { path: dir.join(IDENTITY_FILE) });
@@ -152,7 +155,7 @@ pub fn create_with<T: Table>(
         std::fs::rename(&building, &place)?;
         sync_directory(&*disk, dir)
     };
-    build().map_err(|e| OpenError::io(&place, "making the store", &e))?;
+    build().map_err(|e| OpenError::io(&place, "creating the store", &e))?;
     write_identity::<T>(dir, identity, &*disk).map_err(|e| OpenError::io(dir, "writing node.json", &e))
 }
 

@@ -95,6 +95,10 @@ pub fn put(record: &LogRecord) -> (Vec<Write>, u16) {
     (writes, count)
 }
 
+#[doc(hidden)]
+#[deprecated]
+pub use KeyMeaning as Place;
+
 #[cfg(test)]
 mod tests {
     use super::*;

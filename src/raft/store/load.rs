@@ -19,16 +19,16 @@ use super::writer::{Purged, Writer};
 use crate::engine::codec;
 use crate::raft::record::{LogMark, LogRecord, Vote};
 
-const REJOIN: &str = "The other members still hold everything this node acknowledged. Do not start it empty under its \
-    old id: stop pkgctl here (agent and keeper), move the state directory away, run `pkgctl cluster remove` for this \
-    node on another member, start pkgctl here and `pkgctl cluster join` with a token of that member: it comes back as a \
-    new node. If it was the only member, restore the directory from a backup";
+const REJOIN: &str = "The other members still hold everything this node acknowledged. Do not start it empty under its old id. To \
+     rejoin as a new node, stop the agent and keeper here, move the state directory away, run `pkgctl cluster \
+     remove` for this node on another member, then start pkgctl here and run `pkgctl cluster join` with a token from \
+     that member. If this was the only member, restore the directory from a backup";
 
 /// Why a store is not opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The system refused.
-    #[error("{}: {doing} failed: {why}. Nothing was changed; put that right and start the agent again", .path.display())]
+    #[error("{}: {doing} failed: {why}. Nothing was changed; fix the problem and start the agent again", .path.display())]
     Io {
         /// Which file or directory.
         path: PathBuf,
@@ -38,14 +38,14 @@ pub enum OpenError {
         why: String,
     },
     /// Another process has it.
-    #[error("{} is locked: another pkgctl agent runs on this state directory; stop that one first", .path.display())]
+    #[error("{} is locked: another pkgctl agent is using this state directory; stop it first", .path.display())]
     Locked {
         /// The lock file.
         path: PathBuf,
     },
     /// This node is not in a cluster.
     #[error(
-        "{} holds no node: there is no {IDENTITY_FILE} in it. Run `pkgctl cluster init` for a new cluster or \
+        "{} contains no node state: {IDENTITY_FILE} is missing. Run `pkgctl cluster init` for a new cluster or \
          `pkgctl cluster join` for an existing one", .dir.display()
     )]
     NoNode {
@@ -53,13 +53,13 @@ pub enum OpenError {
         dir: PathBuf,
     },
     /// There is a node here already.
-    #[error("{} exists: this directory belongs to a node already; move it away to make another", .path.display())]
+    #[error("{} exists: this directory already belongs to a node; move it away to create a new node", .path.display())]
     Exists {
         /// What is in the way.
         path: PathBuf,
     },
     /// `node.json` is there and the store is not.
-    #[error("{}: {IDENTITY_FILE} names a node but its store is not there: {what}. {REJOIN}", .dir.display())]
+    #[error("{}: {IDENTITY_FILE} exists but the node's store is missing: {what}. {REJOIN}", .dir.display())]
     Lost {
         /// The state directory.
         dir: PathBuf,
@@ -76,8 +76,8 @@ pub enum OpenError {
     },
     /// Another build made it.
     #[error(
-        "the store in {} was made with {made_by} and this program was built with {this}. Nothing was changed; install \
-         the build that made it", .dir.display()
+        "the store in {} was created with {made_by}, but this program was built with {this}. Nothing was changed; \
+         install the build that created it", .dir.display()
     )]
     Engine {
         /// The state directory.
@@ -203,12 +203,12 @@ impl Gathered {
         if let Some(key) = self.unknown {
             return Err(format!("it holds an unknown key {key:?}"));
         }
-        let about: Option<Identity> = unseal("the store's description", self.about.as_deref())?;
+        let about: Option<Identity> = unseal("the store's metadata", self.about.as_deref())?;
         match about {
-            None => return Err("its log is empty: not even its own description is left".to_owned()),
+            None => return Err("its log is empty and its metadata is missing".to_owned()),
             Some(about) if about != identity => {
                 return Err(format!(
-                    "it was made for node {} of cluster {}, and {IDENTITY_FILE} names node {} of cluster {}",
+                    "it was created for node {} of cluster {}, but {IDENTITY_FILE} names node {} of cluster {}",
                     about.node, about.cluster, identity.node, identity.cluster
                 ));
             }
@@ -248,12 +248,12 @@ fn decode_entries(purged: Option<LogMark>, kept: BTreeMap<u64, Vec<(u16, Vec<u8>
         }
         let count = parts.len();
         if parts.iter().map(|(part, _)| usize::from(*part)).ne(0..count) {
-            return Err(format!("entry {index} lacks a part"));
+            return Err(format!("entry {index} is incomplete"));
         }
         let bytes: Vec<u8> = parts.into_iter().flat_map(|(_, bytes)| bytes).collect();
         let record: LogRecord = codec::open(&bytes).map_err(|e| format!("entry {index}: {e}"))?;
         if record.mark.index != index || before.is_some_and(|mark| record.mark.term < mark.term) {
-            return Err(format!("entry {index} says that it is {}", record.mark));
+            return Err(format!("entry {index} is labelled as entry {}", record.mark));
         }
         before = Some(record.mark);
         let parts = u16::try_from(count).map_err(|_| format!("entry {index} has too many parts"))?;
@@ -273,18 +273,18 @@ fn consistent(
 ) -> Result<(), String> {
     let (voted, written) = (vote.map_or(0, |vote| vote.term), last.map_or(0, |mark| mark.term));
     if voted < written {
-        return Err(format!("its vote is of term {voted}, but its log was written up to term {written}"));
+        return Err(format!("its vote is for term {voted}, but its log was written up to term {written}"));
     }
     if let Some(purged) = purged
         && covered.is_none_or(|covered| covered.index < purged.index)
     {
-        return Err(format!("its log begins after entry {purged}, and no snapshot reaches that far"));
+        return Err(format!("its log begins after entry {purged}, and no snapshot covers the earlier entries"));
     }
     let reach = last.max(covered).map(|mark| mark.index).max(covered.map(|mark| mark.index));
     if let Some(committed) = committed
         && reach < Some(committed.index)
     {
-        return Err(format!("entry {committed} was committed here and is gone"));
+        return Err(format!("committed entry {committed} is missing"));
     }
     Ok(())
 }
@@ -303,7 +303,7 @@ fn witnessed(
             rank(vote) >= rank(seen) && (vote.term > seen.term || vote.node == seen.node || vote.committed)
         });
         if !kept {
-            return Err(format!("it gave a vote ({seen}) and has forgotten it"));
+            return Err(format!("a vote that this node cast ({seen}) is missing"));
         }
     }
     let Some(seen) = tail.last else { return Ok(()) };
@@ -316,7 +316,7 @@ fn witnessed(
     }
     let there = entries.iter().rev().find(|held| held.record.mark.index == seen.index);
     if there.is_some_and(|held| held.record.mark != seen) {
-        return Err(format!("it held entry {seen} and holds another in its place"));
+        return Err(format!("entry {seen} has been replaced by a different entry"));
     }
     Ok(())
 }

@@ -145,7 +145,7 @@ impl LogStore {
         let mut upto_bytes = memory.bytes_before(memory.entries.len());
         for (expected, record) in (first..).zip(records) {
             if record.mark.index != expected {
-                return Err(io::Error::other(format!("entry {} came where {expected} was due", record.mark)));
+                return Err(io::Error::other(format!("received entry {} but expected {expected}", record.mark)));
             }
             let (parts, count) = key::put(&record);
             if bytes > GROUP_BYTES {

@@ -96,7 +96,7 @@ fn guarded<T>(run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     caught.unwrap_or_else(|panic| {
         let said = panic.downcast_ref::<String>().map(String::as_str);
         let said = said.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        Err(io::Error::new(io::ErrorKind::InvalidData, format!("the storage engine gave up: {said}")))
+        Err(io::Error::new(io::ErrorKind::InvalidData, format!("the storage engine panicked: {said}")))
     })
 }
 

@@ -62,7 +62,7 @@ impl Table for RedbTable {
             // Opening looks at checksums only after a crash; ours would not see a damaged allocator.
             let whole = table.db.as_mut().map(Database::check_integrity).transpose().map_err(from_redb)?;
             if whole == Some(false) {
-                let mended = format!("{} was damaged and redb had to mend it", path.display());
+                let mended = format!("{} was damaged and redb had to repair it", path.display());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, mended));
             }
             Ok(table)
@@ -105,7 +105,7 @@ impl Drop for RedbTable {
     fn drop(&mut self) {
         let db = self.db.take();
         if let Err(e) = close_guarded(db) {
-            tracing::warn!("closing the log: {e}");
+            tracing::warn!("cannot close the log: {e}");
         }
     }
 }

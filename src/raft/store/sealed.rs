@@ -161,6 +161,6 @@ mod tests {
         file.write_all_at(&[VERSION + 1], 0).unwrap();
         assert!(refusal(&file).contains("newer pkgctl"), "{}", refusal(&file));
         file.set_len(3).unwrap();
-        assert!(refusal(&file).contains("cut off"), "{}", refusal(&file));
+        assert!(refusal(&file).contains("truncated"), "{}", refusal(&file));
     }
 }

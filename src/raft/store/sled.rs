@@ -152,7 +152,7 @@ impl Drop for SledTable {
         let db = self.db.take();
         match (close_guarded(db), self.data.try_clone()) {
             (Ok(()), Ok(data)) => drop(nix::fcntl::Flock::lock(data, nix::fcntl::FlockArg::LockExclusive)),
-            (Err(e), _) | (_, Err(e)) => tracing::warn!("closing the log: {e}"),
+            (Err(e), _) | (_, Err(e)) => tracing::warn!("cannot close the log: {e}"),
         }
     }
 }

@@ -120,7 +120,7 @@ impl Incoming {
         self.health.check()?;
         let admitted = self.disk.admit(Part::Snapshot, bytes.len());
         let written = admitted.and_then(|()| self.file.write_all_at(bytes, self.at));
-        written.map_err(|e| self.health.fail("writing a snapshot of the leader's", &e))?;
+        written.map_err(|e| self.health.fail("writing a snapshot from the leader", &e))?;
         self.at += bytes.len() as u64;
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Incoming {
     /// `InvalidData` when it is no whole snapshot of a known version; else what the disk says, and the store has failed.
     pub fn finish(self) -> io::Result<SnapshotFile> {
         self.health.check()?;
-        let doing = "storing a snapshot of the leader's";
+        let doing = "storing a snapshot from the leader";
         self.disk.sync(Part::Snapshot, &self.file).map_err(|e| self.health.fail(doing, &e))?;
         let Snapshot { head, state } = sealed::read(&self.file)?;
         let (file, waits) = (Arc::new(self.file), Some(Arc::new(self.waits)));
@@ -172,7 +172,7 @@ impl SnapshotFiles {
             _ => e,
         })?;
         if name(&snapshot.head) != newest {
-            return Err(damaged("its name is not that of its contents".to_owned()));
+            return Err(damaged("its file name does not match its contents".to_owned()));
         }
         files.placed(&snapshot.head, file.metadata()?.len(), Arc::new(file));
         Ok((files, Some(snapshot)))
@@ -214,7 +214,7 @@ impl SnapshotFiles {
         let mut options = File::options();
         let made = options.read(true).write(true).create_new(true).mode(FILE_MODE).open(&path);
         let made = made.and_then(|file| file.metadata().map(|found| (file, found.ino())));
-        let (file, inode) = made.map_err(|e| self.health.fail("making room for a snapshot", &e))?;
+        let (file, inode) = made.map_err(|e| self.health.fail("creating a snapshot file", &e))?;
         let waits = Waiting { path, inode };
         Ok(Incoming { at: 0, file, waits, disk: self.disk.clone(), health: self.health.clone() })
     }
@@ -244,7 +244,7 @@ impl SnapshotFiles {
             self.placed(&arrived.head, arrived.bytes, Arc::new(File::open(&path)?));
             Ok(())
         };
-        place().map_err(|e: io::Error| self.health.fail("storing a snapshot of the leader's", &e).into())
+        place().map_err(|e: io::Error| self.health.fail("storing a snapshot from the leader", &e).into())
     }
 
     /// Remembers the newest.

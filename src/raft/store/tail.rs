@@ -67,7 +67,7 @@ impl TailFile {
         let slots = bytes.chunks(SLOT_BYTES).filter_map(read_slot);
         let newest = whole.ok().and_then(|()| slots.max_by_key(|slot| slot.turn));
         let Some(Slot { turn, tail }) = newest else {
-            let damaged = format!("neither half of {} is whole", path.display());
+            let damaged = format!("both copies of the record in {} are corrupt", path.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, damaged));
         };
         Ok((Self { file, turn, disk }, tail))

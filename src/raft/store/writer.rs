@@ -133,7 +133,7 @@ impl WriterQueue {
 
     fn send(&self, message: Message) -> io::Result<()> {
         if self.messages.len() >= QUEUE_MAX {
-            let waiting = format!("{QUEUE_MAX} writes are waiting: the disk has stopped");
+            let waiting = format!("{QUEUE_MAX} writes are waiting: the disk is unresponsive");
             return Err(self.health.fail("queueing a write", &io::Error::other(waiting)).into());
         }
         self.messages.try_send(message).map_err(|_| closed())

@@ -53,8 +53,8 @@ pub struct Meaning {
 /// A token that no key has room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "token {token} does not fit into a reservation key (at most {TOKEN_MAX}); no LUN can be taken. Make a new cluster \
-     and move the packages there"
+    "fencing token {token} does not fit into a reservation key (at most {TOKEN_MAX}), so no LUN can be reserved; \
+     create a new cluster and move the packages to it"
 )]
 pub struct TokenTooLarge {
     /// The token.
@@ -110,6 +110,10 @@ impl fmt::Display for ReservationKey {
     }
 }
 
+#[doc(hidden)]
+#[deprecated]
+pub use ReservationKey as Key;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -133,7 +137,7 @@ mod tests {
             assert_eq!(key.meaning().map(|m| m.token), Some(Token(token)));
         }
         let why = ReservationKey::of(CLUSTER, NodeId(1), Token(TOKEN_MAX.0 + 1)).unwrap_err().to_string();
-        assert!(why.contains("549755813888") && why.contains("no LUN can be taken"), "{why}");
+        assert!(why.contains("549755813888") && why.contains("no LUN can be reserved"), "{why}");
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl GiveUp {
                     (true, false) if keys.iter().any(|other| *other != key) => Stage::Over,
                     (true, false) => Stage::Rejoin,
                     (true, true) => {
-                        let why = "this node's key is still registered, over a path that does not answer".to_owned();
+                        let why = "this node's key is still registered on an unresponsive path".to_owned();
                         return Err(PrFault::Failed { what: "unregister", why });
                     }
                 }

@@ -188,3 +188,7 @@ pub trait Gated: Reservations {
     /// It is not.
     fn admit(&mut self, path: usize) -> Result<(), PrFault>;
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use self::{ReservationKey as Key, StepOutcome as Step};

@@ -31,7 +31,8 @@ pub struct Policy {
 pub enum TakeError {
     /// A newer ownership has it, or two claim the same: this one is not to act any more.
     #[error(
-        "it is registered under {key}, token {token}, of an ownership that is not older than this one, and is left to it"
+        "the LUN is registered with key {key} by an owner with an equal or newer fencing token ({token}), so it was \
+         not taken over"
     )]
     Newer {
         /// The key seen.
@@ -41,9 +42,9 @@ pub enum TakeError {
     },
     /// Somebody else uses it.
     #[error(
-        "it is registered under {} of no ownership of this cluster: another cluster or program uses it, and it was left \
-         alone. See who that is (sg_persist --in --read-full-status DEVICE); if nobody needs it, write \
-         preempt_foreign = true into the lun resource",
+        "the LUN has registrations from another cluster or program ({}), so it was not taken over. Identify their \
+         owner (sg_persist --in --read-full-status DEVICE); if they are no longer needed, set preempt_foreign = true \
+         in the lun resource",
         named(keys)
     )]
     Foreign {
@@ -51,7 +52,7 @@ pub enum TakeError {
         keys: Vec<ReservationKey>,
     },
     /// It changes faster than it can be taken.
-    #[error("its registrations changed {ROUNDS_MAX} times while it was being taken; it was given up again")]
+    #[error("the LUN's registrations changed {ROUNDS_MAX} times during the takeover, so the attempt was abandoned")]
     Restless,
     /// The device refused a step.
     #[error("{fault}")]
@@ -272,3 +273,7 @@ pub fn take(lun: &mut impl Reservations, key: ReservationKey, policy: Policy) ->
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated]
+pub use super::{GiveUp, StepOutcome as Step, give_up};

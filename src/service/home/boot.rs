@@ -48,7 +48,7 @@ pub fn start(args: &Args) -> ExitCode {
         };
         if !home.has_state() {
             return Err(Failed::usage(format!(
-                "no node lives in {} yet, so there is none to start: `first-boot` makes it",
+                "{} does not contain a node yet: create one with `first-boot`",
                 home.dir.display()
             )));
         }
@@ -64,11 +64,11 @@ pub fn stop(args: &Args) -> ExitCode {
             Ruled::Here(home) => home,
         };
         if let Some(pid) = who(&home)? {
-            say(&format!("packages move away first, then this node (process {pid}) ends"));
+            say(&format!("moving packages to other nodes, then stopping this node (process {pid})"));
         }
         match end(&home, STOP_WITHIN).await? {
-            true => say("stopped; `start` brings this node back as it is"),
-            false => say("no node runs in this directory: nothing was stopped"),
+            true => say("stopped; use `start` to start this node again"),
+            false => say("no node is running in this directory: nothing was stopped"),
         }
         Ok(())
     })
@@ -100,14 +100,14 @@ fn has_units() -> bool {
 }
 
 fn systemctl(verb: &str) -> Result<(), Failed> {
-    let bad = |why: String| Failed::outcome(format!("`systemctl {verb}` of pkgctl's units: {why}"));
+    let bad = |why: String| Failed::outcome(format!("`systemctl {verb}` failed for the pkgctl units: {why}"));
     let ended = Command::new("systemctl").arg(verb).args(UNITS).status().map_err(|e| bad(e.to_string()))?;
     if ended.success() { Ok(()) } else { Err(bad(ended.to_string())) }
 }
 
 async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
     let node_list = node_list::read(dir)?;
-    let host = nix::unistd::gethostname().map_err(|e| Failed::outcome(format!("cannot read the host's name: {e}")))?;
+    let host = nix::unistd::gethostname().map_err(|e| Failed::outcome(format!("cannot read the host name: {e}")))?;
     let (name, listen) = node_list::own(&node_list.nodes, &host.to_string_lossy())?;
     let ruled = match here(args)? {
         Ruled::Here(_) if args.root.is_none() => Ruled::Here(Home::open(dir)?),
@@ -119,7 +119,7 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
     };
     is_this_nodes(&home, name)?;
     if home.has_state() {
-        say(&format!("{name} has booted before: nothing is made or joined again"));
+        say(&format!("{name} has booted before: skipping cluster creation and join"));
         return match ruled {
             Ruled::Systemd => systemctl("start"),
             Ruled::Here(home) => resume(&home).await,
@@ -136,7 +136,7 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
     let founder = node_list.founder();
     let founds = founder == name;
     say(&match founds {
-        true => format!("{name} is the first of the nodes in conf/cluster_nodes by name, and makes the cluster"),
+        true => format!("{name} creates the cluster because its name sorts first in conf/cluster_nodes"),
         false => format!("{name} joins the cluster of {founder}"),
     });
     let (bootstrap, unless) = if founds { (Bootstrap::Init, others) } else { (Bootstrap::Join(others), Vec::new()) };
@@ -146,11 +146,11 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
             systemctl("start")?;
             timeout(BOOT_WITHIN, enter(&home, &entering)).await.unwrap_or_else(|_| {
                 let when = match founds {
-                    true => "what was said above is mended".to_owned(),
+                    true => "the problem above is fixed".to_owned(),
                     false => format!("{founder} has booted"),
                 };
                 Err(Failed::waiting(format!(
-                    "{name} is in no cluster after {BOOT_WITHIN:?}: type first-boot here again once {when}"
+                    "{name} is still not in a cluster after {BOOT_WITHIN:?}: run first-boot here again once {when}"
                 )))
             })?;
             until_it_votes(&of(&home, VerbArgs::Status(StatusArgs { package: None }))).await?;
@@ -158,7 +158,10 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
         Ruled::Here(home) => {
             let child = match who(&home)? {
                 Some(pid) => {
-                    say(&format!("process {pid} is at it already; {} says how far", home.log().display()));
+                    say(&format!(
+                        "process {pid} is already booting this node; see {} for progress",
+                        home.log().display()
+                    ));
                     None
                 }
                 None => Some(detach(&home, &words(&entering))?),
@@ -190,8 +193,8 @@ fn words(entering: &Entering) -> Vec<String> {
 fn is_this_nodes(home: &Home, name: &NodeName) -> Result<(), Failed> {
     match home.config()?.and_then(|config| config.name) {
         Some(other) if other != *name => Err(Failed::rejected(format!(
-            "{} holds the life of node {other}, and this is {name}; nothing was started. Was the directory copied after {other} \
-             had booted? Then take the copy's etc/pkgctl/agent.toml and var/ away, and boot again",
+            "{} contains the state of node {other}, but this is {name}; nothing was started. If the directory was \
+             copied after {other} had booted, remove etc/pkgctl/agent.toml and var/ from the copy and boot again",
             home.dir.display()
         ))),
         Some(_) | None => Ok(()),
@@ -208,8 +211,8 @@ fn secret(home: &Home, dir: &Path, nodes: usize) -> Result<(), Failed> {
         Some(secret) => Ok(secret.keep(&home.places.secret_file())?),
         None if nodes == 1 => home.secret_or_new().map(drop),
         None => Err(Failed::by_hand(format!(
-            "there is no {}, by which the nodes know each other; nothing was started. Before the directory is copied to the \
-             other nodes, type in it:\n  ./lite-raft secret\nor, called pkgctl:\n  pkgctl --root . cluster secret",
+            "the shared secret {} is missing; nothing was started. Before copying the directory to the other nodes, \
+             run this in it:\n  ./lite-raft secret\nor, with pkgctl:\n  pkgctl --root . cluster secret",
             copied.display()
         ))),
     }
@@ -218,14 +221,14 @@ fn secret(home: &Home, dir: &Path, nodes: usize) -> Result<(), Failed> {
 /// Starts the process of a node that has booted, unless it runs.
 async fn resume(home: &Home) -> Result<(), Failed> {
     if let Some(pid) = who(home)? {
-        say(&format!("it runs already, as process {pid}"));
+        say(&format!("the node is already running as process {pid}"));
         return Ok(());
     }
     let started = detach(home, &[])?;
     let there = beside(Some(started), answers(home));
     timeout(BOOT_WITHIN, there).await.unwrap_or_else(|_| {
         Err(Failed::waiting(format!(
-            "the agent has not answered within {BOOT_WITHIN:?}; it goes on without this command"
+            "the agent has not answered within {BOOT_WITHIN:?}; startup continues in the background"
         )))
     })?;
     say("started");
@@ -282,5 +285,5 @@ fn alive(child: &mut Child, log: &Path) -> Result<(), Failed> {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     let last = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
-    Err(Failed::outcome(format!("the node's process ended ({status}); {} ends with:\n{last}", log.display())))
+    Err(Failed::outcome(format!("the node's process exited ({status}); last lines of {}:\n{last}", log.display())))
 }

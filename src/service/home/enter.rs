@@ -45,7 +45,7 @@ pub(super) async fn enter(home: &Home, entering: &Entering) -> Result<(), Failed
     match &entering.bootstrap {
         Bootstrap::Settled => Ok(()),
         Bootstrap::Wait => {
-            super::serve::say("in no cluster: waiting to be added from a member (pkgctl raft add NAME ADDRESS)");
+            super::serve::say("not in a cluster: waiting to be added from a member (pkgctl raft add NAME ADDRESS)");
             Ok(())
         }
         Bootstrap::Init => {
@@ -109,12 +109,12 @@ async fn before_founding(home: &Home, entering: &Entering) -> Before {
         match round {
             Round::Nobody => sure += 1,
             Round::Known(other, token) => {
-                super::serve::say(&format!("{other} is in a cluster already: joining that"));
+                super::serve::say(&format!("{other} is already in a cluster: joining it"));
                 return Before::Known(Kept([(other, token)].into()));
             }
             Round::Unclear(why) => {
                 sure = 0;
-                let what = "no cluster is made while another one may be there";
+                let what = "not creating a cluster because one may already exist";
                 told.once(what, &why, || Some(advice(home, entering)));
             }
         }
@@ -143,8 +143,8 @@ fn advice(home: &Home, entering: &Entering) -> String {
     };
     let profile = clap::ValueEnum::to_possible_value(&entering.profile);
     format!(
-        "{} are asked again until each has answered. If one that does not is switched off and is in no cluster, or never \
-         comes back, make the cluster by hand, here: pkgctl{root} cluster init --profile {}",
+        "retrying {} until each has answered. If an unresponsive node is powered off and not in a cluster, or is \
+         permanently gone, create the cluster manually on this node: pkgctl{root} cluster init --profile {}",
         entering.unless.join(", "),
         profile.as_ref().map_or("default", |word| word.get_name())
     )
@@ -166,7 +166,7 @@ async fn join_any(home: &Home, others: &[String], entering: &Entering, mut kept:
         if !patient {
             return Err(failed);
         }
-        told.once("not joined yet, and trying on", &failed, || None);
+        told.once("not joined yet, retrying", &failed, || None);
         sleep(ASK_EVERY).await;
     }
 }
@@ -203,7 +203,7 @@ impl Kept {
                 Err(failed) => missed = missed.or(Some(failed)),
             }
         }
-        Err(missed.unwrap_or_else(|| Failed::usage("nobody is named to join".to_owned())))
+        Err(missed.unwrap_or_else(|| Failed::usage("no member to join was specified".to_owned())))
     }
 }
 
@@ -241,7 +241,7 @@ pub(super) fn of(home: &Home, verb: VerbArgs) -> Args {
 }
 
 async fn wait_for_agent(home: &Home) -> Result<(), Failed> {
-    let late = |_| Failed::outcome(format!("the agent has not answered within {STARTS_WITHIN:?}; its log says why"));
+    let late = |_| Failed::outcome(format!("the agent has not answered within {STARTS_WITHIN:?}; see its log"));
     timeout(STARTS_WITHIN, answers(home)).await.map_err(late)?
 }
 

@@ -136,7 +136,8 @@ fn users_secret() -> Option<PathBuf> {
 impl Node {
     /// The file that makes the node this.
     fn file(&self) -> String {
-        let mut text = "# What this directory's node is; conf/agent.toml of pkgctl explains every key.\n".to_owned();
+        let mut text =
+            "# Configuration of the node in this directory. pkgctl's conf/agent.toml explains every key.\n".to_owned();
         // Writing to a string does not fail.
         let _ = writeln!(text, "name = \"{}\"\nlisten = \"{}\"", self.name, self.listen);
         let _ = self.http.iter().try_for_each(|http| writeln!(text, "http_listen = \"{http}\""));

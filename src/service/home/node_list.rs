@@ -39,7 +39,7 @@ pub(super) fn read(dir: &Path) -> Result<NodeList, Failed> {
     let text = |name: &str| bounded::read_text(&conf.join(name), FILE_LIMIT);
     let list = text("cluster_nodes").map_err(|e| {
         Failed::usage(format!(
-            "cannot read {}: {e}. It holds the names of the cluster's nodes with blanks between them; nothing was done",
+            "cannot read {}: {e}. The file must list the cluster's node names, separated by spaces; nothing was done",
             conf.join("cluster_nodes").display()
         ))
     })?;
@@ -51,20 +51,20 @@ fn parse(list: &str, election: Option<&str>, snapshots: Option<&str>) -> Result<
     let (mut nodes, mut problems, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for word in list.lines().map(|line| line.split('#').next().unwrap_or("")).flat_map(str::split_whitespace) {
         match NodeName::new(word) {
-            Ok(_) if !seen.insert(word) => problems.push(format!("conf/cluster_nodes: {word} is there twice")),
+            Ok(_) if !seen.insert(word) => problems.push(format!("conf/cluster_nodes: {word} is listed twice")),
             Ok(name) => nodes.push(name),
             Err(e) => problems.push(format!("conf/cluster_nodes: {e}")),
         }
     }
     if nodes.is_empty() && problems.is_empty() {
-        problems.push("conf/cluster_nodes names no node".to_owned());
+        problems.push("conf/cluster_nodes lists no nodes".to_owned());
     }
     let mut number = |name: &str, text: Option<&str>, range: std::ops::RangeInclusive<u32>| {
         let given = text.map(str::trim).filter(|text| !text.is_empty())?;
         let read = given.parse::<u32>().ok().filter(|number| range.contains(number));
         if read.is_none() {
             let (least, most) = (range.start(), range.end());
-            problems.push(format!("conf/{name}: '{}' is no number from {least} to {most}", given.escape_debug()));
+            problems.push(format!("conf/{name}: '{}' is not a number from {least} to {most}", given.escape_debug()));
         }
         read
     };
@@ -87,8 +87,8 @@ fn timing(election: Option<u32>) -> (ProfileArg, Vec<String>) {
     }
     let text = format!("election_timeout {seconds}: profile default, elections after 150 to 300 ms, leases of 1.5 s");
     let advice = format!(
-        "under {ELECTION_PRODUCTION_S} s lite-raft's author would not go in production: nodes that stall for longer than a \
-         second are better off with {ELECTION_PRODUCTION_S} (profile wan)"
+        "lite-raft's author recommends at least {ELECTION_PRODUCTION_S} s in production: use {ELECTION_PRODUCTION_S} \
+         (profile wan) if nodes can stall for more than a second"
     );
     (ProfileArg::Default, vec![text, advice])
 }
@@ -104,21 +104,20 @@ pub(super) fn own<'a>(nodes: &'a [NodeName], host: &str) -> Result<(&'a NodeName
             .ok_or_else(|| {
                 let all: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
                 Failed::usage(format!(
-                    "this machine, {host}, is none of the nodes in conf/cluster_nodes ({}); nothing was done",
+                    "this machine, {host}, is not listed in conf/cluster_nodes ({}); nothing was done",
                     all.join(" ")
                 ))
             })?,
     };
     let found = addresses(name).map_err(|e| {
-        Failed::usage(format!(
-            "the address of {name} is not known here ({e}): name it in DNS or /etc/hosts; nothing was done"
-        ))
+        Failed::usage(format!("cannot resolve {name} ({e}): add it to DNS or /etc/hosts; nothing was done"))
     })?;
     let only_here = |e: OnlyHere| Failed::usage(format!("{e}; nothing was done"));
     let found = reachable(name.as_str(), found).map_err(only_here)?;
     let Some(address) = found.iter().copied().find(|address| is_own(address.ip())) else {
         let all: Vec<String> = found.iter().map(|address| address.ip().to_string()).collect();
-        let text = format!("{name} is {} here, which is no address of this machine; nothing was done", all.join(", "));
+        let text =
+            format!("{name} resolves to {}, which is not an address of this machine; nothing was done", all.join(", "));
         return Err(Failed::usage(text));
     };
     if address.ip().is_loopback() && nodes.len() > 1 {
@@ -140,7 +139,7 @@ fn reaches_here(address: SocketAddr) -> bool {
 fn addresses(node: &NodeName) -> std::io::Result<Vec<SocketAddr>> {
     let mut all: Vec<SocketAddr> = (node.as_str(), PORT_DEFAULT).to_socket_addrs()?.collect();
     all.sort_by_key(SocketAddr::is_ipv6);
-    if all.is_empty() { Err(std::io::Error::other("it has none")) } else { Ok(all) }
+    if all.is_empty() { Err(std::io::Error::other("no addresses found")) } else { Ok(all) }
 }
 
 #[cfg(test)]
@@ -169,7 +168,7 @@ mod tests {
     fn every_problem_of_conf_is_told_at_once() {
         let problems = parse("n1 n1 a/b", Some("soon"), Some("5")).unwrap_err();
         assert_eq!(problems.len(), 4, "{problems:?}");
-        assert!(parse("# nobody\n", None, None).unwrap_err()[0].contains("names no node"));
+        assert!(parse("# nobody\n", None, None).unwrap_err()[0].contains("lists no nodes"));
     }
 
     #[test]
@@ -177,8 +176,8 @@ mod tests {
         let nodes: Vec<NodeName> = ["localhost"].iter().map(|n| NodeName::new(*n).unwrap()).collect();
         assert_eq!(own(&nodes, "localhost").unwrap().1.port(), PORT_DEFAULT);
         let two: Vec<NodeName> = ["localhost", "other"].iter().map(|n| NodeName::new(*n).unwrap()).collect();
-        assert!(own(&two, "localhost").unwrap_err().message.contains("cannot reach it"));
-        assert!(own(&two, "third.invalid").unwrap_err().message.contains("none of the nodes"));
+        assert!(own(&two, "localhost").unwrap_err().message.contains("which other nodes cannot reach"));
+        assert!(own(&two, "third.invalid").unwrap_err().message.contains("is not listed in"));
         assert_eq!((short("n1.example.org"), short("10.0.0.1")), ("n1", "10.0.0.1"));
     }
 }

@@ -73,8 +73,8 @@ impl PortHolder {
     pub(super) fn bind(address: SocketAddr, path: PathBuf) -> Result<Self, Failed> {
         let (tcp, udp) = port::both(address, BACKLOG).map_err(|(protocol, why)| {
             Failed::rejected(format!(
-                "{protocol} {address} cannot be had: {why}. The clusters' members reach this witness there; `ss -lntup 'sport = \
-                 :{}'` shows who has it; nothing was started",
+                "cannot listen on {protocol} {address}: {why}. Cluster members reach this witness on that port; `ss \
+                 -lntup 'sport = :{}'` shows which process is using it; nothing was started",
                 address.port()
             ))
         })?;
@@ -101,9 +101,9 @@ impl PortHolder {
                             }
                         });
                     }
-                    Ok((_, from)) => self.refusals.add(from, "dropped, too many connections say nothing"),
+                    Ok((_, from)) => self.refusals.add(from, "dropped, too many idle connections"),
                     Err(e) => {
-                        tracing::warn!("cannot accept a connection: {e}; trying again");
+                        tracing::warn!("cannot accept a connection: {e}; retrying");
                         sleep(ACCEPT_PAUSE).await;
                     }
                 },
@@ -169,11 +169,11 @@ impl Nodes {
     /// A connection goes to whom it is for.
     async fn lead(&self, stream: TcpStream, from: SocketAddr) -> Result<(), String> {
         let asked = timeout(HELLO_TIME_MAX, asked(&stream)).await;
-        let asked = asked.map_err(|_| format!("it said nothing within {HELLO_TIME_MAX:?}"))?;
+        let asked = asked.map_err(|_| format!("the peer sent nothing within {HELLO_TIME_MAX:?}"))?;
         let end = self.known().for_whom(&asked.map_err(|e| e.to_string())?)?;
         let stream = stream.into_std().map_err(|e| e.to_string())?;
         let handed = end.get_ref().tell(&ToNode::Connection { from }, Some(stream.into()));
-        handed.map_err(|errno| format!("its node does not take it: {}", errno.desc()))
+        handed.map_err(|errno| format!("cannot pass it to that cluster's witness node: {}", errno.desc()))
     }
 
     /// A datagram goes to whom it is for, if somebody here is.
@@ -223,9 +223,9 @@ impl Known {
             Hello::Begun => None,
         };
         end.cloned().ok_or_else(|| match asked {
-            Hello::Wants(Some(name)) => format!("there is no witness here of the cluster that it names, {name}"),
-            Hello::Wants(None) => "it names none of the clusters here".to_owned(),
-            Hello::Other | Hello::Begun => "it does not speak TLS".to_owned(),
+            Hello::Wants(Some(name)) => format!("this machine is not a witness for the requested cluster, {name}"),
+            Hello::Wants(None) => "the peer did not name a cluster that this witness serves".to_owned(),
+            Hello::Other | Hello::Begun => "the peer does not speak TLS".to_owned(),
         })
     }
 

@@ -43,12 +43,12 @@ pub fn run(args: &Args, verb: &Serve) -> ExitCode {
 fn prepare(args: &Args, verb: &Serve) -> Result<(Home, Serving, Entering), Failed> {
     if verb.detached {
         // Nothing that happens to a terminal is this process's business.
-        setsid().map_err(|e| Failed::outcome(format!("cannot leave the terminal: {e}")))?;
+        setsid().map_err(|e| Failed::outcome(format!("cannot detach from the terminal: {e}")))?;
     }
     let dir = verb.dir.as_ref().or(args.root.as_ref());
     let home = Home::open(dir.map_or(std::path::Path::new("."), std::path::PathBuf::as_path))?;
     let serving = take(&home)?.map_err(|pid| {
-        Failed::rejected(format!("{} is served already, by process {pid}; nothing was started", home.dir.display()))
+        Failed::rejected(format!("{} is already in use by process {pid}; nothing was started", home.dir.display()))
     })?;
     // Nobody holds its port for it now, as `pkgctl witness` may have.
     let _ = std::fs::remove_file(home.places.shared_port());
@@ -80,9 +80,9 @@ pub(super) fn is_here(home: &Home, node: &Node) -> Result<(), Failed> {
         return Ok(());
     }
     Err(Failed::rejected(format!(
-        "node {} in {} is reached at {}, which is no address of this machine now; nothing was started. If its network comes \
-         later, start it then. Was the directory copied from another machine? A node must live once: take the copy's \
-         etc/pkgctl/agent.toml and var/ away",
+        "node {} in {} uses {}, which is not currently an address of this machine; nothing was started. If the \
+         network is not up yet, start the node later. If the directory was copied from another machine, remove \
+         etc/pkgctl/agent.toml and var/ from the copy: a node must never run twice",
         node.name,
         home.dir.display(),
         node.listen.ip()
@@ -108,9 +108,8 @@ fn share(home: &Home, bootstrap: &Bootstrap, verb: &Serve) -> Result<(), Failed>
             Some(_) => Ok(()),
             None if verb.patient => Ok(()),
             None => Err(Failed::by_hand(format!(
-                "there is no secret by which a member would let this node in, neither in {} nor in ~/.config/pkgctl/secret; \
-                 nothing was started. Copy it from the member's machine: from either place, or `pkgctl cluster secret` there \
-                 makes one",
+                "cannot join: there is no secret in {} or ~/.config/pkgctl/secret; nothing was started. Copy it from \
+                 either location on a member, or create one there with `pkgctl cluster secret`",
                 home.places.secret_file().display()
             ))),
         },
@@ -125,6 +124,6 @@ fn told(home: &Home, node: &Node, bootstrap: &Bootstrap, verb: &Serve) {
     let dir = home.dir.display();
     say(&format!("node {} in {dir}: cluster {} (tcp and udp), HTTP {http}", node.name, node.listen));
     if *bootstrap == Bootstrap::Settled && (verb.init || verb.wait || !verb.join.is_empty()) {
-        say("this directory's node is a member already: nothing is initialized or joined again");
+        say("this node is already a cluster member: skipping cluster creation and join");
     }
 }

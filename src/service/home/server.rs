@@ -69,7 +69,7 @@ pub(super) fn who(home: &Home) -> Result<Option<i32>, Failed> {
 pub(super) async fn end(home: &Home, within: Duration) -> Result<bool, Failed> {
     let Some(pid) = who(home)? else { return Ok(false) };
     let gone =
-        |why: String| Failed::outcome(format!("the process {pid} that serves this directory cannot be told: {why}"));
+        |why: String| Failed::outcome(format!("cannot signal process {pid}, which serves this directory: {why}"));
     let process = Process::open(Pid::from_raw(pid)).map_err(|e| gone(e.to_string()))?;
     // Still the one with the lock, and so not another process that was given its number.
     if who(home)? != Some(pid) {
@@ -82,7 +82,9 @@ pub(super) async fn end(home: &Home, within: Duration) -> Result<bool, Failed> {
         }
     };
     timeout(within, ended).await.map(|()| true).map_err(|_| {
-        Failed::waiting(format!("the process {pid} is still ending after {within:?}; it goes on without this command"))
+        Failed::waiting(format!(
+            "process {pid} is still stopping after {within:?}; shutdown continues in the background"
+        ))
     })
 }
 

@@ -77,11 +77,11 @@ fn known(home: &Home, config: &Config, verb: &Serve) -> Result<Node, Failed> {
     let file = file.display();
     let other = |what: &str, is: String, given: String| {
         Failed::usage(format!(
-            "this directory's node has {what} {is}, by {file}, and not {given}; nothing was started. Leave the option out, \
-             or take another directory for another node"
+            "this node has {what} {is} (set in {file}), not {given}; nothing was started. Omit the option, or use a \
+             different directory for a new node"
         ))
     };
-    let missing = |key: &str| Failed::usage(format!("{file} names no '{key}': write it there; nothing was started"));
+    let missing = |key: &str| Failed::usage(format!("'{key}' is missing from {file}: add it; nothing was started"));
     let name = config.name.clone().ok_or_else(|| missing("name"))?;
     let listen = config.listen.ok_or_else(|| missing("listen"))?;
     if let Some(given) = verb.id.as_ref().filter(|given| **given != name) {
@@ -131,19 +131,19 @@ fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
         None => None,
     };
     if http == Some(listen) {
-        return Err(Failed::usage(format!("{listen} cannot be both the cluster's port and the one for HTTP")));
+        return Err(Failed::usage(format!("{listen} cannot be both the cluster port and the HTTP port")));
     }
     let name = match id {
         Some(id) => id,
-        None => crate::service::host_name().map_err(|e| Failed::usage(format!("{e:#}; or give --id")))?,
+        None => crate::daemon::host_name().map_err(|e| Failed::usage(format!("{e:#}; or pass --id")))?,
     };
     Ok(Node { name, listen, http, snapshot_period: None })
 }
 
 fn unnamed() -> Failed {
     Failed::usage(
-        "this directory's node has no address yet, and nobody can be asked here: --raft-addr HOST[:PORT] says where other nodes \
-         reach it, --http-addr HOST:PORT where plain HTTP is served, --id its name; nothing was started"
+        "this node has no address yet, and pkgctl cannot prompt for one: use --raft-addr HOST[:PORT] for the cluster \
+         address, --http-addr HOST:PORT for plain HTTP, and --id for the node name; nothing was started"
             .to_owned(),
     )
 }
@@ -151,17 +151,16 @@ fn unnamed() -> Failed {
 /// A name for a node that its user knows as host and port.
 fn name_of(named: &str) -> Result<NodeName, Failed> {
     NodeName::new(named.replace(['[', ']'], "").replace(':', "-"))
-        .map_err(|e| Failed::usage(format!("{e}; --id gives the node another name")))
+        .map_err(|e| Failed::usage(format!("{e}; use --id to choose another node name")))
 }
 
 fn cluster_port_of(named: &str) -> Result<String, Failed> {
-    let bad = || Failed::usage(format!("'{}' is no host:port: write localhost:4001", named.escape_debug()));
+    let bad =
+        || Failed::usage(format!("'{}' is not a valid host:port (example: localhost:4001)", named.escape_debug()));
     let (host, port) = named.rsplit_once(':').filter(|(host, _)| !host.is_empty()).ok_or_else(bad)?;
     let port: u16 = port.parse().map_err(|_| bad())?;
     let port = port.checked_add(RAFTD_OFFSET).ok_or_else(|| {
-        Failed::usage(format!(
-            "the cluster's port would be {RAFTD_OFFSET} above {port}, and there is none: give --raft-addr"
-        ))
+        Failed::usage(format!("the default cluster port, {port} + {RAFTD_OFFSET}, is out of range: pass --raft-addr"))
     })?;
     Ok(format!("{host}:{port}"))
 }
@@ -178,11 +177,11 @@ fn addresses(given: &str, port_default: u16) -> Result<Vec<SocketAddr>, Failed> 
     let found = if has_port {
         whole.to_socket_addrs().map(Iterator::collect)
     } else if port_default == 0 {
-        return Err(bad("write HOST:PORT".to_owned()));
+        return Err(bad("expected HOST:PORT".to_owned()));
     } else {
         (whole.trim_matches(['[', ']']), port_default).to_socket_addrs().map(Iterator::collect)
     };
-    let mut all: Vec<SocketAddr> = found.map_err(|e| bad(format!("its address is not known ({e})")))?;
+    let mut all: Vec<SocketAddr> = found.map_err(|e| bad(format!("cannot resolve the address ({e})")))?;
     all.sort_by_key(SocketAddr::is_ipv6);
     Ok(all)
 }
@@ -199,7 +198,8 @@ fn own(all: &[SocketAddr], given: &str) -> Result<SocketAddr, Failed> {
     all.iter().find(mine).copied().ok_or_else(|| {
         let all: Vec<String> = all.iter().map(|address| address.ip().to_string()).collect();
         Failed::usage(format!(
-            "'{given}' is {} and no address of this machine at which others could reach it; nothing was started",
+            "'{given}' resolves to {}, which is not an address of this machine that other nodes can reach; nothing \
+             was started",
             all.join(", ")
         ))
     })
@@ -215,8 +215,8 @@ fn bootstrap(verb: &Serve, asker: &mut impl Asker) -> Result<Bootstrap, Failed> 
     }
     let nobody = || {
         Failed::usage(
-            "this directory's node is in no cluster, and nobody can be asked here what to do: --init makes one, --join \
-             HOST[:PORT] joins one, --wait waits to be added from a member; nothing was started"
+            "this node is not in a cluster, and pkgctl cannot prompt for what to do: use --init to create one, \
+             --join HOST[:PORT] to join one, or --wait to wait to be added from a member; nothing was started"
                 .to_owned(),
         )
     };
@@ -280,11 +280,11 @@ mod tests {
     fn where_nobody_can_be_asked_the_options_are_named() {
         for (words, told) in [
             ("", "--raft-addr"),
-            ("--raft-addr localhost:5001", "--init makes one"),
-            ("--raft-addr localhost:5001 --http-addr localhost", "write HOST:PORT"),
+            ("--raft-addr localhost:5001", "--init to create one"),
+            ("--raft-addr localhost:5001 --http-addr localhost", "expected HOST:PORT"),
             ("--raft-addr localhost:5001 --http-addr localhost:5001 --init", "cannot be both"),
-            ("--raft-addr 192.0.2.1 --init", "no address of this machine"),
-            ("--raft-addr no.such.host.invalid:1 --init", "is not known"),
+            ("--raft-addr 192.0.2.1 --init", "not an address of this machine"),
+            ("--raft-addr no.such.host.invalid:1 --init", "cannot resolve"),
         ] {
             let refused = settled(words, &[]).0.unwrap_err();
             assert!(refused.message.contains(told) && refused.number() == 2, "{words}: {}", refused.message);
@@ -317,7 +317,7 @@ mod tests {
         }
         for words in ["--id node02", "--raft-addr localhost:8090", "--http-addr localhost:8092"] {
             let refused = settle(&home, &verb(words), &mut Answers(vec![], vec![])).unwrap_err();
-            assert!(refused.message.contains("another directory"), "{}", refused.message);
+            assert!(refused.message.contains("different directory"), "{}", refused.message);
         }
     }
 }

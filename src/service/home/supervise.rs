@@ -18,8 +18,8 @@ use super::serve::say;
 use crate::cli::args::{self, Leave, VerbArgs};
 use crate::cli::exit::Failed;
 use crate::cli::perform;
+use crate::daemon::{EXIT_DISK_FAILED, EXIT_UNUSABLE};
 use crate::host::{keeper_link, own_files};
-use crate::service::{EXIT_DISK_FAILED, EXIT_UNUSABLE};
 
 /// systemd's pause between the end of an agent and the start of the next.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
@@ -94,11 +94,11 @@ pub(super) async fn supervise(home: &Home, entering: &Entering, log: Log, mut to
                     Err(failed) => break Over::Failed(failed),
                 },
                 ended = agent.wait() => {
-                    let status = ended.map_err(|e| Failed::outcome(format!("the agent's end is not known: {e}")))?;
+                    let status = ended.map_err(|e| Failed::outcome(format!("cannot get the agent's exit status: {e}")))?;
                     if for_good(status) {
                         break Over::Agent(status);
                     }
-                    say(&format!("the agent ended ({status}); starting it again"));
+                    say(&format!("the agent exited ({status}); restarting it"));
                     sleep(RESTART_AFTER).await;
                     match start(home, witness, log) {
                         Ok(next) => agent = next,
@@ -117,7 +117,7 @@ pub(super) async fn supervise(home: &Home, entering: &Entering, log: Log, mut to
         Over::Failed(failed) => Err(failed),
         Over::Agent(status) => {
             let has_disk = status.code() != Some(i32::from(EXIT_DISK_FAILED));
-            let text = format!("the agent ended for good ({status}), and so does this; what it wrote says why");
+            let text = format!("stopping because the agent exited with a fatal error ({status}); see its log");
             Err(Failed::outcome(text).with_code((!has_disk).then(|| DISK_FAILED.to_owned())))
         }
     }
@@ -150,13 +150,13 @@ async fn leave(home: &Home, impatient: impl Future<Output = ()>) {
     if !home.places.state_dir().join(super::CERTIFICATE).exists() {
         return;
     }
-    say("ending: packages move away first (once more to end at once)");
+    say("stopping: moving packages to other nodes first (repeat the signal to stop immediately)");
     let leave = of(home, VerbArgs::Node(args::NodeArgs::Leave(Leave { when_stopping: false, ends: true })));
     tokio::select! {
         left = timeout(LEAVE_WITHIN, perform(&leave)) => match left {
             Ok(Ok(())) => {}
             Ok(Err(failed)) => say(&failed.message),
-            Err(_) => say("packages have not moved away in time; they end here"),
+            Err(_) => say("packages did not move in time; stopping them on this node"),
         },
         () = impatient => {}
     }
@@ -171,6 +171,6 @@ async fn wind_down(home: &Home, agent: &mut Child) {
             let _ = agent.start_kill();
         }
     }
-    let why = "this directory's node was told to end".to_owned();
+    let why = "this node was asked to shut down".to_owned();
     keeper_link::end_keeper(&home.places.keeper_socket(), why, KEEPER_ENDS_WITHIN).await;
 }

@@ -56,7 +56,7 @@ pub fn witness(args: &Args, verb: &WitnessArgs) -> ExitCode {
         let runtime = runtime.map_err(|e| Failed::outcome(format!("cannot start: {e}")))?;
         LocalSet::new().block_on(&runtime, perform(args, verb, &home))
     });
-    crate::service::drain_log();
+    crate::daemon::drain_log();
     done.map_or_else(|failed| report(args, &failed), |()| ExitCode::SUCCESS)
 }
 
@@ -71,8 +71,8 @@ fn open(args: &Args, verb: &WitnessArgs) -> Result<Home, Failed> {
     }
     if home.has_state() {
         return Err(Failed::usage(format!(
-            "{} is the directory of one node: `pkgctl serve` runs that. Take another one for the witness of several clusters; \
-             nothing was started",
+            "{} belongs to a single node: run it with `pkgctl serve`. Use a different directory for a multi-cluster \
+             witness; nothing was started",
             home.dir.display()
         )));
     }
@@ -88,8 +88,8 @@ fn belongs_to_us(dir: &Path) -> Result<(), Failed> {
     let name =
         User::from_uid(Uid::from_raw(owner)).ok().flatten().map_or_else(|| format!("#{owner}"), |user| user.name);
     Err(Failed::usage(format!(
-        "{} belongs to {name}, who runs the witness there: type this as {name} (sudo -u {name} pkgctl witness ...); nothing was \
-         changed",
+        "{} belongs to {name}, the user that runs this witness: run the command as {name} (sudo -u {name} pkgctl \
+         witness ...); nothing was changed",
         dir.display()
     )))
 }
@@ -111,8 +111,8 @@ async fn perform(args: &Args, verb: &WitnessArgs, home: &Home) -> Result<(), Fai
         Ok(_serving) => run(home, &node, joining).await,
         Err(_) if !joining.tokens.is_empty() && holder(home).exists() => joining.run().await,
         Err(pid) => Err(Failed::rejected(format!(
-            "{} is served already, by process {pid}; nothing was started. --join TOKEN adds a cluster to it, --list shows those that \
-             it has",
+            "{} is already in use by process {pid}; nothing was started. Use --join TOKEN to add a cluster, or \
+             --list to show its clusters",
             home.dir.display()
         ))),
     }
@@ -137,7 +137,7 @@ fn was_removed(dir: &Path) -> bool {
 }
 
 async fn run(home: &Home, node: &Node, joining: Joining<'_>) -> Result<(), Failed> {
-    crate::service::log_to_stderr("info");
+    crate::daemon::log_to_stderr("info");
     let mut told = signals()?;
     is_here(home, node)?;
     let port = PortHolder::bind(node.listen, holder(home))?;
@@ -146,7 +146,7 @@ async fn run(home: &Home, node: &Node, joining: Joining<'_>) -> Result<(), Faile
     let mut nodes = Nodes { holder: holder(home), running: BTreeMap::new(), ended: JoinSet::new() };
     let mut is_joining = !joining.tokens.is_empty();
     if !is_joining && directories(home).is_empty() {
-        say("witness of no cluster yet: `pkgctl witness --join TOKEN` with this directory makes it one");
+        say("not a witness for any cluster yet: run `pkgctl witness --join TOKEN` with this directory to join one");
     }
     let mut look = interval(LOOK_EVERY);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -203,11 +203,11 @@ impl Nodes {
         let Some(dir) = ended else { return };
         self.running.remove(&dir);
         if was_removed(&dir) {
-            say(&format!("removed from its cluster: {}, which is deleted", dir.display()));
+            say(&format!("removed from its cluster: deleting {}", dir.display()));
         } else if Home::at(&dir).places.config_file().exists() {
             return;
         } else {
-            say(&format!("gone, and run no more: {}", dir.display()));
+            say(&format!("stopped a witness whose directory is gone: {}", dir.display()));
         }
         // What is left of it, logs as a rule, is in the way of a directory that comes back.
         if let Err(e) = fs::remove_dir_all(&dir)
@@ -234,8 +234,8 @@ async fn keep_up(home: &Home, holder: &Path, mut told: Told) {
         }
         let is_final = failed.is_any_of(&[DISK_FAILED]);
         if failed.message != said {
-            let next = if is_final { "look at the disk, then start this witness again" } else { "it is tried again" };
-            say(&format!("{}: {}. The others go on; {next}", home.dir.display(), failed.message));
+            let next = if is_final { "check the disk, then restart this witness" } else { "retrying" };
+            say(&format!("{}: {}. Other clusters are not affected; {next}", home.dir.display(), failed.message));
             said = failed.message;
         }
         if is_final {
@@ -248,13 +248,14 @@ async fn keep_up(home: &Home, holder: &Path, mut told: Told) {
 
 /// One node, whose port is held here.
 async fn serve(home: &Home, holder: &Path, told: Told) -> Result<(), Failed> {
-    let _serving = take(home)?.map_err(|pid| Failed::rejected(format!("it is served already, by process {pid}")))?;
+    let _serving =
+        take(home)?.map_err(|pid| Failed::rejected(format!("the directory is already in use by process {pid}")))?;
     let (way, new) = (home.places.shared_port(), home.places.run_dir().join("shared-port.new"));
     let _ = fs::remove_file(&new);
     // In one step: a keeper that still runs ends when the way is gone.
     symlink(holder, &new)
         .and_then(|()| fs::rename(&new, &way))
-        .map_err(|e| Failed::usage(format!("cannot make {}: {e}", way.display())))?;
+        .map_err(|e| Failed::usage(format!("cannot create {}: {e}", way.display())))?;
     let entering = Entering {
         bootstrap: Bootstrap::Settled,
         patient: false,
@@ -312,7 +313,7 @@ impl Joining<'_> {
             }
             Ok(Err(failed)) => Err(failed),
             Err(_) => Err(Failed::outcome(format!(
-                "the node of {} has not started within {STARTS_WITHIN:?}: what runs this directory says why",
+                "the node in {} has not started within {STARTS_WITHIN:?}: see the log of the running witness",
                 cluster.dir.display()
             ))),
         };

@@ -30,8 +30,8 @@ pub fn own(port: u16) -> Result<SocketAddr, Failed> {
         let shown: Vec<String> = all.iter().map(ToString::to_string).collect();
         let has = if shown.is_empty() { "it has none".to_owned() } else { format!("it has {}", shown.join(", ")) };
         Failed::usage(format!(
-            "which address the other nodes reach this machine at is not certain ({has}); nothing was changed. Name it: pkgctl \
-             setup --listen ADDRESS"
+            "cannot determine which address other nodes should use for this machine ({has}); nothing was changed. \
+             Specify it: pkgctl setup --listen ADDRESS"
         ))
     })
 }

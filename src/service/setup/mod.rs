@@ -73,17 +73,17 @@ pub fn run(args: &Args, verb: &SetupArgs) -> ExitCode {
 fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     if args.root.is_some() {
         return Err(Failed::usage(
-            "a node in a directory of its own needs no setup: `pkgctl serve DIR`; nothing was changed".into(),
+            "a node in its own directory needs no setup: run `pkgctl serve DIR`; nothing was changed".into(),
         ));
     }
     if !nix::unistd::geteuid().is_root() {
         return Err(Failed::usage(
-            "`pkgctl setup` writes to /etc and starts services: type it as root; nothing was changed".into(),
+            "`pkgctl setup` writes to /etc and starts services: run it as root; nothing was changed".into(),
         ));
     }
     if !verb.configure_only && !Path::new("/run/systemd/system").is_dir() {
         return Err(Failed::usage(
-            "systemd does not run here; nothing was changed. `pkgctl serve DIR` runs a node in the foreground".into(),
+            "systemd is not running; nothing was changed. `pkgctl serve DIR` runs a node in the foreground".into(),
         ));
     }
     if verb.remove {
@@ -91,7 +91,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     }
     if let Some((listen, file)) = verb.listen.and_then(|listen| Some((listen, address::floats(listen.ip())?))) {
         return Err(Failed::usage(format!(
-            "{} moves from machine to machine ({file}): name this machine's own address; nothing was changed",
+            "{} is a floating address ({file}): specify this machine's own address; nothing was changed",
             listen.ip()
         )));
     }
@@ -104,14 +104,15 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     let listen = match existing.as_ref().and_then(|config| config.listen) {
         Some(listen) if verb.listen.is_none_or(|wanted| wanted == listen) => listen,
         Some(listen) => {
-            let what = format!("{CONFIG} says listen = \"{listen}\" already; nothing was changed. Correct it there");
+            let what =
+                format!("{CONFIG} already sets listen = \"{listen}\"; nothing was changed. Edit the file to change it");
             return Err(Failed::usage(what));
         }
         None => verb.listen.map_or_else(|| address::own(PORT_DEFAULT), Ok)?,
     };
     let mut written = Vec::new();
     if existing.is_some() {
-        told(&format!("{CONFIG} stays as it is"));
+        told(&format!("kept the existing {CONFIG}"));
     } else {
         let text = CONFIG_TEMPLATE.replace("listen = \"10.0.0.1:7420\"", &format!("listen = \"{listen}\""));
         write(Path::new(CONFIG), text.as_bytes(), 0o644)?;
@@ -135,18 +136,18 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
         written.push(path);
     }
     start::start()?;
-    told("keeper and agent run, and start with the machine");
+    told("the keeper and agent are running and enabled at boot");
     let open = Firewall::found().map(|firewall| firewall.open(listen.port())).unwrap_or_default();
     match open.is_empty() {
         true => told(&format!("port {}, tcp and udp, must be open between the nodes", listen.port())),
-        false => told(&format!("the firewall here must let the other nodes in:\n  {}", open.join("\n  "))),
+        false => told(&format!("open the firewall for the other nodes:\n  {}", open.join("\n  "))),
     }
     let is_member = Places::under(None).state_dir().join("node.json").exists();
     told(match (is_upgrade, is_member) {
         (true, _) => {
-            "next: `systemctl restart pkgctl-agent`, which disturbs nothing: until then the program from before runs"
+            "next: run `systemctl restart pkgctl-agent` to switch to the new version; packages are not interrupted"
         }
-        (false, true) => "this machine is a member of its cluster, and takes part again",
+        (false, true) => "this machine is already a cluster member and resumes that role",
         (false, false) => "next: `pkgctl cluster init` on the first node, `pkgctl cluster join TOKEN` on the others",
     });
     Ok(Done { listen: listen.to_string(), written, open, started: true, removed: Vec::new() })
@@ -168,7 +169,8 @@ fn configured() -> Result<Option<Config>, Failed> {
 
 /// The program that runs now, where the units look for it; none if it is that one.
 fn install_program() -> Result<Option<PathBuf>, Failed> {
-    let failed = |e: io::Error| Failed::outcome(format!("this program cannot be read: {e}; {CONFIG} is written"));
+    let failed =
+        |e: io::Error| Failed::outcome(format!("cannot read the pkgctl executable: {e}; {CONFIG} has been written"));
     let is = fs::metadata(OWN).map_err(failed)?;
     if fs::metadata(PROGRAM).is_ok_and(|there| (there.dev(), there.ino()) == (is.dev(), is.ino())) {
         return Ok(None);
@@ -203,7 +205,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failed> {
         file.as_file().sync_all()?;
         file.persist(path).map_err(|e| e.error)
     };
-    let kept = "what was said before it is done, and `pkgctl setup` can be typed again";
+    let kept = "the steps above were completed, and it is safe to run `pkgctl setup` again";
     written()
         .map(drop)
         .map_err(|e: io::Error| Failed::outcome(format!("{} cannot be written: {e}; {kept}", path.display())))

@@ -9,8 +9,8 @@ use super::{Done, PROGRAM, UNIT_FILES, UNITS, UNITS_OF_PACKAGES, needrestart, sa
 use crate::cli::args::Args;
 use crate::cli::exit::Failed;
 use crate::config::Places;
+use crate::daemon::removal::Record;
 use crate::host::units::bond;
-use crate::service::removal::Record;
 
 /// What is left for whoever comes back, or looks why it went wrong.
 const LEFT: &str = "/etc/pkgctl /var/lib/pkgctl /var/log/pkgctl";
@@ -19,15 +19,16 @@ const LEFT: &str = "/etc/pkgctl /var/lib/pkgctl /var/log/pkgctl";
 pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     let (first, _) = UNIT_FILES[0];
     if UNITS_OF_PACKAGES.iter().any(|dir| Path::new(dir).join(first).exists()) {
-        let what = "a package has installed it: `apt remove pkgctl` or `dnf remove pkgctl`; nothing was changed";
+        let what = "pkgctl was installed by the package manager: use `apt remove pkgctl` or `dnf remove pkgctl`; nothing \
+             was changed";
         return Err(Failed::usage(what.to_owned()));
     }
     let state = Places::under(None).state_dir();
     // One that was removed keeps its old store, and knows of it.
     let was_removed = matches!(Record::read(&state), Ok(Some(_)));
     if state.join("node.json").exists() && !was_removed {
-        let what = "this machine is a member of its cluster; nothing was changed. `pkgctl cluster remove NODE` on another one takes it out in \
-                    good order; on the last one `pkgctl cluster leave --export DIR`";
+        let what = "this machine is still a cluster member; nothing was changed. Remove it gracefully with `pkgctl cluster \
+             remove NODE` on another member, or run `pkgctl cluster leave --export DIR` if it is the last one";
         return Err(Failed::rejected(what.to_owned()));
     }
     if Path::new(UNITS).join(first).exists() {
@@ -47,7 +48,7 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     systemctl(&[&["daemon-reload"]])?;
     if !args.json {
         removed.iter().for_each(|path: &PathBuf| say(&format!("removed {}", path.display())));
-        say(&format!("configuration, logs and what it had stored are left: rm -r {LEFT}"));
+        say(&format!("configuration, logs and data were kept; to delete them: rm -r {LEFT}"));
     }
     Ok(Done { removed, ..Done::default() })
 }
@@ -58,7 +59,7 @@ fn gone(path: &Path) -> Result<bool, Failed> {
         Ok(()) => Ok(true),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(e) => Err(Failed::outcome(format!(
-            "{} cannot be removed: {e}; what was there before it is gone, and the command can be typed again",
+            "cannot remove {}: {e}; the removal is incomplete, and it is safe to run the command again",
             path.display()
         ))),
     }

@@ -27,7 +27,8 @@ pub(super) fn systemctl(each: &[&[&str]]) -> Result<(), Failed> {
     for words in each {
         if let Some(why) = why_not(Command::new("systemctl").args(*words).output()) {
             let what = format!(
-                "`systemctl {}` failed: {why}. What was said before it is done; `journalctl -u pkgctl-agent` may say more",
+                "`systemctl {}` failed: {why}. The steps above were completed; see `journalctl -u pkgctl-agent` for \
+                 details",
                 words.join(" ")
             );
             return Err(Failed::outcome(what));
@@ -68,7 +69,7 @@ fn told(unit: &str, said: &str) -> Option<String> {
             lines.push(line);
         }
     }
-    (!lines.is_empty()).then(|| format!("{unit} said:\n  {}", lines.join("\n  ")))
+    (!lines.is_empty()).then(|| format!("{unit} logged:\n  {}", lines.join("\n  ")))
 }
 
 #[cfg(test)]
@@ -88,7 +89,7 @@ mod tests {
         assert_eq!(ended(1, "Job failed.\n").as_deref(), Some("Job failed."));
         assert_eq!(ended(1, "\n").as_deref(), Some("exit status: 1"));
         let said = "its mode is 0755\nits mode is 0755\n\n";
-        assert_eq!(told("a.service", said).as_deref(), Some("a.service said:\n  its mode is 0755"));
+        assert_eq!(told("a.service", said).as_deref(), Some("a.service logged:\n  its mode is 0755"));
         assert_eq!(told("a.service", "\n"), None);
     }
 }

@@ -9,10 +9,10 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use pkgctl::api::door::{Door, DoorError, TokenOffer};
+use pkgctl::api::backend::{Backend, BackendError, TokenOffer};
 use pkgctl::api::figures::Figures;
 use pkgctl::api::local::Local;
-use pkgctl::api::routes::{LocalDoor, local_routes, routes};
+use pkgctl::api::routes::{LocalBackend, local_routes, routes};
 use pkgctl::api::types::raft::{LeavePlan, LeaveRequest, Left, StandaloneBegun, StandalonePlan, StandaloneRequest};
 use pkgctl::api::types::{Examined, Failure, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use pkgctl::engine::check::consistent;
@@ -50,8 +50,8 @@ impl Lone {
     }
 }
 
-impl Door for Lone {
-    async fn submit(&self, command: Command, by: String) -> Result<(LogIndex, Reply), DoorError> {
+impl Backend for Lone {
+    async fn submit(&self, command: Command, by: String) -> Result<(LogIndex, Reply), BackendError> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let index = LogIndex(state.applied.0 + 1);
         let entry = pkgctl::engine::command::Entry { by, ..scene::entry(command) };
@@ -66,11 +66,11 @@ impl Door for Lone {
         Vec::new()
     }
 
-    async fn linearize(&self) -> Result<LogIndex, DoorError> {
+    async fn linearize(&self) -> Result<LogIndex, BackendError> {
         Ok(self.read(|state| state.applied))
     }
 
-    async fn catch_up(&self) -> Result<LogIndex, DoorError> {
+    async fn catch_up(&self) -> Result<LogIndex, BackendError> {
         self.linearize().await
     }
 
@@ -120,7 +120,7 @@ impl Door for Lone {
         Some(self.raft())
     }
 
-    async fn step_down(&self, _to: Option<NodeId>) -> Result<(), DoorError> {
+    async fn step_down(&self, _to: Option<NodeId>) -> Result<(), BackendError> {
         Err(alone())
     }
 
@@ -128,7 +128,7 @@ impl Door for Lone {
         false
     }
 
-    async fn stand(&self) -> Result<(), DoorError> {
+    async fn stand(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl Door for Lone {
         Vec::new()
     }
 
-    fn new_token(&self, _: u64) -> Result<TokenOffer, DoorError> {
+    fn new_token(&self, _: u64) -> Result<TokenOffer, BackendError> {
         Ok(TokenOffer { token: "t".to_owned(), digest: "1".repeat(64), expires: WallMillis(9), valid_s: 1 })
     }
 
@@ -148,7 +148,7 @@ impl Door for Lone {
         Vec::new()
     }
 
-    async fn log_of(&self, _: NodeId, _: PackageName, _: LogWindow) -> Result<LogPart, DoorError> {
+    async fn log_of(&self, _: NodeId, _: PackageName, _: LogWindow) -> Result<LogPart, BackendError> {
         Err(alone())
     }
 
@@ -157,30 +157,30 @@ impl Door for Lone {
     }
 }
 
-impl LocalDoor for Lone {
-    async fn standalone_plan(&self) -> Result<StandalonePlan, DoorError> {
+impl LocalBackend for Lone {
+    async fn standalone_plan(&self) -> Result<StandalonePlan, BackendError> {
         Err(alone())
     }
 
-    async fn go_standalone(&self, _: StandaloneRequest, _: String) -> Result<StandaloneBegun, DoorError> {
+    async fn go_standalone(&self, _: StandaloneRequest, _: String) -> Result<StandaloneBegun, BackendError> {
         Err(alone())
     }
 
-    fn whole_log(&self) -> Result<Arc<State>, DoorError> {
+    fn whole_log(&self) -> Result<Arc<State>, BackendError> {
         Ok(Arc::new(self.read(State::clone)))
     }
 
-    async fn leave_plan(&self) -> Result<LeavePlan, DoorError> {
+    async fn leave_plan(&self) -> Result<LeavePlan, BackendError> {
         Err(alone())
     }
 
-    async fn leave(&self, _: LeaveRequest, _: String) -> Result<Left, DoorError> {
+    async fn leave(&self, _: LeaveRequest, _: String) -> Result<Left, BackendError> {
         Err(alone())
     }
 }
 
-fn alone() -> DoorError {
-    DoorError::Refused("it is alone".to_owned())
+fn alone() -> BackendError {
+    BackendError::Refused("it is alone".to_owned())
 }
 
 /// Runs one talk; a request that asks to wait is left waiting.

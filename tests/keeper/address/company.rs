@@ -38,7 +38,11 @@ fn source_to(client: &str) -> Option<IpAddr> {
 
 fn put_back(b: &mut Bench, address: &str) {
     b.agent.hear(|frame| match frame {
-        FromKeeper::Note { text, .. } if text.contains(address) && text.contains("put back") => Some(()),
+        FromKeeper::Note { text, .. }
+            if text.contains(address) && text.contains("after another process deleted it") =>
+        {
+            Some(())
+        }
         _ => None,
     });
 }

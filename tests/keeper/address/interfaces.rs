@@ -131,7 +131,7 @@ fn an_interface_that_is_made_again_has_its_addresses_again() {
         let mut b = Bench::leased();
         let places = both_up(&mut b);
         remove_link(DEVICE);
-        await_interface(&mut b, Some("is not there"));
+        await_interface(&mut b, Some("does not exist"));
         scene.plug_in();
         await_interface(&mut b, None);
         both_answer(scene);

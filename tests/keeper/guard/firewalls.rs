@@ -259,7 +259,7 @@ fn a_large_set_of_somebody_else_shuts_nothing_and_nobody_is_blamed() {
         // The worker looks at what it has heard before it takes an order.
         keeper.up("testpkg2", "10.0.0.101");
         let asked = asker.finish();
-        if keeper.count("it is open again") > 0 {
+        if keeper.count("is now unblocked") > 0 {
             test_support::skip!("this machine stalled for a whole slice, which ends an element rightly");
             return;
         }

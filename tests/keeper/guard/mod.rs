@@ -277,7 +277,7 @@ fn nothing_is_lost_while_renewing() {
         // Some fifty renewals.
         pass_for(1500);
         let asked = asked.finish();
-        if keeper.count("it is open again") > 0 {
+        if keeper.count("is now unblocked") > 0 {
             test_support::skip!("this machine stalled for a whole slice, which ends an element rightly");
             return;
         }
@@ -414,7 +414,7 @@ fn one_address_of_a_package_can_stop_while_another_goes_on() {
         keeper.expect("done up testpkg1/10.0.0.100");
         keeper.order(&format!("up testpkg2 {VIP4}"));
         let failed = keeper.expect("failed up testpkg2/10.0.0.100");
-        assert!(failed.contains("package testpkg1 under token 7"), "{failed}");
+        assert!(failed.contains("package testpkg1 (fencing token 7)"), "{failed}");
     });
 }
 
@@ -486,7 +486,7 @@ fn a_second_keeper_of_the_machine_leaves_the_firsts_addresses_alone_until_that_i
         second.order(&format!("lease {TTL_MS}"));
         second.order("up other 10.0.0.101");
         let refused = second.expect("failed up other/10.0.0.101");
-        assert!(refused.contains("another pkgctl on this machine guards its addresses"), "{refused}");
+        assert!(refused.contains("another pkgctl on this machine already guards addresses"), "{refused}");
         assert!(node_has(VIP4) && tables() == rules);
         assert_eq!((first.count("note"), first.count("lapsed")), (0, 0));
         first.kill();
@@ -565,7 +565,7 @@ fn what_cannot_start_says_what_to_do() {
             assert!(failed.contains(with), "{failed}");
             assert!(failed.contains("othing was started"), "{failed}");
         };
-        fails("up testpkg1 10.0.0.100 eth7", "no interface 'eth7' (it has: eth0)");
+        fails("up testpkg1 10.0.0.100 eth7", "no interface 'eth7' (available: eth0)");
         fails("up testpkg1 10.0.0.100 lo", "loopback");
         add_address(ip(VIP4), 24);
         fails("up testpkg1 10.0.0.100", "eth0 already has 10.0.0.100/24");

@@ -110,7 +110,7 @@ fn a_filesystem_that_somebody_unmounts_ends_its_program_and_is_mounted_again() {
         let harm = |disk: &Disk| {
             eventually("a moment in which no file is open", || mounts::unmount(disk.mount_point().to_str()?).ok());
         };
-        let loss = Loss { harm, words: "was unmounted by somebody else", ..Loss::default() };
+        let loss = Loss { harm, words: "was unmounted by another process", ..Loss::default() };
         loss.happens("a filesystem that somebody unmounts ends its program and is mounted again");
     });
 }
@@ -121,7 +121,7 @@ fn a_filesystem_that_somebody_unmounts_lazily_ends_who_has_it_open_and_is_mounte
         let harm = |disk: &Disk| umount2(&disk.mount_point(), MntFlags::MNT_DETACH).unwrap();
         let script = "exec 3>>beats; while :; do echo beat >&3; sleep 0.01; done";
         let loss =
-            Loss { root: Root::Private, script, harm, words: "was unmounted by somebody else", ..Loss::default() };
+            Loss { root: Root::Private, script, harm, words: "was unmounted by another process", ..Loss::default() };
         loss.happens("a filesystem that somebody unmounts lazily ends who has it open and is mounted again");
     });
 }
@@ -132,7 +132,7 @@ fn a_filesystem_that_another_one_hides_ends_its_program_and_names_what_is_in_the
         let loss = Loss {
             harm: |disk| hide(&disk.mount_point()),
             words: "was mounted over",
-            in_the_way: Some(("unmount that first", |disk| uncover(&disk.mount_point()))),
+            in_the_way: Some(("unmount it first", |disk| uncover(&disk.mount_point()))),
             ..Loss::default()
         };
         loss.happens("a filesystem that another one hides ends its program and names what is in the way");
@@ -145,7 +145,7 @@ fn a_filesystem_below_a_directory_that_another_one_hides_ends_its_program_too() 
         let loss = Loss {
             harm: |disk| hide(&disk.path("srv")),
             words: "was mounted over",
-            in_the_way: Some(("unmount that first", |disk| uncover(&disk.path("srv")))),
+            in_the_way: Some(("unmount it first", |disk| uncover(&disk.path("srv")))),
             ..Loss::default()
         };
         loss.happens("a filesystem below a directory that another one hides ends its program too");
@@ -168,7 +168,7 @@ fn a_filesystem_that_stops_after_errors_ends_its_program_and_is_mounted_again() 
             let name = disk.device.trim_start_matches("/dev/");
             std::fs::write(format!("/sys/fs/ext4/{name}/trigger_fs_error"), "an error of the test's").unwrap();
         };
-        let loss = Loss { options: &["errors=remount-ro"], harm, words: "takes no more writes", ..Loss::default() };
+        let loss = Loss { options: &["errors=remount-ro"], harm, words: "is no longer writable", ..Loss::default() };
         loss.happens("a filesystem that stops after errors ends its program and is mounted again");
     });
 }
@@ -179,7 +179,7 @@ fn an_xfs_that_has_shut_itself_down_ends_its_program_and_is_mounted_again() {
         let harm = |disk: &Disk| {
             run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(disk.mount_point())).unwrap();
         };
-        let loss = Loss { kind: "xfs", harm, words: "takes no more writes", ..Loss::default() };
+        let loss = Loss { kind: "xfs", harm, words: "is no longer writable", ..Loss::default() };
         loss.happens("an xfs that has shut itself down ends its program and is mounted again");
     });
 }

@@ -157,7 +157,8 @@ fn a_mount_that_another_namespace_keeps_is_not_taken_for_gone() {
         let Some((mut b, disk, place)) = mounted(Root::Shared, "another namespace") else { return };
         let squatter = Squatter::in_a_namespace_of_its_own();
         let why = failed(stop(&mut b, &place));
-        let expected = format!("mounted at {} as {} sees it", disk.mount_point().display(), squatter.named());
+        let expected =
+            format!("mounted at {} in the mount namespace of {}", disk.mount_point().display(), squatter.named());
         assert!(why.contains(&expected), "{why}");
         assert!(matches!(release(&mut b), OperationOutcome::Refused { .. }));
         squatter.end();
@@ -225,11 +226,11 @@ fn an_agent_that_comes_back_finds_the_mount_and_the_next_keepers_life_unmounts_w
         let mut next = Keeper::start(&b.dir);
         eventually("what prevents it", || {
             let log = b.read("keeper.log");
-            (log.contains("left by an earlier keeper") && log.contains(&squatter.named())).then_some(())
+            (log.contains("left by a previous keeper") && log.contains(&squatter.named())).then_some(())
         });
         assert!(std::os::unix::net::UnixStream::connect(next.places.keeper_socket()).is_err(), "it does not listen");
         let told = std::fs::read_to_string(next.places.keeper_waits()).unwrap();
-        assert!(told.contains("left by an earlier keeper"), "{told}");
+        assert!(told.contains("left by a previous keeper"), "{told}");
         squatter.end();
         let agent = Agent::attach(&mut next);
         assert!(!next.places.keeper_waits().exists());
@@ -283,8 +284,8 @@ fn a_device_or_mount_point_of_another_package_is_refused_whatever_its_name_and_s
         let own = b.keeper.places.run_dir().join("x");
         let other = |token| Place { package: PackageName::new("other").unwrap(), token: Token(token), ..place.clone() };
         let cases = [
-            (with(&second, &second.device, &mount_alias.join("x")), "where package 'p' has a filesystem"),
-            (with(&second, &second.device, &mount_alias.join("x/below")), "where package 'p' has a filesystem"),
+            (with(&second, &second.device, &mount_alias.join("x")), "a mount point of package 'p'"),
+            (with(&second, &second.device, &mount_alias.join("x/below")), "a mount point of package 'p'"),
             (with(&second, &second.device, &own), "pkgctl itself needs"),
         ];
         for (token, (storage, words)) in (TOKEN + 1..).zip(cases) {
@@ -320,7 +321,7 @@ fn what_an_operator_has_mounted_there_survives_a_refused_start_and_the_next_keep
         let place = b.place("filesystem", TOKEN);
         assert_eq!(disk.mount_at("srv/x"), disk.mount_point());
         let why = failed(start(&mut b, &place, disk.filesystem()));
-        assert!(why.contains("in use on this node") && why.contains("is left alone"), "{why}");
+        assert!(why.contains("in use on this node") && why.contains("pkgctl does not interrupt it"), "{why}");
         assert_eq!(disk.mounts(), 1);
         assert!(
             matches!(release(&mut b), OperationOutcome::Refused { .. }),
@@ -345,7 +346,7 @@ fn a_device_without_reservations_is_no_lun() {
         assert!(why.starts_with(&disk.device) && why.contains("has no persistent reservations"), "{why}");
         assert_eq!(release(&mut b), OperationOutcome::Ok, "nothing of it is left");
         let log = b.read("keeper.log");
-        assert!(!log.contains("registration could not be ended"), "there was none: {log}");
+        assert!(!log.contains("cannot unregister this node's key"), "there was none: {log}");
     });
 }
 
@@ -372,9 +373,9 @@ fn what_cannot_be_mounted_is_said_and_leaves_nothing() {
         pkgctl::host::mounts::unmount(elsewhere.to_str().unwrap()).unwrap();
         eventually("a free device", || matches!(stop(&mut b, &place), OperationOutcome::Ok).then_some(()));
         for (storage, words) in [
-            (other(|f| f.filesystem = "pkgctlfs".to_owned()), "no fsck.pkgctlfs"),
-            (other(|f| (f.filesystem, f.fsck) = ("pkgctlfs".to_owned(), false)), "knows no filesystem"),
-            (other(|f| f.options = vec!["pkgctl=1".to_owned()]), "one of its options"),
+            (other(|f| f.filesystem = "pkgctlfs".to_owned()), "fsck.pkgctlfs is not installed"),
+            (other(|f| (f.filesystem, f.fsck) = ("pkgctlfs".to_owned(), false)), "does not support filesystem type"),
+            (other(|f| f.options = vec!["pkgctl=1".to_owned()]), "a mount option is invalid"),
             (other(|f| f.device = "/dev/pkgctl-none".to_owned()), "no such device"),
         ] {
             let why = failed(start(&mut b, &place, storage));

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use pkgctl::engine::command::{Entry, NewNode};
 use pkgctl::engine::state::{Cluster, DatagramKey, State};
 use pkgctl::engine::{ClusterId, Command, NodeId, Nonce, Profile, WallMillis};
-use pkgctl::package::{IpResource, Kind, Millis, NodeName, On, Package, PackageName, Resource, ResourceName, Wishes};
+use pkgctl::package::{
+    Constraints, IpResource, Kind, Millis, NodeName, On, Package, PackageName, Resource, ResourceName,
+};
 
 use super::MS;
 use super::clock::Clock;
@@ -45,7 +47,7 @@ fn definition(nodes: usize) -> Package {
         name: package(),
         description: String::new(),
         nodes: (0..nodes).map(name).collect(),
-        wishes: Wishes::default(),
+        wishes: Constraints::default(),
         resources: vec![resource],
     }
 }

@@ -66,36 +66,56 @@ fn is_short(source: &Source) -> Found {
     vec![(lines, format!("{lines} lines; split it by purpose below {LINES_MAX}"))]
 }
 
-/// Which layers each layer may use, beside itself.
+/// The modules that each top-level module may use. They must precede it in this list, which rules out cycles.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("package", &[]),
-    ("engine", &["package"]),
-    ("resource", &["package", "engine"]),
-    ("host", &["blocking", "package", "engine", "resource", "keeper", "config"]),
-    ("net", &["blocking", "package", "engine", "raft", "config", "bounded"]),
-    ("keeper", &["package", "engine", "resource", "host", "net", "config", "bounded"]),
-    ("raft", &["package", "engine"]),
-    ("config", &["package", "engine", "bounded"]),
-    ("bounded", &[]),
     ("blocking", &[]),
+    ("bounded", &[]),
+    ("table", &[]),
+    ("package", &[]),
     ("import", &["package"]),
-    ("api", &["blocking", "package", "engine", "raft", "net", "config", "keeper", "resource"]),
-    ("agent", &["package", "engine", "raft", "net", "resource", "keeper", "api", "config"]),
-    ("cli", &["package", "engine", "raft", "net", "api", "config", "resource", "lab", "bounded", "import"]),
+    ("engine", &["package"]),
+    ("config", &["package", "engine", "bounded"]),
+    ("resource", &["package", "engine"]),
+    ("keeper_protocol", &["package", "engine", "resource"]),
+    ("raft", &["package", "engine"]),
+    ("host", &["blocking", "package", "engine", "resource", "keeper_protocol", "config"]),
+    ("net", &["blocking", "package", "engine", "raft", "config", "bounded"]),
+    ("keeper", &["package", "engine", "resource", "keeper_protocol", "host", "net", "config", "bounded"]),
+    ("api", &["blocking", "package", "engine", "raft", "net", "keeper_protocol"]),
+    ("agent", &["package", "engine", "raft", "net", "resource", "keeper_protocol", "api"]),
     (
-        "service",
+        "daemon",
         &[
-            "blocking", "package", "engine", "raft", "net", "api", "config", "resource", "keeper", "host", "agent",
-            "cli", "bounded",
+            "blocking",
+            "bounded",
+            "package",
+            "engine",
+            "config",
+            "resource",
+            "keeper_protocol",
+            "raft",
+            "host",
+            "net",
+            "keeper",
+            "api",
+            "agent",
         ],
     ),
-    (
-        "lab",
-        &["package", "engine", "raft", "net", "api", "config", "resource", "keeper", "host", "agent", "cli", "service"],
-    ),
+    ("lab", &["table", "package", "engine", "config", "host", "keeper", "api"]),
+    ("cli", &["table", "bounded", "package", "import", "engine", "config", "raft", "net", "api", "lab"]),
+    ("service", &["blocking", "bounded", "package", "engine", "config", "raft", "host", "net", "api", "daemon", "cli"]),
     // Packages of their own.
     ("crates", &[]),
 ];
+
+#[test]
+fn the_layers_have_no_cycles() {
+    for (at, (layer, uses)) in LAYERS.iter().enumerate() {
+        for used in *uses {
+            assert!(LAYERS[..at].iter().any(|(earlier, _)| earlier == used), "{used} must precede {layer}");
+        }
+    }
+}
 
 fn keeps_the_layers(source: &Source) -> Found {
     let layer = source.layer();
@@ -174,7 +194,7 @@ fn is_core(source: &Source) -> bool {
 }
 
 fn names_tokio_only_where_it_may(source: &Source) -> Found {
-    if matches!(source.layer(), "main" | "net" | "api" | "host" | "cli" | "service" | "lab") {
+    if matches!(source.layer(), "main" | "net" | "api" | "host" | "cli" | "daemon" | "service" | "lab") {
         return vec![];
     }
     // Crates of openraft's that have the word in their names are about its runtimes, not about ours.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::api::door::Door;
+use pkgctl::api::backend::Backend;
 use pkgctl::engine::Profile;
 use pkgctl::engine::Rejected;
 use pkgctl::engine::command::{Command, Reply, StopScope};

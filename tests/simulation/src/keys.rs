@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::api::door::Door;
+use pkgctl::api::backend::Backend;
 use pkgctl::engine::Rejected;
 use pkgctl::engine::command::{Command, Reply};
 use pkgctl::engine::kv::{Change, Compare, Condition, Guard, Key, RequestId, Test, Txn};

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::api::door::Door;
+use pkgctl::api::backend::Backend;
 use pkgctl::engine::command::{Command, NewNode, Reply};
 use pkgctl::engine::{Nonce, State};
 

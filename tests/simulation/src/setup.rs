@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::api::door::Door;
+use pkgctl::api::backend::Backend;
 use pkgctl::engine::command::{Command, Entry, NewNode};
 use pkgctl::engine::state::{Cluster, DatagramKey};
 use pkgctl::engine::{ClusterId, FOUNDER, NodeId, WallMillis};
 use pkgctl::package::{
-    Check, IpResource, Kind, Millis, NodeName, On, Package, PackageName, ProgramResource, Question, Resource,
-    ResourceName, Wishes,
+    Check, Constraints, IpResource, Kind, Millis, NodeName, On, Package, PackageName, ProgramResource, Question,
+    Resource, ResourceName,
 };
 use pkgctl::raft::{Identity, create_store_on};
 
@@ -173,7 +173,7 @@ fn package(world: &World, number: usize, members: usize) -> Package {
         resources.iter_mut().filter(|of| of.name.as_str() == "program").for_each(|program| program.check = check());
     }
     let name = PackageName::new(format!("p{}", number + 1)).expect("a name");
-    Package { name, description: String::new(), nodes, wishes: Wishes::default(), resources }
+    Package { name, description: String::new(), nodes, wishes: Constraints::default(), resources }
 }
 
 /// Definitions that are only written and read, to judge by: packages that never run.
@@ -186,7 +186,7 @@ pub fn register(number: usize, value: u64) -> Package {
         name: PackageName::new(format!("r{}", number + 1)).expect("a name"),
         description: value.to_string(),
         nodes: vec![NodeName::new("n1").expect("a name")],
-        wishes: Wishes::default(),
+        wishes: Constraints::default(),
         resources: vec![resource("ip", Kind::Ip(ip))],
     }
 }

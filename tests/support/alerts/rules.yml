@@ -1,4 +1,4 @@
-# `promtool test rules tests/support/alerts/rules.yml`: what a healthy cluster says raises nothing, and each fault's figures its alert.
+# `promtool test rules tests/support/alerts/rules.yml`: a healthy cluster fires no alert, and each fault fires its own.
 rule_files: [../../../conf/alerts.yml]
 evaluation_interval: 15s
 
@@ -62,7 +62,7 @@ tests:
           - {labels: '{alertname="PkgctlClockSkew"}', value: 1}
           - {labels: '{alertname="PkgctlNeedsALook"}', value: 1}
 
-  - name: a node that was cut off says what it knew last, and is not believed
+  - name: stale metrics from a partitioned node are ignored
     interval: 15s
     input_series:
       - {series: 'pkgctl_leader_heard{instance="n1"}', values: "1x40"}
@@ -74,7 +74,7 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 9m, exp_samples: []}
 
-  - name: nobody hears a leader, or nobody answers
+  - name: no node reaches a leader, or no node responds
     interval: 15s
     input_series:
       - {series: 'pkgctl_leader_heard{instance="n1"}', values: "0x40 _x40"}

@@ -4,7 +4,7 @@ use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::request::Parts;
 use serde::{Deserialize, Deserializer};
 
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::kv::Meant;
 use crate::engine::kv::{Compare, Condition, Guard, Key, RequestId, Test};
@@ -21,7 +21,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Which {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let bad = |why: String| ApiError::bad_request(format!("the address names no key: {why}"));
+        let bad = |why: String| ApiError::bad_request(format!("invalid key in the request path: {why}"));
         let params = RawPathParams::from_request_parts(parts, state).await.map_err(|e| bad(e.to_string()))?;
         let path = params.iter().next().map_or("", |(_, path)| path);
         Meant::read(path).map(Self).map_err(ApiError::bad_request)
@@ -43,11 +43,11 @@ pub(super) enum ReadConsistency {
 
 impl ReadConsistency {
     /// Waits until this node may answer.
-    pub(super) async fn reached<D: Door>(self, door: &D) -> Result<(), ApiError> {
+    pub(super) async fn reached<D: Backend>(self, backend: &D) -> Result<(), ApiError> {
         match self {
             ReadConsistency::Stale => {}
-            ReadConsistency::Default => drop(door.catch_up().await?),
-            ReadConsistency::Consistent => drop(door.linearize().await?),
+            ReadConsistency::Default => drop(backend.catch_up().await?),
+            ReadConsistency::Consistent => drop(backend.linearize().await?),
         }
         Ok(())
     }
@@ -68,7 +68,7 @@ impl Terms {
     /// Conditions on that key.
     pub(super) fn when(&self, key: &Key) -> Result<Vec<Condition>, ApiError> {
         if self.op.is_some() && self.if_value.is_none() {
-            return Err(ApiError::bad_request("'op' says how 'if_value' compares, and there is none"));
+            return Err(ApiError::bad_request("'op' requires 'if_value'"));
         }
         let revision = self.if_revision.map(|revision| Test::Revision(Compare::Equal, LogIndex(revision)));
         let sign = self.op.unwrap_or(Compare::Equal);
@@ -90,7 +90,7 @@ impl Terms {
             }
             (None, None) => Ok(None),
             (Some(_), None) | (None, Some(_)) => {
-                Err(ApiError::bad_request("'package' and 'token' guard a change together; give both or none"))
+                Err(ApiError::bad_request("'package' and 'token' must be specified together"))
             }
         }
     }

@@ -16,7 +16,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::routing::{delete, get, post};
 use axum::{Extension, Router};
 
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::types::kv::TXN_TEXT_MAX_BYTES;
 use crate::engine::kv::VALUE_MAX_BYTES;
 
@@ -24,7 +24,7 @@ pub use read::{APPLIED, CREATED, REVISION};
 pub(super) use save::saved;
 
 /// The routes of the tree.
-pub(super) fn routes<D: Door>() -> Router<D> {
+pub(super) fn routes<D: Backend>() -> Router<D> {
     let one = get(read::read::<D>).put(write::put::<D>).delete(write::delete::<D>);
     Router::new()
         .route("/v1/watch/", get(watch::watch::<D>))
@@ -38,7 +38,7 @@ pub(super) fn routes<D: Door>() -> Router<D> {
 }
 
 /// The routes that users of raftdb and raftd know.
-pub(super) fn raft_stores<D: Door>() -> Router<D> {
+pub(super) fn raft_stores<D: Backend>() -> Router<D> {
     let raw = get(raft_stores::read::<D>).post(raft_stores::write::<D>).layer(DefaultBodyLimit::max(VALUE_MAX_BYTES));
     Router::new()
         .route("/key", post(raft_stores::set::<D>).layer(DefaultBodyLimit::max(TXN_TEXT_MAX_BYTES)))

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::ask::{Named, ReadConsistency, Terms, Which};
 use super::read::{look, no_such_key, raw};
 use super::write::{NoQuery, carry_out, store, take_away};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::{Body, By, QueryParams, Raw};
 use crate::api::types::kv::{KvDeleted, KvOutcome, KvPut, Meant, SeedValue};
@@ -28,75 +28,75 @@ pub(super) struct At {
 fn key(meant: Meant) -> Result<Key, ApiError> {
     match meant {
         Meant::Key(key) => Ok(key),
-        Meant::Below(_) => Err(ApiError::bad_request("write one key; directories are read at /v1/kv")),
+        Meant::Below(_) => Err(ApiError::bad_request("specify a single key; use /v1/kv to read a directory")),
     }
 }
 
-async fn item<D: Door>(door: &D, key: &Key, level: ReadConsistency) -> Result<Item, ApiError> {
-    level.reached(door).await?;
-    look(door, key).1.ok_or_else(|| no_such_key(key))
+async fn item<D: Backend>(backend: &D, key: &Key, level: ReadConsistency) -> Result<Item, ApiError> {
+    level.reached(backend).await?;
+    look(backend, key).1.ok_or_else(|| no_such_key(key))
 }
 
 /// `POST /key`: several keys with their values in a JSON object, all at once.
-pub(super) async fn set<D: Door>(
-    State(door): State<D>,
+pub(super) async fn set<D: Backend>(
+    State(backend): State<D>,
     QueryParams(NoQuery {}): QueryParams<NoQuery>,
     Named(request): Named,
     by: By,
     Body(given): Body<BTreeMap<Key, SeedValue>>,
 ) -> Result<Json<KvOutcome>, ApiError> {
     let then = given.into_iter().map(|(key, value)| Change::Put { key, value: value.0 }).collect();
-    Ok(Json(carry_out(&door, Txn { then, request, ..Txn::default() }, by).await?.into()))
+    Ok(Json(carry_out(&backend, Txn { then, request, ..Txn::default() }, by).await?.into()))
 }
 
 /// `GET /key/K`: `{"K":"its value"}`.
-pub(super) async fn get<D: Door>(
-    State(door): State<D>,
+pub(super) async fn get<D: Backend>(
+    State(backend): State<D>,
     Which(meant): Which,
     QueryParams(at): QueryParams<At>,
 ) -> Result<Json<BTreeMap<Key, SeedValue>>, ApiError> {
     let key = key(meant)?;
-    let value = item(&door, &key, at.level).await?.value;
+    let value = item(&backend, &key, at.level).await?.value;
     Ok(Json([(key, SeedValue(value))].into()))
 }
 
 /// `DELETE /key/K`.
-pub(super) async fn delete<D: Door>(
-    State(door): State<D>,
+pub(super) async fn delete<D: Backend>(
+    State(backend): State<D>,
     Which(meant): Which,
     QueryParams(NoQuery {}): QueryParams<NoQuery>,
     Named(request): Named,
     by: By,
 ) -> Result<Json<KvDeleted>, ApiError> {
     let then = vec![Change::Delete { key: key(meant)? }];
-    take_away(&door, Txn { then, request, ..Txn::default() }, by).await.map(Json)
+    take_away(&backend, Txn { then, request, ..Txn::default() }, by).await.map(Json)
 }
 
 /// `GET /db/K`: the value as it is.
-pub(super) async fn read<D: Door>(
-    State(door): State<D>,
+pub(super) async fn read<D: Backend>(
+    State(backend): State<D>,
     Which(meant): Which,
     QueryParams(at): QueryParams<At>,
 ) -> Result<Response, ApiError> {
-    Ok(raw(item(&door, &key(meant)?, at.level).await?.value))
+    Ok(raw(item(&backend, &key(meant)?, at.level).await?.value))
 }
 
 /// `POST /db/K`: stores the body as it is.
-pub(super) async fn write<D: Door>(
-    State(door): State<D>,
+pub(super) async fn write<D: Backend>(
+    State(backend): State<D>,
     Which(meant): Which,
     QueryParams(NoQuery {}): QueryParams<NoQuery>,
     Named(request): Named,
     by: By,
     Raw(value): Raw,
 ) -> Result<Json<KvPut>, ApiError> {
-    store(&door, key(meant)?, value, &Terms::default(), request, by).await.map(Json)
+    store(&backend, key(meant)?, value, &Terms::default(), request, by).await.map(Json)
 }
 
 /// `POST /join`: raftd and raftdb let anybody in who asks here.
 pub(super) async fn join() -> ApiError {
-    let text = "nobody joins over plain HTTP, and nothing was changed: on the new node `pkgctl cluster join ADDRESS`, where both \
-                nodes have the same secret (`pkgctl cluster secret`); or `pkgctl cluster token` on a member, which prints a \
-                token, and `pkgctl cluster join TOKEN` on the new node";
+    let text = "cannot join over plain HTTP; nothing was changed. If both nodes have the same secret (`pkgctl cluster \
+         secret`), run `pkgctl cluster join ADDRESS` on the new node. Otherwise create a join token with `pkgctl \
+         cluster token` on a member, then run `pkgctl cluster join TOKEN` on the new node";
     ApiError::new(StatusCode::FORBIDDEN, "join_by_token", text)
 }

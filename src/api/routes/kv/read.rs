@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 
 use super::ask::{ReadConsistency, Which, flag};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::QueryParams;
 use crate::api::types::kv::{KvItem, KvList, KvOne, Meant};
@@ -47,8 +47,8 @@ pub(super) struct Query {
 }
 
 /// `GET /v1/kv/KEY`, `GET /v1/kv/DIR/`, `GET /v1/kv/`.
-pub(super) async fn read<D: Door>(
-    State(door): State<D>,
+pub(super) async fn read<D: Backend>(
+    State(backend): State<D>,
     Which(meant): Which,
     QueryParams(query): QueryParams<Query>,
 ) -> Result<Response, ApiError> {
@@ -60,29 +60,29 @@ pub(super) async fn read<D: Door>(
                 || query.keys
                 || query.depth.is_some()
             {
-                let why = format!("'{key}' is one key; a list is asked for with a / at its end: '{key}/'");
+                let why = format!("'{key}' is a single key; to list a directory, add a trailing slash: '{key}/'");
                 return Err(ApiError::bad_request(why));
             }
-            query.level.reached(&door).await?;
-            Ok(one(&door, key, query.json))
+            query.level.reached(&backend).await?;
+            Ok(one(&backend, key, query.json))
         }
         Meant::Below(range) => {
             let window = Window::new(range, &query)?;
-            query.level.reached(&door).await?;
+            query.level.reached(&backend).await?;
             // A copy of the tree costs nothing; nobody waits for this list.
-            let (applied, tree) = door.read(|state| (state.applied, state.kv.clone()));
+            let (applied, tree) = backend.read(|state| (state.applied, state.kv.clone()));
             Ok(Json(window.list(applied, &tree)).into_response())
         }
     }
 }
 
 /// One key's item with how far this node had applied when it was looked at.
-pub(super) fn look<D: Door>(door: &D, key: &Key) -> (LogIndex, Option<Item>) {
-    door.read(|state| (state.applied, state.kv.get(key).cloned()))
+pub(super) fn look<D: Backend>(backend: &D, key: &Key) -> (LogIndex, Option<Item>) {
+    backend.read(|state| (state.applied, state.kv.get(key).cloned()))
 }
 
-fn one<D: Door>(door: &D, key: Key, json: bool) -> Response {
-    let (applied, item) = look(door, &key);
+fn one<D: Backend>(backend: &D, key: Key, json: bool) -> Response {
+    let (applied, item) = look(backend, &key);
     let at = (APPLIED, HeaderValue::from(applied.0));
     match item {
         None => ([at], no_such_key(&key)).into_response(),
@@ -130,10 +130,10 @@ impl Window {
     fn new(range: Range, query: &Query) -> Result<Self, ApiError> {
         let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
         if !(1..=LIMIT_MAX).contains(&limit) {
-            return Err(ApiError::bad_request(format!("'limit' is {limit}; it may be 1 to {LIMIT_MAX}")));
+            return Err(ApiError::bad_request(format!("'limit' must be between 1 and {LIMIT_MAX}, not {limit}")));
         }
         if query.depth.is_some_and(|depth| depth != 1) {
-            return Err(ApiError::bad_request("'depth' can only be 1: what lies directly below"));
+            return Err(ApiError::bad_request("'depth' can only be 1, which lists direct children"));
         }
         let (from, to) = (query.from.clone(), query.to.clone());
         Ok(Self { range, from, to, limit, with_values: !query.keys, flat: query.depth.is_some() })

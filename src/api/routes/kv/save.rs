@@ -10,7 +10,7 @@ use futures::stream;
 use serde::Deserialize;
 
 use super::ask::{ReadConsistency, Which};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::QueryParams;
 use crate::api::types::kv::{KvItem, KvSaved, Meant};
@@ -30,16 +30,16 @@ pub(super) struct Query {
 
 /// `GET /v1/save/DIR/`, `GET /v1/save/`: a [`KvSaved`], then a [`KvItem`] for each key. The tree is copied before the
 /// first line, which costs nothing, so later changes are not in it; what they replace is kept until the answer ends.
-pub(super) async fn save<D: Door>(
-    State(door): State<D>,
+pub(super) async fn save<D: Backend>(
+    State(backend): State<D>,
     Which(meant): Which,
     QueryParams(query): QueryParams<Query>,
 ) -> Result<Response, ApiError> {
     let Meant::Below(range) = meant else {
-        return Err(ApiError::bad_request("write the directory with a / at its end: everything below it is saved"));
+        return Err(ApiError::bad_request("only a directory can be saved; add a trailing slash"));
     };
-    query.level.reached(&door).await?;
-    Ok(door.read(|state| saved(state, range)))
+    query.level.reached(&backend).await?;
+    Ok(backend.read(|state| saved(state, range)))
 }
 
 /// The keys of a range in that state.

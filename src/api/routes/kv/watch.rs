@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::ask::{ReadConsistency, Which};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::QueryParams;
 use crate::api::types::Failure;
@@ -53,29 +53,31 @@ pub(super) struct Query {
 }
 
 /// `GET /v1/watch/KEY`, `GET /v1/watch/DIR/`, `GET /v1/watch/`.
-pub(super) async fn watch<D: Door>(
-    State(door): State<D>,
+pub(super) async fn watch<D: Backend>(
+    State(backend): State<D>,
     Extension(watches): Extension<Watches>,
     Which(meant): Which,
     QueryParams(query): QueryParams<Query>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let Ok(place) = watches.0.try_acquire_owned() else {
-        let text = format!("{WATCHES_MAX} watches are open on this node; end one, or watch on another node");
+        let text = format!(
+            "this node has reached its limit of {WATCHES_MAX} open watches; close one, or watch on another node"
+        );
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "too_many_watches", text));
     };
     let after = match last_heard(&headers)?.or(query.after) {
-        Some(after) => reached(&door, query.level, LogIndex(after)).await?,
+        Some(after) => reached(&backend, query.level, LogIndex(after)).await?,
         None => {
-            query.level.reached(&door).await?;
-            door.read(|state| state.applied)
+            query.level.reached(&backend).await?;
+            backend.read(|state| state.applied)
         }
     };
     let range = match meant {
         Meant::Key(key) => Range::only(key),
         Meant::Below(range) => range,
     };
-    let mut watch = door.watch(range, after);
+    let mut watch = backend.watch(range, after);
     let first = watch.take().map_err(ended)?;
     let mut said = format!(": watching\nid: {after}\n\n");
     write(first, &mut said);
@@ -86,20 +88,20 @@ pub(super) async fn watch<D: Door>(
 
 /// The entry that a watch goes on after. One that this log has not come to is of another cluster, or of a log that was lost:
 /// what changes until then would be passed over.
-async fn reached<D: Door>(door: &D, level: ReadConsistency, after: LogIndex) -> Result<LogIndex, ApiError> {
-    let applied = || door.read(|state| state.applied);
+async fn reached<D: Backend>(backend: &D, level: ReadConsistency, after: LogIndex) -> Result<LogIndex, ApiError> {
+    let applied = || backend.read(|state| state.applied);
     // A stale watch may begin on a node that is behind the one that told the client.
     if after <= applied() || matches!(level, ReadConsistency::Stale) {
         return Ok(after);
     }
-    level.reached(door).await?;
+    level.reached(backend).await?;
     let last = applied();
     if after <= last {
         return Ok(after);
     }
     let text = format!(
-        "entry {after} is not of this cluster's log, which ends with {last}; read again, and watch from the revision of what was \
-         read"
+        "revision {after} is beyond the end of this cluster's log ({last}); read the keys again and watch from the \
+         returned revision"
     );
     Err(ApiError::new(StatusCode::GONE, "behind", text))
 }
@@ -107,7 +109,9 @@ async fn reached<D: Door>(door: &D, level: ReadConsistency, after: LogIndex) -> 
 fn last_heard(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
     let Some(given) = headers.get(LAST_EVENT_ID) else { return Ok(None) };
     let number = given.to_str().ok().and_then(|text| text.parse().ok());
-    number.map(Some).ok_or_else(|| ApiError::bad_request("Last-Event-ID: write the id of the last event, a number"))
+    number
+        .map(Some)
+        .ok_or_else(|| ApiError::bad_request("Last-Event-ID must be the numeric id of the last event received"))
 }
 
 fn ended(end: WatchEnd) -> ApiError {

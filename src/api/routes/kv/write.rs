@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 
 use super::ask::{Named, Terms, Which};
-use crate::api::door::Door;
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::{Body, By, QueryParams, Raw};
 use crate::api::types::kv::{KvDeleted, KvFound, KvOutcome, KvPut, KvTxn, Meant};
@@ -14,8 +14,8 @@ use crate::engine::kv::{Change, Changed, Compare, Condition, Kept, Key, Outcome,
 use crate::engine::{Command, LogIndex, Reply};
 
 /// `PUT /v1/kv/KEY`: stores the body as it is.
-pub(super) async fn put<D: Door>(
-    State(door): State<D>,
+pub(super) async fn put<D: Backend>(
+    State(backend): State<D>,
     Which(meant): Which,
     QueryParams(terms): QueryParams<Terms>,
     Named(request): Named,
@@ -23,14 +23,14 @@ pub(super) async fn put<D: Door>(
     Raw(value): Raw,
 ) -> Result<Json<KvPut>, ApiError> {
     let Meant::Key(key) = meant else {
-        return Err(ApiError::bad_request("a directory has no value: leave the / at the end away"));
+        return Err(ApiError::bad_request("a directory cannot have a value; remove the trailing slash"));
     };
-    store(&door, key, value, &terms, request, by).await.map(Json)
+    store(&backend, key, value, &terms, request, by).await.map(Json)
 }
 
 /// Gives a key a value under these terms.
-pub(super) async fn store<D: Door>(
-    door: &D,
+pub(super) async fn store<D: Backend>(
+    backend: &D,
     key: Key,
     value: Bytes,
     terms: &Terms,
@@ -39,7 +39,7 @@ pub(super) async fn store<D: Door>(
 ) -> Result<KvPut, ApiError> {
     let when = terms.when(&key)?;
     let then = vec![Change::Put { key, value: value.into() }];
-    let outcome = single(door, Txn { when, then, guard: terms.guard()?, request, ..Txn::default() }, by).await?;
+    let outcome = single(backend, Txn { when, then, guard: terms.guard()?, request, ..Txn::default() }, by).await?;
     let replaced = outcome.changed.first().and_then(|changed| match changed {
         Changed::Put { replaced } => *replaced,
         Changed::Deleted { .. } => None,
@@ -48,8 +48,8 @@ pub(super) async fn store<D: Door>(
 }
 
 /// `DELETE /v1/kv/KEY`, `DELETE /v1/kv/DIR/`.
-pub(super) async fn delete<D: Door>(
-    State(door): State<D>,
+pub(super) async fn delete<D: Backend>(
+    State(backend): State<D>,
     Which(meant): Which,
     QueryParams(terms): QueryParams<Terms>,
     Named(request): Named,
@@ -58,16 +58,16 @@ pub(super) async fn delete<D: Door>(
     let (when, change) = match meant {
         Meant::Key(key) => (terms.when(&key)?, Change::Delete { key }),
         Meant::Below(range) if terms.are_none() => (Vec::new(), Change::DeleteRange { range }),
-        Meant::Below(_) => return Err(ApiError::bad_request("conditions are on a key, and this is a directory")),
+        Meant::Below(_) => return Err(ApiError::bad_request("conditions apply only to a key, not to a directory")),
     };
-    take_away(&door, Txn { when, then: vec![change], guard: terms.guard()?, request, ..Txn::default() }, by)
+    take_away(&backend, Txn { when, then: vec![change], guard: terms.guard()?, request, ..Txn::default() }, by)
         .await
         .map(Json)
 }
 
 /// Carries out a deletion.
-pub(super) async fn take_away<D: Door>(door: &D, txn: Txn, by: By) -> Result<KvDeleted, ApiError> {
-    let outcome = single(door, txn, by).await?;
+pub(super) async fn take_away<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<KvDeleted, ApiError> {
+    let outcome = single(backend, txn, by).await?;
     let keys = |changed: &Changed| match changed {
         Changed::Deleted { keys } => *keys,
         Changed::Put { .. } => 0,
@@ -76,8 +76,8 @@ pub(super) async fn take_away<D: Door>(door: &D, txn: Txn, by: By) -> Result<KvD
 }
 
 /// `POST /v1/kv`: a transaction; that a condition does not hold is an answer like any other.
-pub(super) async fn txn<D: Door>(
-    State(door): State<D>,
+pub(super) async fn txn<D: Backend>(
+    State(backend): State<D>,
     QueryParams(NoQuery {}): QueryParams<NoQuery>,
     Named(request): Named,
     by: By,
@@ -85,7 +85,7 @@ pub(super) async fn txn<D: Door>(
 ) -> Result<Json<KvOutcome>, ApiError> {
     let mut txn = given.read().map_err(ApiError::bad_request)?;
     txn.request = txn.request.or(request);
-    Ok(Json(carry_out(&door, txn, by).await?.into()))
+    Ok(Json(carry_out(&backend, txn, by).await?.into()))
 }
 
 /// A query that must be empty.
@@ -94,20 +94,20 @@ pub(super) async fn txn<D: Door>(
 pub(super) struct NoQuery {}
 
 /// Puts a transaction into the log.
-pub(super) async fn carry_out<D: Door>(door: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
-    let (_, reply) = door.submit(Command::Kv(txn), by.0).await?;
+pub(super) async fn carry_out<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
+    let (_, reply) = backend.submit(Command::Kv(txn), by.0).await?;
     let reply = reply.accepted()?;
     let Reply::Kv(outcome) = reply else {
-        let text = format!("the log answered {reply:?} to a change of keys; this is a defect of pkgctl");
+        let text = format!("unexpected reply {reply:?} to a key-value transaction; this is a bug in pkgctl");
         return Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", text));
     };
     Ok(outcome)
 }
 
 /// The same for a single change, which has failed where its condition does not hold.
-async fn single<D: Door>(door: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
+async fn single<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
     let when = txn.when.clone();
-    let outcome = carry_out(door, txn, by).await?;
+    let outcome = carry_out(backend, txn, by).await?;
     match outcome.unmet {
         Some(unmet) => Err(failed(when.get(unmet.at), &unmet.key, unmet.found)),
         None => Ok(outcome),
@@ -119,11 +119,9 @@ fn failed(condition: Option<&Condition>, key: &Key, found: Option<Kept>) -> ApiE
     let (code, what) = match &found {
         None => ("no_such_key", format!("'{key}' has no value")),
         Some(kept) if condition.is_some_and(|condition| condition.test == new) => {
-            ("exists", format!("'{key}' has a value already, of revision {}", kept.revision))
+            ("exists", format!("'{key}' already exists (revision {})", kept.revision))
         }
-        Some(kept) => {
-            ("mismatch", format!("the condition does not hold of '{key}', whose revision is {}", kept.revision))
-        }
+        Some(kept) => ("mismatch", format!("the condition on '{key}' is not met (current revision {})", kept.revision)),
     };
     let text = format!("{what}; nothing was changed");
     ApiError::new(StatusCode::PRECONDITION_FAILED, code, text).found(found.map(KvFound::from))

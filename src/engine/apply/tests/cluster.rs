@@ -177,7 +177,7 @@ fn a_node_that_is_down_can_be_given_up_and_its_name_comes_back_as_a_new_node() {
     assert_eq!(log.say(remove(2)), Reply::Already);
     let register = Command::Register { node: gone, nonce: Nonce(77), ttl: Millis(1500), supersedes: None };
     assert!(log.refused(register).to_string().contains("being removed"));
-    assert!(log.refused(Command::ForgetNode { node: gone }).to_string().contains("still has a vote"));
+    assert!(log.refused(Command::ForgetNode { node: gone }).to_string().contains("is still a voter"));
     log.say(Command::IssueToken { digest: digest(2), expires: WallMillis(10_000_000) });
     assert!(log.refused(join(2, digest(2), 9)).to_string().contains("still being removed"));
     log.state.raft_voters.remove(&gone);

@@ -29,7 +29,7 @@ fn coming() -> Log {
 fn a_key_is_replaced_in_three_steps_each_once_every_host_goes_by_the_one_before() {
     let mut log = Log::three();
     assert_eq!(log.state.key_step(), None);
-    assert!(log.refused(add(2)).to_string().contains("nothing is due"), "nobody wants one");
+    assert!(log.refused(add(2)).to_string().contains("no rotation is pending"), "nobody wants one");
     let before = log.next();
     log.say(Command::RotateKey);
     assert!(log.refused(add(3)).to_string().contains("key 2 is to be added"), "ids have no gaps");
@@ -47,7 +47,7 @@ fn a_key_is_replaced_in_three_steps_each_once_every_host_goes_by_the_one_before(
         assert_eq!(have(&mut log, 0), Reply::Already);
         have(&mut log, 1);
         let why = log.refused(step.clone()).to_string();
-        assert!(why.contains("the keepers of n3 do not go by"), "a majority is there, but n3 is up: {why}");
+        assert!(why.contains("the keepers of n3 have not confirmed"), "a majority is there, but n3 is up: {why}");
         have(&mut log, 2);
         assert_eq!(log.say(step), Reply::Done);
         assert_eq!((ids(&log), log.state.sealing_key()), (left, sealing));
@@ -62,7 +62,7 @@ fn a_keeper_counts_only_in_the_life_and_with_the_keys_that_it_spoke_of() {
     let (node, changed) = (log.nodes[2], log.state.rotation.changed);
     [0, 1].into_iter().for_each(|at| assert!(matches!(have(&mut log, at), Reply::Done)));
     let stale = Command::HaveKeys { node, nonce: Nonce(2), at: LogIndex(changed.0 - 1) };
-    assert!(log.refused(stale).to_string().contains("not of entry"));
+    assert!(log.refused(stale).to_string().contains("stale confirmation"));
     let stranger = Command::HaveKeys { node: NodeId(999), nonce: Nonce(2), at: changed };
     assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
     log.say(Command::HaveKeys { node, nonce: Nonce(77), at: changed });
@@ -134,7 +134,7 @@ fn who_joins_or_restarts_while_a_key_is_replaced_is_waited_for_once_it_has_a_ses
     log.nodes.push(fourth);
     assert_eq!(log.state.keys_wait_for(), BTreeSet::new(), "it hosts nothing yet, and learns the keys from the log");
     log.register(3, None);
-    assert!(log.refused(Command::UseKey { id: 2 }).to_string().contains("the keepers of n4 do not go by"));
+    assert!(log.refused(Command::UseKey { id: 2 }).to_string().contains("the keepers of n4 have not confirmed"));
     have(&mut log, 3);
     assert_eq!(log.say(Command::UseKey { id: 2 }), Reply::Done);
 
@@ -143,7 +143,7 @@ fn who_joins_or_restarts_while_a_key_is_replaced_is_waited_for_once_it_has_a_ses
     let (node, nonce, supersedes) = (log.nodes[1], Nonce(50), Some(log.sessions[1]));
     assert!(matches!(log.say(Command::VoterUp { voter: node, nonce }), Reply::Incarnation(_)));
     log.say(Command::Register { node, nonce, ttl: Millis(1500), supersedes });
-    assert!(log.refused(Command::DropKeys { keep: 2 }).to_string().contains("the keepers of n2 do not go by"));
+    assert!(log.refused(Command::DropKeys { keep: 2 }).to_string().contains("the keepers of n2 have not confirmed"));
     let at = log.state.rotation.changed;
     assert_eq!(log.say(Command::HaveKeys { node, nonce, at }), Reply::Done);
     assert_eq!(log.say(Command::DropKeys { keep: 2 }), Reply::Done);

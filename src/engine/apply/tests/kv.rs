@@ -75,6 +75,8 @@ fn a_guarded_change_is_made_under_the_current_ownership_only() {
     log.release(0, token, ReleaseOutcome::Stopped);
     let late = log.apply(guarded(token.0, "late")).reply;
     let Reply::Rejected(moved @ Rejected::TokenMoved { .. }) = late else { panic!("{late:?}") };
-    assert!(moved.to_string().starts_with(&format!("nobody owns package '{}' now (its last token was {token})", p1())));
+    assert!(
+        moved.to_string().starts_with(&format!("package '{}' has no owner (its last fencing token was {token})", p1()))
+    );
     assert_eq!(value(&log), Some("mine"));
 }

@@ -160,7 +160,7 @@ fn a_lease_set_follows_raft_and_its_members_have_been_up() {
     let reply = log.say(Command::AddNode { node: new_node(3), token: digest(2), request: Nonce(9) });
     let Reply::Node(fourth) = reply else { panic!("{reply:?}") };
     let with = BTreeSet::from([FOUNDER, fourth]);
-    assert!(log.refused(add(&log, with.clone())).to_string().contains("no Raft voter"));
+    assert!(log.refused(add(&log, with.clone())).to_string().contains("not a Raft voter"));
     let index = log.next();
     apply_membership(&mut log.state, index, with.clone());
     assert!(log.refused(add(&log, with.clone())).to_string().contains("never been up"));

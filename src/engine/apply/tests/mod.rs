@@ -25,7 +25,7 @@ use crate::engine::{
     SetId, State, Token, WallMillis,
 };
 use crate::package::{
-    IpResource, Kind, Millis, NodeName, On, Package, PackageName, ProgramResource, Resource, ResourceName, Wishes,
+    Constraints, IpResource, Kind, Millis, NodeName, On, Package, PackageName, ProgramResource, Resource, ResourceName,
 };
 
 pub(crate) use standalone::alone;
@@ -90,7 +90,7 @@ pub(super) fn package(name: &str, address: &str, nodes: &[usize]) -> Package {
         name: PackageName::new(name).unwrap(),
         description: String::new(),
         nodes: nodes.iter().map(|n| node_name(*n)).collect(),
-        wishes: Wishes::default(),
+        wishes: Constraints::default(),
         resources: vec![resource("ip", Kind::Ip(ip)), resource("program", Kind::Program(program))],
     }
 }

@@ -64,7 +64,7 @@ fn a_move_needs_the_current_token_and_a_live_eligible_target() {
     log.run();
     let token = log.assign(0);
     assert!(matches!(log.refused(switch(&log, Token(1), 1)), Rejected::TokenMoved { .. }));
-    assert!(log.refused(switch(&log, token, 2)).to_string().contains("not in its node list"));
+    assert!(log.refused(switch(&log, token, 2)).to_string().contains("not in the package's node list"));
     log.say(log.expire(1, &[0, 2], vec![]));
     assert!(log.refused(switch(&log, token, 1)).to_string().contains("keeper is not up"));
 }

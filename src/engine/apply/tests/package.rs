@@ -37,7 +37,7 @@ fn unknown_nodes_are_refused_with_those_that_are_known() {
 fn an_address_belongs_to_one_package() {
     let mut log = Log::three();
     let why = log.refused(define(package("p2", "10.0.0.100", &[0]), None)).to_string();
-    assert!(why.starts_with("10.0.0.100 of resource 'ip' is the address of 'ip' in package 'p1' already"), "{why}");
+    assert!(why.starts_with("10.0.0.100 of resource 'ip' is already the address of 'ip' in package 'p1'"), "{why}");
     let itself = log.state.nodes.values().next().unwrap().address.ip().to_string();
     let why = log.refused(define(package("p2", &itself, &[0]), None)).to_string();
     assert!(why.contains("is the address of node n1 itself"), "{why}");
@@ -81,7 +81,7 @@ fn a_node_is_given_no_less_than_a_package_needs_that_fits_nowhere_else() {
     assert_eq!(log.say(has(0, 4)), Reply::Done, "the other node has no limit");
     let before = log.state.capacities.clone();
     let why = log.refused(has(1, 7)).to_string();
-    assert!(why.starts_with("big needs memory = 8, and no node of the list has so much: n1 has 4, n2 has 7"), "{why}");
+    assert!(why.starts_with("big needs memory = 8, but no listed node has that capacity: n1 has 4, n2 has 7"), "{why}");
     assert_eq!(log.state.capacities, before);
     assert_eq!(log.say(has(2, 1)), Reply::Done, "it is not in the list");
     assert_eq!(log.say(has(1, 8)), Reply::Done);

@@ -13,7 +13,7 @@ fn view(log: &Log) -> PackageView {
 fn a_package_is_halted_until_run_and_says_what_to_do() {
     let log = Log::three();
     assert_eq!(view(&log).headline(), "halted: not run yet; `pkgctl run p1` starts it");
-    assert_eq!(view(&log).nodes[0].why, "has not been told to run it");
+    assert_eq!(view(&log).nodes[0].why, "has not been enabled with `pkgctl run`");
     assert_eq!(package_view(&log.state, &PackageName::new("nope").unwrap()), None);
 }
 
@@ -21,7 +21,7 @@ fn a_package_is_halted_until_run_and_says_what_to_do() {
 fn the_words_follow_the_owner() {
     let mut log = Log::three();
     log.run();
-    assert_eq!(view(&log).headline(), "starting: waiting for an eligible node with a live session");
+    assert_eq!(view(&log).headline(), "starting: waiting for an eligible node to come up");
     let token = log.assign(0);
     assert_eq!(view(&log).headline(), "starting: first");
     log.report(token, Phase::Starting);
@@ -84,7 +84,7 @@ fn a_node_that_is_down_removed_or_kept_out_is_not_eligible_and_says_why() {
     assert_eq!(told(&log, 0), (true, "eligible".into(), None));
     log.say(log.expire(0, &[1, 2], vec![]));
     let since = Some(WallMillis(log.state.applied.0 * 1000));
-    assert_eq!(told(&log, 0), (false, "is down: its keeper has no session".into(), since));
+    assert_eq!(told(&log, 0), (false, "is down: its keeper holds no lease".into(), since));
     assert!(told(&log, 1).0, "the other is there");
     log.say(Command::RemoveNode { node: node_name(0) });
     assert_eq!(told(&log, 0), (false, "is being removed from the cluster".into(), since));
@@ -94,7 +94,7 @@ fn a_node_that_is_down_removed_or_kept_out_is_not_eligible_and_says_why() {
     assert_eq!(told(&log, 0), (false, why, since));
     log.run();
     log.state.nodes.retain(|_, node| node.name != node_name(0));
-    let why = "is no member of the cluster: it was removed or has never joined".to_owned();
+    let why = "is not a member of the cluster: it was removed or has never joined".to_owned();
     assert_eq!(told(&log, 0), (false, why, None));
 }
 
@@ -135,7 +135,7 @@ fn why_and_since_when_a_package_is_where_it_is_does_not_depend_on_the_ledger() {
     let now = |log: &Log| Some(log.state.applied.0);
     assert_eq!(told(&log), ("halted: not run yet; `pkgctl run p1` starts it".into(), now(&log)));
     log.run();
-    assert_eq!(told(&log), ("starting: waiting for an eligible node with a live session".into(), now(&log)));
+    assert_eq!(told(&log), ("starting: waiting for an eligible node to come up".into(), now(&log)));
     let token = log.assign(0);
     log.stop(StopScope::Everywhere);
     log.release(0, token, ReleaseOutcome::Stopped);
@@ -174,7 +174,7 @@ fn a_package_of_a_snapshot_without_causes_opens_and_says_nothing_false() {
     assert_eq!(reopened(&log), "halted: not run yet; `pkgctl run p1` starts it");
     log.run();
     log.stop(StopScope::Everywhere);
-    assert_eq!(reopened(&log), "halted: stopped everywhere; who did it and when was not kept");
+    assert_eq!(reopened(&log), "halted: stopped everywhere; the user and time were not recorded");
     log.run();
     let token = log.assign(0);
     log.release(0, token, ReleaseOutcome::Stopped);

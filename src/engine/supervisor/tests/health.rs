@@ -63,7 +63,7 @@ fn a_start_ends_when_the_first_check_passes_and_what_comes_next_waits_for_that()
         waits.push(bench.next().as_millis());
     }
     assert_eq!(waits, [50, 100, 200, 400]);
-    assert!(bench.last_note().contains("web has started and is not well yet: nothing listens"));
+    assert!(bench.last_note().contains("web has started but is not healthy yet: nothing listens"));
     bench.asked(Finding::Well);
     assert_eq!(bench.settle(), ["start front"]);
 }
@@ -85,7 +85,7 @@ fn a_start_whose_first_check_does_not_pass_in_time_has_failed() {
     }
     let last = bench.settle();
     assert_eq!(last[..2], ["stop web", "stop ip"]);
-    assert!(last[2].contains("web did not start: it was not well within 1s: nothing listens"), "{last:?}");
+    assert!(last[2].contains("web did not start: it was not healthy within 1s: nothing listens"), "{last:?}");
 }
 
 #[test]
@@ -100,7 +100,9 @@ fn only_a_row_of_failures_means_ill_and_then_it_is_restarted_in_place() {
         assert_eq!(bench.next(), Duration::from_secs(10));
         bench.ill();
     }
-    assert!(bench.last_note().contains("web is ill, as 3 checks in a row have found: nothing listens; restarting it"));
+    assert!(
+        bench.last_note().contains("web is unhealthy: 3 consecutive checks failed: nothing listens; restarting it")
+    );
     assert_eq!(bench.due(), "stop web");
     bench.done();
     assert_eq!(bench.due(), "start web");
@@ -129,7 +131,7 @@ fn what_is_ill_and_may_not_be_restarted_goes_elsewhere() {
     }
     let last = bench.settle();
     assert_eq!(last[..3], ["stop front", "stop web", "stop ip"]);
-    assert!(last[3].starts_with("release: web is ill"), "{last:?}");
+    assert!(last[3].starts_with("release: web is unhealthy"), "{last:?}");
 }
 
 #[test]
@@ -165,7 +167,7 @@ fn what_is_gone_for_certain_is_started_again_at_once() {
     bench.asked(Finding::Gone { why: "it is not running".into() });
     assert_eq!(bench.due(), "stop web");
     let said = bench.supervisor.reports().pop().unwrap();
-    assert!(said.note.contains("web is ill: it is not running; restarting it in place"), "{}", said.note);
+    assert!(said.note.contains("web is unhealthy: it is not running; restarting it in place"), "{}", said.note);
     assert_eq!(said.resources[1].state, ResourceState::Starting, "nobody is told that it is up");
 }
 

@@ -15,7 +15,7 @@ fn what_ends_in_maintenance_is_told_and_started_once_that_is_over() {
     bench.give(Input::Duty(left_alone(&definition)));
     bench.exit();
     assert_eq!(bench.due(), "nothing");
-    assert!(bench.last_note().contains("nothing is done about it"));
+    assert!(bench.last_note().contains("no action is taken"));
     bench.give(Input::Duty(own(&definition)));
     assert_eq!(bench.settle(), ["start web"], "its end was nobody's failure, though it has no restarts");
 }

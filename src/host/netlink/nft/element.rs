@@ -10,7 +10,9 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use super::batch::Batch;
-use super::layout::{ETHERTYPE_ARP, IPV4, IPV6, LEASE, PERMIT};
+use super::layout::{ETHERTYPE_ARP, IPV4, IPV6};
+#[doc(hidden)]
+pub use super::layout::{LEASE, PERMIT};
 use super::{FAMILIES, TABLE};
 
 /// Adds a permit; refused if there is one.
@@ -130,3 +132,7 @@ fn message(set: &str, elements: Vec<Vec<SetElementAttribute>>) -> SetElementMess
 pub(super) fn of(set: &str) -> Vec<SetElementList> {
     vec![SetElementList::Table(TABLE.into()), SetElementList::Set(set.into())]
 }
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use super::compat::Slot;

@@ -98,7 +98,7 @@ pub fn payload(base: Base, offset: u32, length: u32) -> Expression {
     .into()
 }
 
-fn compare(operator: Operator, value: &[u8]) -> Expression {
+pub(super) fn compare(operator: Operator, value: &[u8]) -> Expression {
     Expressions::Cmp(vec![
         Cmp::SourceRegister(Register::Reg1),
         Cmp::Op(operator),
@@ -120,3 +120,7 @@ pub fn judge(judgement: &Judgement) -> Expression {
     ])
     .into()
 }
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use super::compat::{absent_from, constant, judge_by, meta_is_not};

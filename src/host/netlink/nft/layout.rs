@@ -19,9 +19,9 @@ const OPEN6: &str = "open6";
 /// The open ones with the only interface on which ARP for them is answered.
 const HOMES: &str = "homes";
 /// The set whose elements open addresses.
-pub(super) const LEASE: &str = "lease";
+pub const LEASE: &str = "lease";
 /// The set whose element opens nothing; only in the table `inet`, since a batch spans all tables.
-pub(super) const PERMIT: &str = "permit";
+pub const PERMIT: &str = "permit";
 
 /// Chains through which packets to and from a guarded address go.
 const ENTERING: &str = "entering";

@@ -16,6 +16,7 @@
 //! - `look`: what the kernel has of them.
 
 pub mod batch;
+mod compat;
 pub mod element;
 pub mod expr;
 mod family;
@@ -35,3 +36,7 @@ pub const TABLE: &str = "pkgctl";
 /// The families that may have a table of ours, on one kernel or another or by an earlier version.
 pub(crate) const FAMILIES: [NetfilterProtoFamily; 3] =
     [NetfilterProtoFamily::Inet, NetfilterProtoFamily::ARP, NetfilterProtoFamily::NetDev];
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
+pub use compat::Slot;

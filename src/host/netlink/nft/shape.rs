@@ -94,7 +94,7 @@ impl Shape {
                         |ip: &&IpAddr| shape.key_in(set, ip).filter(|key| other.key_in(set, ip).as_ref() != Some(key));
                     part.iter().filter_map(key).collect()
                 };
-                element::delete(batch, "take an address out of the guard", set.family, set.name, keys(old, self));
+                element::delete(batch, "remove an address from the guard", set.family, set.name, keys(old, self));
                 element::add(batch, "guard an address", set.family, set.name, keys(self, old));
             }
             batch.seam();

@@ -119,7 +119,7 @@ fn without_a_word_of_a_fit_agent_renewals_stop_and_go_on_with_the_next_one() {
     assert!(b.sent_to(2).is_empty());
     let told = b.told();
     assert!(
-        told.iter().any(|f| matches!(f, FromKeeper::Note { text, .. } if text.contains("not renewed"))),
+        told.iter().any(|f| matches!(f, FromKeeper::Note { text, .. } if text.contains("no longer renewed"))),
         "{told:?}"
     );
     b.frame(ToKeeper::Alive);

@@ -1,7 +1,7 @@
 //! Programs and addresses from start to end, across agents.
 
 use super::*;
-use crate::keeper::protocol::{Running, RunningKind};
+use crate::keeper_protocol::{Running, RunningKind};
 
 fn stop(place: &Place) -> Op {
     Op::StopProgram { place: place.clone(), signal: 15, grace: Millis(200) }

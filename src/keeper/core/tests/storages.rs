@@ -2,7 +2,7 @@
 //! goes down from the top.
 
 use super::*;
-use crate::keeper::protocol::{Running, RunningKind};
+use crate::keeper_protocol::{Running, RunningKind};
 
 fn three_up(b: &mut Bench, session: SessionId) -> (Place, Place, Place) {
     let (l, f, p) =

@@ -14,7 +14,7 @@ use crate::host::inherited::Descriptors;
 use crate::keeper::daemon::beside::LeftState;
 use crate::keeper::fork_server::ForkServer;
 use crate::keeper::leash::{Leash, LeashState, OpId, Outputs, OutputsState};
-use crate::keeper::protocol::Place;
+use crate::keeper_protocol::Place;
 
 /// How long the thread that sees to output may take for an answer: nothing else is asked of it then, but its disk may hang.
 const ANSWER_WITHIN: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ impl Leashes {
         let left = self.beside.state(kept)?;
         let server = self.server.as_ref().map(|server| server.state(kept));
         let (say, heard) = channel();
-        self.errands.send(move |ground| {
+        self.jobs.send(move |ground| {
             let mut kept = Descriptors::default();
             // Nobody waits for it any more if it is late.
             let _ = say.send((ground.outputs.state(&mut kept), kept));
@@ -102,6 +102,6 @@ impl Leashes {
 
     fn watch(&self, fd: impl AsFd, number: u64) -> Result<(), String> {
         let event = EpollEvent::new(EpollFlags::EPOLLIN, number);
-        self.poll.add(fd, event).map_err(|errno| format!("a leash cannot be watched: {}", errno.desc()))
+        self.poll.add(fd, event).map_err(|errno| format!("cannot monitor a leash: {}", errno.desc()))
     }
 }

@@ -92,7 +92,7 @@ impl Daemon {
                 }
                 Ok(Err(why)) => self.stays(&why),
                 Err(TryRecvError::Empty) => {}
-                Err(TryRecvError::Disconnected) => self.stays("nobody could ask the new program"),
+                Err(TryRecvError::Disconnected) => self.stays("cannot query the new executable"),
             },
             Upgrade::Due { program, pause, retry_at } => {
                 let (program, pause, retry_at, now) = (program.clone(), *pause, *retry_at, self.clock.now().holder);
@@ -115,8 +115,8 @@ impl Daemon {
     fn stays(&mut self, why: &str) {
         self.upgrade = Upgrade::None;
         self.note(format!(
-            "this keeper goes on as pkgctl {}: {why}. Nothing was disturbed. To have the new one, drain this node and restart \
-             the keeper",
+            "cannot upgrade the keeper in place, so it remains at pkgctl {}: {why}. Nothing was interrupted. To \
+             upgrade, drain this node and restart the keeper",
             env!("CARGO_PKG_VERSION")
         ));
     }
@@ -131,25 +131,26 @@ impl Daemon {
 
 fn exec(program: &Path, state: &Inherited, mut kept: Descriptors) -> Result<Infallible, String> {
     let failed = |what: &str, errno: Errno| format!("{what}: {}", errno.desc());
-    let memory =
-        memfd_create(c"pkgctl-keeper", MFdFlags::MFD_CLOEXEC).map_err(|e| failed("no memory to write to", e))?;
+    let memory = memfd_create(c"pkgctl-keeper", MFdFlags::MFD_CLOEXEC)
+        .map_err(|e| failed("cannot create a memory file for the keeper's state", e))?;
     let mut memory = File::from(memory);
-    memory.write_all(&codec::encode(state)).map_err(|e| format!("what it knows could not be written down: {e}"))?;
+    memory.write_all(&codec::encode(state)).map_err(|e| format!("cannot save the keeper's state: {e}"))?;
     let number = kept.add(memory.as_fd());
     let own = std::env::args_os().filter(|word| !word.to_string_lossy().starts_with(&format!("--{RESUME}=")));
     let words = own.chain([OsString::from(format!("--{RESUME}={number}"))]);
-    let text =
-        |word: OsString| CString::new(word.into_vec()).map_err(|_| "its command line has a zero in it".to_owned());
+    let text = |word: OsString| {
+        CString::new(word.into_vec()).map_err(|_| "the keeper's command line contains a NUL byte".to_owned())
+    };
     let words = words.map(text).collect::<Result<Vec<_>, _>>()?;
     let path = text(program.as_os_str().to_owned())?;
     let left = kept.leave_open(true).and_then(|()| execv(&path, &words));
     let _ = kept.leave_open(false);
-    left.map_err(|errno| failed(&format!("{} could not be started", program.display()), errno))
+    left.map_err(|errno| failed(&format!("cannot execute {}", program.display()), errno))
 }
 
 /// Where this program was started from. A program that was replaced is shown as deleted.
 fn program() -> Result<PathBuf, String> {
-    let own = std::env::current_exe().map_err(|e| format!("nobody knows where its program lies: {e}"))?;
+    let own = std::env::current_exe().map_err(|e| format!("cannot locate the keeper's executable: {e}"))?;
     let name = own.to_string_lossy();
     Ok(name.strip_suffix(" (deleted)").map_or_else(|| own.clone(), PathBuf::from))
 }
@@ -164,7 +165,7 @@ fn ask(program: PathBuf) -> Result<PathBuf, String> {
         .status();
     match asked {
         Ok(status) if status.success() => Ok(program),
-        Ok(_) => Err(format!("{} cannot go on where this one stops", program.display())),
-        Err(why) => Err(format!("{} does not start: {why}", program.display())),
+        Ok(_) => Err(format!("{} cannot resume from this keeper's state", program.display())),
+        Err(why) => Err(format!("cannot execute {}: {why}", program.display())),
     }
 }

@@ -44,7 +44,9 @@ pub fn check(printed: &str, given: &BTreeMap<String, String>) -> Description {
     let options = ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
     let document = match Document::parse_with_options(printed.trim(), options) {
         Ok(document) if document.root_element().has_tag_name("resource-agent") => document,
-        Ok(document) => return unreadable(&format!("it begins with <{}>", document.root_element().tag_name().name())),
+        Ok(document) => {
+            return unreadable(&format!("the output begins with <{}>", document.root_element().tag_name().name()));
+        }
         Err(error) => return unreadable(&error.to_string()),
     };
     let parameters: Vec<Parameter<'_>> = elements(&document, "parameter").filter_map(Parameter::read).collect();
@@ -66,8 +68,9 @@ pub fn check(printed: &str, given: &BTreeMap<String, String>) -> Description {
 }
 
 fn unreadable(why: &str) -> Description {
-    let what = format!("the agent does not describe its parameters as agents do: {why}");
-    let remedy = "call it with meta-data and see what it prints; it may be broken, or no OCF agent".to_owned();
+    let what = format!("the agent's meta-data is invalid: {why}");
+    let remedy = "run the agent with the argument meta-data and check the output; it may be broken or not an OCF agent"
+        .to_owned();
     Description { flaws: vec![Flaw { what, remedy }], ..Description::default() }
 }
 
@@ -88,8 +91,8 @@ fn unknown(name: &str, parameters: &[Parameter<'_>]) -> Option<Flaw> {
     let in_capitals = known.iter().copied().find(|known| known.eq_ignore_ascii_case(name));
     let remedy = match in_capitals.or_else(|| nearest(name, &known)) {
         Some(meant) => format!("did you mean '{meant}'?"),
-        None if known.is_empty() => "take it out; it has none at all".to_owned(),
-        None => format!("take it out; it has {}", known.join(", ")),
+        None if known.is_empty() => "remove it; the agent takes no parameters".to_owned(),
+        None => format!("remove it; valid parameters: {}", known.join(", ")),
     };
     Some(Flaw { what: format!("the agent has no parameter {}", quoted(name)), remedy })
 }
@@ -201,7 +204,7 @@ mod tests {
             assert!(what.contains(part) && remedy.contains(written), "{what}: {remedy}");
         }
         let far = flaws(&[("directory", "/srv"), ("colour", "red")]);
-        assert!(far.len() == 1 && far[0].1.contains("it has directory, SID, port"), "{far:?}");
+        assert!(far.len() == 1 && far[0].1.contains("valid parameters: directory, SID, port"), "{far:?}");
     }
 
     #[test]

@@ -82,7 +82,7 @@ fn another_nodes_store_is_refused<T: Table>() {
     let (bed, other) = (filled::<T>(), tempfile::tempdir().unwrap());
     create::<T>(other.path(), Identity { node: NodeId(4), ..IDENTITY }, bed.disk.clone()).unwrap();
     std::fs::copy(other.path().join(IDENTITY_FILE), bed.path().join(IDENTITY_FILE)).unwrap();
-    damaged(&bed.refusal(), "made for node 3");
+    damaged(&bed.refusal(), "created for node 3");
     std::fs::write(bed.path().join(IDENTITY_FILE), "{\"version\":1").unwrap();
     damaged(&bed.refusal(), IDENTITY_FILE);
 }
@@ -116,7 +116,7 @@ fn a_log_purged_beyond_its_snapshots_is_refused<T: Table>() {
     for file in std::fs::read_dir(snapshots).unwrap() {
         std::fs::remove_file(file.unwrap().path()).unwrap();
     }
-    damaged(&bed.refusal(), "no snapshot reaches that far");
+    damaged(&bed.refusal(), "no snapshot covers the earlier entries");
 }
 
 fn a_flipped_bit_in_an_entry_is_refused<T: Table>() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::api::door::Door;
+use pkgctl::api::backend::Backend;
 use pkgctl::engine::State;
 use pkgctl::engine::everywhere::{LocalHealth, condition};
 use pkgctl::engine::state::{Desired, Eligibility, PackageEntry, Phase};

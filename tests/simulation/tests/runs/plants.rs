@@ -1,5 +1,5 @@
-//! The simulation bites: bugs that are planted are found within so many seeds. docs/internals/testing.md lists what each of them
-//! takes with nothing else said; here those that need a plot have theirs played in every seed.
+//! The simulation finds each planted bug within a given number of seeds. For a bug that needs a plot, that plot is played in
+//! every seed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

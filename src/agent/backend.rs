@@ -1,0 +1,214 @@
+//! How routes reach the agent: its side of `api::backend`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::Agent;
+use super::ask::{AgentRequest, AgentResponse};
+use super::platform::Platform;
+use crate::api::backend::{Backend, BackendError, TokenOffer};
+use crate::api::figures::Figures;
+use crate::api::local::Local;
+use crate::api::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
+use crate::engine::command::Entry;
+use crate::engine::event::Event;
+use crate::engine::fence::call::{FenceAsk, FenceSaid};
+use crate::engine::kv::Range;
+use crate::engine::planner::Note;
+use crate::engine::{Command, Level, LogIndex, NodeId, Reply, State, WallMillis};
+use crate::net::identity::credentials::fingerprint_pem;
+use crate::net::token::JoinToken;
+use crate::package::{Millis, NodeName, Package, PackageName};
+use crate::raft::{ProposeError, RaftStatus, ReadError, Watch};
+
+/// How long a change may look for a leader before its asker is told.
+const SUBMIT_WITHIN: Duration = Duration::from_secs(10);
+/// How long a read may look for a leader that can prove itself; an election ends well within it.
+const READ_WITHIN: Duration = Duration::from_secs(3);
+/// How long the leader may take to say what a change waits for; without its word the rest of the status is told.
+const ASK_WITHIN: Duration = Duration::from_secs(1);
+/// How long another node may take to read a log.
+const LOG_WITHIN: Duration = Duration::from_secs(5);
+
+impl<P: Platform> Backend for Agent<P> {
+    async fn submit(&self, command: Command, by: String) -> Result<(LogIndex, Reply), BackendError> {
+        let entry = Entry { wall: self.platform.wall(), by, command };
+        let committed = self.consensus.submit(entry, SUBMIT_WITHIN).await.map_err(explain)?;
+        // What is acknowledged here can be read here.
+        let applied = self.consensus.applied(committed.index, SUBMIT_WITHIN).await;
+        applied.map_err(|e| BackendError::Unknown(unread(committed.index, &e)))?;
+        Ok((committed.index, committed.reply))
+    }
+
+    async fn fence_ask(&self, member: NodeId, ask: FenceAsk) -> FenceSaid {
+        self.fencer.ask_of(member, ask).await
+    }
+
+    async fn examine(&self, package: Package) -> Vec<Examined> {
+        self.examined(package).await
+    }
+
+    async fn linearize(&self) -> Result<LogIndex, BackendError> {
+        self.consensus.linearize(READ_WITHIN).await.map_err(|e| BackendError::Unavailable(e.to_string()))
+    }
+
+    async fn catch_up(&self) -> Result<LogIndex, BackendError> {
+        self.consensus.catch_up(READ_WITHIN).await.map_err(|e| BackendError::Unavailable(e.to_string()))
+    }
+
+    fn watch(&self, range: Range, after: LogIndex) -> Watch {
+        self.consensus.watch(range, after)
+    }
+
+    async fn applied_after(&self, after: LogIndex, within: Duration) -> LogIndex {
+        let next = LogIndex(after.0.saturating_add(1));
+        match self.consensus.applied(next, within).await {
+            Ok(applied) => applied,
+            Err(_) => self.consensus.read(|state| state.applied),
+        }
+    }
+
+    fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
+        self.consensus.read(look)
+    }
+
+    fn raft(&self) -> RaftStatus {
+        self.consensus.status()
+    }
+
+    fn local(&self) -> Local {
+        self.view.get().local
+    }
+
+    fn wall(&self) -> WallMillis {
+        self.platform.wall()
+    }
+
+    async fn history(&self, since: WallMillis) -> Vec<Event> {
+        let mut events = self.platform.history(since).await;
+        let last = events.last().map(|event| event.index);
+        let is_new = |event: &&Event| last.is_none_or(|last| event.index > last);
+        events.extend(self.consensus.read(|state| state.events.iter().filter(is_new).cloned().collect::<Vec<_>>()));
+        events
+    }
+
+    fn figures(&self) -> Figures {
+        self.platform.figures()
+    }
+
+    fn node_name(&self) -> NodeName {
+        self.name.clone()
+    }
+
+    fn notes(&self) -> Vec<Note> {
+        self.view.get().notes
+    }
+
+    async fn change_waits(&self) -> Option<String> {
+        let known = self.programs.known();
+        let changing = self.consensus.read(|state| {
+            let older = known.values().any(|program| program.level < Level::PROGRAM.max(state.level));
+            state.members_change() || state.key_step().is_some() || state.level < Level::PROGRAM || older
+        });
+        match self.consensus.status().leader.filter(|_| changing)? {
+            (leader, _) if leader == self.me => self.view.get().waits,
+            _ => match self.ask_the_leader(&AgentRequest::Waits, ASK_WITHIN).await.ok()? {
+                AgentResponse::Waits(why) => why,
+                AgentResponse::Reached(_)
+                | AgentResponse::Raft(_)
+                | AgentResponse::Program(_)
+                | AgentResponse::HandedOver
+                | AgentResponse::Examined(_)
+                | AgentResponse::Fence(_)
+                | AgentResponse::Log(_)
+                | AgentResponse::Measured(_)
+                | AgentResponse::No { .. } => None,
+            },
+        }
+    }
+
+    async fn leaders_raft(&self) -> Option<RaftStatus> {
+        self.raft_of_the_leader().await
+    }
+
+    async fn step_down(&self, to: Option<NodeId>) -> Result<(), BackendError> {
+        self.have_handed_over(to).await
+    }
+
+    async fn answers(&self, address: SocketAddr) -> bool {
+        self.platform.answers(address).await
+    }
+
+    async fn stand(&self) -> Result<(), BackendError> {
+        self.stand_for_election().await
+    }
+
+    fn new_token(&self, valid_s: u64) -> Result<TokenOffer, BackendError> {
+        let unknown = || {
+            BackendError::Unavailable("this node has not received the cluster state yet; try again in a moment".into())
+        };
+        let certificate = self.consensus.read(|s| s.cluster.as_ref().map(|c| c.ca_certificate.clone()));
+        let authority = fingerprint_pem(&certificate.ok_or_else(unknown)?);
+        let authority = authority.map_err(|e| BackendError::Fatal(e.to_string()))?;
+        let token = JoinToken::issue(authority, self.address);
+        let expires = WallMillis(self.platform.wall().0 + valid_s * 1000);
+        Ok(TokenOffer { token: token.to_string(), digest: token.digest(), expires, valid_s })
+    }
+
+    async fn test_notices(&self) -> Vec<NotifyOutcome> {
+        let cluster = self.consensus.read(|state| state.cluster.as_ref().map(|cluster| cluster.name.clone()));
+        self.platform.test_notices(cluster.unwrap_or_default(), self.name.clone()).await
+    }
+
+    async fn measure(&self, over: Millis) -> Vec<MeasuredNode> {
+        self.measure_all(over).await
+    }
+
+    async fn log_of(&self, node: NodeId, package: PackageName, window: LogWindow) -> Result<LogPart, BackendError> {
+        let name = self.consensus.read(|state| state.name_of(node));
+        let why = match self.fencer.ask(node, &AgentRequest::Log { package, window }, LOG_WITHIN).await {
+            Ok(AgentResponse::Log(part)) => return Ok(part),
+            Ok(AgentResponse::No { why }) | Err(why) => why,
+            Ok(_) => "unexpected response from the node".to_owned(),
+        };
+        Err(BackendError::Unavailable(format!("cannot read the log on {name} from this node: {why}")))
+    }
+
+    fn log_file(&self, package: &PackageName) -> PathBuf {
+        PathBuf::from(self.platform.log_file(package))
+    }
+}
+
+fn explain(error: ProposeError) -> BackendError {
+    let text = error.to_string();
+    match error {
+        ProposeError::NoLeader { .. } | ProposeError::NotLeader { .. } => BackendError::Unavailable(text),
+        ProposeError::TooLarge { .. } => BackendError::TooLarge(text),
+        ProposeError::LevelTooLow { .. } => BackendError::Refused(text),
+        ProposeError::Unknown { .. } => BackendError::Unknown(text),
+        ProposeError::Fatal { .. } => BackendError::Fatal(text),
+    }
+}
+
+/// That a change is in the log for good, and this node cannot say what came of it: it may have been removed meanwhile.
+fn unread(index: LogIndex, why: &ReadError) -> String {
+    format!(
+        "the request was committed (log entry {index}), but this node cannot read its result: {why}. Retry on \
+         another member with the same Idempotency-Key to get the result without applying the request twice. If the \
+         request had no key, check `pkgctl status` or `pkgctl kv get` before retrying"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_this_node_cannot_answer_for_says_where_to_ask_again() {
+        let said = unread(LogIndex(7300), &ReadError::Fatal { why: "Raft has stopped".to_owned() });
+        for words in ["committed (log entry 7300)", "Raft has stopped", "another member", "Idempotency-Key"] {
+            assert!(said.contains(words), "{said}");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The `--yes-i-know` option, shared by the subcommands that ask for confirmation.
+
+use clap::Parser;
+
+/// Confirmation of a dangerous operation.
+#[derive(Debug, Parser)]
+pub struct Typed {
+    /// Skip the confirmation prompt by giving the name that it asks for
+    #[arg(long = "yes-i-know", value_name = "NAME")]
+    pub name: Option<String>,
+}

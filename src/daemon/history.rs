@@ -1,0 +1,248 @@
+//! The events of the ledger on this node's disk, for as long as an operator wishes to look back.
+//!
+//! They are lines of JSON in files that are named for the first entry in them. Of what is older than is wished, or beyond
+//! the size, whole files go. Nothing rests on them: a line that was lost or damaged is passed over.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use crate::api::figures::Figures;
+use crate::blocking;
+use crate::engine::event::Event;
+use crate::engine::incident::Incidents;
+use crate::engine::{LogIndex, State, WallMillis};
+use crate::host::clock::wall_now;
+use crate::host::own_files;
+use crate::raft::{Changes, Consensus, Peers};
+
+/// The directory in the state directory.
+pub(super) const HISTORY_DIR: &str = "history";
+/// Only this user looks into it.
+const MODE: u32 = 0o700;
+/// A file that is longer is followed by another one.
+const FILE_MAX_BYTES: u64 = 2 << 20;
+/// Longest line that is read: an event and its texts are far shorter.
+const LINE_MAX_BYTES: u64 = 1 << 20;
+/// Events of so long are written together.
+const GATHER: Duration = Duration::from_millis(200);
+
+/// How much is kept.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Retention {
+    /// For so long.
+    pub(super) age: Duration,
+    /// But no more than that.
+    pub(super) bytes: u64,
+}
+
+/// Writes what is new in the ledger, as long as this node takes part.
+pub(super) async fn follow<Rt, P>(consensus: Consensus<Rt, P>, directory: PathBuf, keep: Retention, figures: Figures)
+where
+    Rt: openraft::AsyncRuntime,
+    P: Peers,
+{
+    let mut changes: Changes = consensus.changes();
+    let mut last = match aside(directory.clone(), newest).await {
+        Ok(last) => last,
+        Err(error) => return lost(&directory, &error),
+    };
+    let mut told = false;
+    let mut incidents = Incidents::default();
+    // Who had what before is known by these, and they were counted in an earlier life.
+    consensus
+        .read(|state| state.events.iter().filter(|event| event.index <= last).for_each(|event| incidents.read(event)));
+    incidents.take_over();
+    let mut counted = last;
+    while changes.next().await.is_some() {
+        tokio::time::sleep(GATHER).await;
+        while changes.take().is_some() {}
+        let events = consensus.read(|state| after(state, last));
+        let Some(newest) = events.last().map(|event| event.index) else { continue };
+        if counted < newest {
+            events.iter().filter(|event| event.index > counted).for_each(|event| incidents.read(event));
+            incidents.take_over().iter().for_each(|incident| figures.count(incident));
+            counted = newest;
+        }
+        match aside(directory.clone(), move |directory| write(directory, &events, keep)).await {
+            Ok(()) => (last, told) = (newest, false),
+            Err(error) if !told => {
+                lost(&directory, &error);
+                told = true;
+            }
+            // It is tried again with the next ones, and was said.
+            Err(_) => {}
+        }
+    }
+}
+
+fn lost(directory: &Path, error: &io::Error) {
+    tracing::warn!(path = %directory.display(), "cannot record events, so `pkgctl history` on this node will be incomplete: {error}");
+}
+
+async fn aside<T: Send + 'static>(
+    directory: PathBuf,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    blocking::run("history", move || work(&directory)).await?
+}
+
+fn after(state: &State, last: LogIndex) -> Vec<Event> {
+    let new = state.events.iter().rev().take_while(|event| event.index > last);
+    let mut events: Vec<Event> = new.cloned().collect();
+    events.reverse();
+    events
+}
+
+/// The files by the first entry in them.
+fn files(directory: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
+    let found = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
+        found => found?,
+    };
+    let numbered = |path: PathBuf| {
+        let name = path.file_name()?.to_str()?.strip_suffix(".jsonl")?;
+        Some((name.parse().ok()?, path))
+    };
+    Ok(found.filter_map(|entry| numbered(entry.ok()?.path())).collect())
+}
+
+/// The last entry of which an event was written.
+fn newest(directory: &Path) -> io::Result<LogIndex> {
+    own_files::dir(directory, MODE)?;
+    for path in files(directory)?.into_values().rev() {
+        if let Some(event) = read_file(&path)?.last() {
+            return Ok(event.index);
+        }
+    }
+    Ok(LogIndex(0))
+}
+
+fn write(directory: &Path, events: &[Event], keep: Retention) -> io::Result<()> {
+    let Some(first) = events.first() else { return Ok(()) };
+    let files = files(directory)?;
+    let open = files.last_key_value().filter(|(_, path)| length(path) < FILE_MAX_BYTES);
+    let path = open.map_or_else(|| directory.join(format!("{:020}.jsonl", first.index.0)), |(_, path)| path.clone());
+    let mut lines = Vec::new();
+    if !ends_with_a_line(&path) {
+        lines.push(b'\n');
+    }
+    for event in events {
+        serde_json::to_writer(&mut lines, event)?;
+        lines.push(b'\n');
+    }
+    own_files::append(&path)?.write_all(&lines)?;
+    forget(files, keep)
+}
+
+fn length(path: &Path) -> u64 {
+    fs::metadata(path).map_or(0, |about| about.len())
+}
+
+/// A loss of power may have cut the last one.
+fn ends_with_a_line(path: &Path) -> bool {
+    let Ok(mut file) = fs::File::open(path) else { return true };
+    let mut last = [b'\n'];
+    let _ = file.seek(SeekFrom::End(-1)).and_then(|_| file.read(&mut last));
+    last == *b"\n"
+}
+
+fn is_older(path: &Path, than: Duration) -> bool {
+    let now = SystemTime::UNIX_EPOCH + Duration::from_millis(wall_now().0);
+    let written = fs::metadata(path).and_then(|about| about.modified());
+    written.is_ok_and(|at| now.duration_since(at).is_ok_and(|age| age > than))
+}
+
+/// Takes away what is too old or too much, the oldest first.
+fn forget(files: BTreeMap<u64, PathBuf>, keep: Retention) -> io::Result<()> {
+    let mut bytes: u64 = files.values().map(|path| length(path)).sum();
+    for path in files.into_values() {
+        if bytes <= keep.bytes && !is_older(&path, keep.age) {
+            break;
+        }
+        bytes -= length(&path).min(bytes);
+        fs::remove_file(path)?;
+    }
+    Ok(())
+}
+
+/// What was written since then, in the order of the log; events before that may be among them.
+fn read(directory: &Path, since: WallMillis) -> io::Result<Vec<Event>> {
+    let mut events = Vec::new();
+    let since = SystemTime::UNIX_EPOCH + Duration::from_millis(since.0);
+    for path in files(directory)?.into_values() {
+        // A file was written last when its last event came.
+        if fs::metadata(&path).and_then(|about| about.modified()).is_ok_and(|at| at >= since) {
+            events.extend(read_file(&path)?);
+        }
+    }
+    Ok(events)
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<Event>> {
+    let mut from = BufReader::new(fs::File::open(path)?);
+    let (mut events, mut line) = (Vec::new(), Vec::new());
+    loop {
+        line.clear();
+        if (&mut from).take(LINE_MAX_BYTES).read_until(b'\n', &mut line)? == 0 {
+            return Ok(events);
+        }
+        events.extend(serde_json::from_slice::<Event>(&line));
+    }
+}
+
+/// What happened since then, as far as it was kept in that directory.
+pub(super) async fn since(directory: PathBuf, since: WallMillis) -> Vec<Event> {
+    aside(directory, move |directory| read(directory, since)).await.unwrap_or_else(|error| {
+        tracing::warn!("the history cannot be read: {error}");
+        Vec::new()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(index: u64) -> Event {
+        let text = format!(
+            r#"{{"index":{index},"wall":{index},"package":"p","what":"run","why":"{}","by":"me"}}"#,
+            "x".repeat(300)
+        );
+        serde_json::from_str(&text).unwrap()
+    }
+
+    const KEEP: Retention = Retention { age: Duration::from_secs(3600), bytes: 5 << 20 };
+
+    #[test]
+    fn events_are_read_back_in_order_and_the_oldest_files_go() {
+        let bed = tempfile::tempdir().unwrap();
+        let directory = bed.path().join("history");
+        assert_eq!(newest(&directory).unwrap(), LogIndex(0));
+        for batch in 0..30u64 {
+            let events: Vec<Event> = (1..=1000).map(|at| event(batch * 1000 + at)).collect();
+            write(&directory, &events, KEEP).unwrap();
+        }
+        assert_eq!(newest(&directory).unwrap(), LogIndex(30_000));
+        let kept = read(&directory, WallMillis(0)).unwrap();
+        assert!(kept.windows(2).all(|pair| pair[0].index.0 + 1 == pair[1].index.0), "no gap");
+        assert!((10_000..20_000).contains(&kept.len()), "{}", kept.len());
+        assert!(files(&directory).unwrap().values().map(|path| length(path)).sum::<u64>() < 8 << 20);
+    }
+
+    #[test]
+    fn a_line_that_a_loss_of_power_has_cut_costs_itself_alone() {
+        let bed = tempfile::tempdir().unwrap();
+        let directory = bed.path().join("history");
+        newest(&directory).unwrap();
+        write(&directory, &[event(1), event(2)], KEEP).unwrap();
+        let path = files(&directory).unwrap().into_values().next().unwrap();
+        let whole = fs::read(&path).unwrap();
+        fs::write(&path, &whole[..whole.len() - 9]).unwrap();
+        assert_eq!(newest(&directory).unwrap(), LogIndex(1));
+        write(&directory, &[event(2), event(3)], KEEP).unwrap();
+        let read: Vec<u64> = read(&directory, WallMillis(0)).unwrap().iter().map(|event| event.index.0).collect();
+        assert_eq!(read, [1, 2, 3]);
+    }
+}

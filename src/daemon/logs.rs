@@ -1,0 +1,167 @@
+//! Logs are rotated by copy and truncate: programs hold theirs open, and nobody restarts them for it.
+//!
+//! Of a log that has grown by several times that size since it was last looked at, the newest part is kept.
+//!
+//! What a program writes between the end of the copy and the truncation is lost: a few microseconds' worth. Whoever
+//! follows a log goes on at its new beginning.
+
+use std::fs::{self, DirEntry, File, OpenOptions};
+use std::io::{self, Seek, SeekFrom, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use crate::host::own_files;
+
+/// A log longer than this is rotated.
+const SIZE_MAX_BYTES: u64 = 16 << 20;
+/// Rotated logs kept of each: `P.log.1` is the newest.
+const KEPT: u32 = 3;
+/// How many times as long a part is kept of one that has grown faster than that.
+const GROWTH_MAX: u64 = 2;
+/// How often sizes are looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Lines that may wait for the disk.
+const QUEUED_LINES_MAX: usize = 8192;
+
+/// Appends the agent's lines to package logs in order, without making the agent wait for the disk.
+#[derive(Clone)]
+pub(super) struct PackageLogs(mpsc::Sender<(PathBuf, String)>);
+
+impl PackageLogs {
+    pub(super) fn start() -> Self {
+        let (sender, mut queue) = mpsc::channel::<(PathBuf, String)>(QUEUED_LINES_MAX);
+        tokio::spawn(async move {
+            while let Some((path, line)) = queue.recv().await {
+                let write = move || {
+                    if let Err(error) = own_files::append(&path).and_then(|mut log| log.write_all(line.as_bytes())) {
+                        tracing::warn!(path = %path.display(), "dropped a log line: {error}");
+                    }
+                };
+                // One at a time, so a hung disk occupies one thread. Fails only at shutdown.
+                let _ = tokio::task::spawn_blocking(write).await;
+            }
+        });
+        Self(sender)
+    }
+
+    pub(super) fn append(&self, path: PathBuf, line: String) {
+        if self.0.try_send((path, line)).is_err() {
+            tracing::warn!("dropped a log line: the log directory is unresponsive");
+        }
+    }
+}
+
+/// Rotates the logs in these directories, for ever.
+pub(super) async fn rotate(directories: Vec<PathBuf>) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let directories = directories.clone();
+        // Copying takes as long as the disk likes; nobody waits for it here.
+        let looked = tokio::task::spawn_blocking(move || directories.iter().for_each(|d| rotate_in(d, SIZE_MAX_BYTES)));
+        if let Err(error) = looked.await {
+            tracing::warn!("logs were not rotated: {error}");
+        }
+    }
+}
+
+fn rotate_in(directory: &Path, size_max: u64) {
+    let Ok(found) = fs::read_dir(directory) else { return };
+    // Nothing is opened that is short: there may be hundreds.
+    let is_long = |entry: &DirEntry| entry.metadata().is_ok_and(|about| about.is_file() && about.len() > size_max);
+    let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
+    for path in found.filter_map(Result::ok).filter(is_long).map(|entry| entry.path()).filter(is_log) {
+        if let Err(error) = rotate_one(&path, size_max) {
+            tracing::warn!(path = %path.display(), "cannot rotate this log, so it keeps growing: {error}");
+        }
+    }
+}
+
+fn rotate_one(path: &Path, size_max: u64) -> io::Result<()> {
+    let mut log = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
+    let about = log.metadata()?;
+    if !about.is_file() || about.len() <= size_max {
+        return Ok(());
+    }
+    log.seek(SeekFrom::Start(about.len().saturating_sub(GROWTH_MAX * size_max)))?;
+    let numbered = |number: u32| PathBuf::from(format!("{}.{number}", path.display()));
+    let fresh = numbered(0);
+    if let Err(error) = copy(&mut log, &fresh) {
+        // A half copy on a disk that may be full helps nobody.
+        let _ = fs::remove_file(&fresh);
+        return Err(error);
+    }
+    for number in (0..KEPT).rev() {
+        match fs::rename(numbered(number), numbered(number + 1)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    // Again, because a program may have written while the first part was copied.
+    let mut copied = OpenOptions::new().append(true).open(numbered(1))?;
+    io::copy(&mut log, &mut copied)?;
+    log.set_len(0)
+}
+
+fn copy(log: &mut File, to: &Path) -> io::Result<()> {
+    let mut copied = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o640)
+        .custom_flags(libc::O_NOFOLLOW)
+        .open(to)?;
+    io::copy(log, &mut copied).map(|_| ())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    fn read(dir: &Path, name: &str) -> String {
+        fs::read_to_string(dir.join(name)).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_long_log_is_moved_on_under_the_program_that_holds_it_open_and_three_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("p.log");
+        let mut program = OpenOptions::new().append(true).create(true).open(&path).unwrap();
+        for round in 1..=5 {
+            writeln!(program, "round {round}: {}", "x".repeat(100)).unwrap();
+            rotate_in(dir.path(), 100);
+        }
+        writeln!(program, "short").unwrap();
+        rotate_in(dir.path(), 100);
+        assert_eq!(read(dir.path(), "p.log"), "short\n");
+        for (name, round) in [("p.log.1", "round 5"), ("p.log.2", "round 4"), ("p.log.3", "round 3")] {
+            assert!(read(dir.path(), name).starts_with(round), "{name}");
+        }
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4);
+    }
+
+    #[test]
+    fn of_a_log_that_is_flooded_the_newest_part_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("p.log"), format!("{}the end", "x".repeat(1000))).unwrap();
+        rotate_in(dir.path(), 100);
+        let kept = read(dir.path(), "p.log.1");
+        assert_eq!((kept.len(), kept.ends_with("the end")), (200, true));
+        assert_eq!(read(dir.path(), "p.log"), "");
+    }
+
+    #[test]
+    fn only_logs_are_touched_and_links_are_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let other = dir.path().join("other.txt");
+        fs::write(&other, "x".repeat(200)).unwrap();
+        std::os::unix::fs::symlink(&other, dir.path().join("link.log")).unwrap();
+        rotate_in(dir.path(), 100);
+        assert_eq!(read(dir.path(), "other.txt").len(), 200);
+    }
+}

@@ -1,0 +1,273 @@
+//! A node in a cluster: consensus, keeper, agent, listeners, until it is told to stop.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::admission::Admission;
+use super::calls::Calls;
+use super::doorway::Doorway;
+use super::figures::TimedDisk;
+use super::history::{self, HISTORY_DIR, Retention};
+use super::platform::HostPlatform;
+use super::shared_port;
+use super::standalone::{self, Local, Order};
+use super::timing::Timing;
+use super::{DiskFailed, Ended, Start, logs, notify, removal, timing, witness};
+use crate::agent::{Agent, Parts};
+use crate::api::figures::Figures;
+use crate::api::routes::{local_routes, plain_routes, routes};
+use crate::config::Config;
+use crate::config::notify::Target;
+use crate::engine::lease::Rules;
+use crate::engine::state::Node;
+use crate::host::keeper_link::{self, KeeperStart};
+use crate::net::http::serve_plain;
+use crate::net::identity::credentials::fingerprint;
+use crate::net::identity::{Credentials, Subject};
+use crate::net::listener::{Listener, PortServices, Standing};
+use crate::net::peers::TlsPeers;
+use crate::net::removed::Removed;
+use crate::net::tls::{self, ServerTls};
+use crate::raft::{Consensus, Options};
+
+const _: () = assert!(
+    crate::config::SNAPSHOT_PERIOD_DEFAULT == crate::raft::compact::SNAPSHOT_PERIOD_DEFAULT,
+    "what the file's reader says is the default is it"
+);
+
+/// How long another node may take to take the lead before this agent ends.
+const HAND_OVER_WITHIN: Duration = Duration::from_secs(2);
+
+/// How long those who watch keys may take to hear that this agent ends.
+const WATCHES_END_WITHIN: Duration = Duration::from_millis(500);
+
+/// How long the keeper of a removed node may take to stop what is left and end; the kernel has ended its lease already.
+pub(super) const KEEPER_ENDS_WITHIN: Duration = Duration::from_secs(30);
+
+/// Lives as a member until SIGTERM, SIGINT, its removal or a fatal error.
+pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: Doorway) -> Result<Ended> {
+    let Subject::Node(me) = credentials.bearer().subject.clone() else {
+        bail!(
+            "the certificate in {} is a client certificate, not a node certificate",
+            start.places.state_dir().display()
+        );
+    };
+    let state_dir = start.places.state_dir();
+    let Some(identity) = crate::raft::identity(&state_dir)? else {
+        bail!(
+            "{} contains this node's certificate but not its store. Starting empty under the old id could lose \
+             acknowledged writes: move the directory away and join again with `pkgctl cluster join`",
+            state_dir.display()
+        );
+    };
+    let timing = Timing::read(&state_dir, identity.profile);
+    let profile = timing.profile;
+    let peers = TlsPeers::new(credentials.clone(), profile.into());
+    let figures = Figures::default();
+    let targets: Arc<[Target]> = start.config.notify.clone().into();
+    let disk = Arc::new(TimedDisk::new(figures.syncs.clone()));
+    let snapshot_period = start.config.snapshot_period;
+    let options = Options {
+        disk,
+        snapshot_period,
+        profile: Some(profile),
+        witness: timing.witness,
+        ..Options::new(state_dir.clone())
+    };
+    let consensus = Consensus::start(options, peers.clone()).await?;
+    let member = consensus.read(|state| state.nodes.get(&me).cloned());
+    if let Some(text) = member.and_then(|member| unheeded(&member, &start.config, start.listen)) {
+        tracing::warn!("{text}");
+    }
+    let link = keeper_link::open(KeeperStart {
+        places: start.places.clone(),
+        scheduling: start.config.scheduling,
+        agent_grace: start.config.agent_grace,
+        watchdog: start.config.watchdog.clone().map(|path| (path, start.config.watchdog_timeout)),
+        start: start.start_keeper,
+    });
+    let platform = HostPlatform::new(start.places.clone(), start.systemd.clone(), figures.clone(), targets.clone());
+    let (name, address, rules) = (start.name.clone(), start.listen, Rules::ALL);
+    let (peers_too, link_too) = (peers.clone(), link.clone());
+    let http = start.config.http_listen.map(|http| http_address(http, address));
+    let parts = Parts { me, name, address, http, platform, peers, consensus, keeper: link, rules };
+    let agent = Agent::start(parts);
+    let router = routes(agent.clone());
+    let (orders, mut ordered) = mpsc::channel(1);
+    let local = Local {
+        agent: agent.clone(),
+        peers: peers_too.clone(),
+        state_dir: state_dir.clone(),
+        address: start.listen,
+        orders,
+        given: Arc::default(),
+    };
+    doorway.lead_to(router.clone().merge(local_routes(local)));
+    let listener = match shared_port::holder(&start.places) {
+        Some(holder) => {
+            let name = tls::cluster_name(&fingerprint(credentials.authority()));
+            Listener::shared(shared_port::connections(holder, name))
+        }
+        None => Listener::bind(start.listen)?,
+    };
+    let services = PortServices {
+        admits: admits(&agent),
+        peers: Arc::new(Calls(agent.clone())),
+        join: Arc::new(Admission { agent: agent.clone(), address: start.listen, secret: start.places.secret_file() }),
+        router,
+    };
+    let serving = tokio::spawn(listener.serve(ServerTls::new(&credentials)?, services));
+    let plain = start.config.http_listen.map(|http| tokio::spawn(serve_plain(http, plain_routes(agent.clone()))));
+    let log_dir = start.places.log_dir();
+    let rotating = tokio::spawn(logs::rotate(vec![log_dir.join("packages"), log_dir]));
+    let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
+    let remembering =
+        tokio::spawn(history::follow(agent.consensus.clone(), state_dir.join(HISTORY_DIR), keep, figures));
+    let telling = tokio::spawn(notify::follow(agent.clone(), targets));
+    start.systemd.ready();
+    tracing::info!(node = %start.name, id = %me, listen = %start.listen, "member of the cluster");
+    let outcome = tokio::select! {
+        told = until_told(&agent) => told.map(|()| None),
+        record = removal::learned(&agent, &peers_too, &state_dir) => Ok(Some(Order::Leave(record))),
+        other = timing::changed(&agent, timing) => Ok(Some(Order::Timing(other))),
+        // Its sender lives in the doorway.
+        Some(order) = ordered.recv() => Ok(Some(order)),
+    };
+    match &outcome {
+        Ok(Some(Order::Leave(record))) => {
+            record.keep(&state_dir)?;
+            witness::forget(&start.places)?;
+            tracing::warn!("{}", record.sentence());
+        }
+        Ok(Some(Order::Alone(_))) => {}
+        Ok(Some(Order::Timing(timing))) => {
+            timing.write(&state_dir)?;
+            tracing::info!("the cluster timing changed to {timing}: restarting the agent to apply it");
+            hand_over(&agent).await;
+        }
+        Ok(None) | Err(_) => {
+            start.systemd.stopping();
+            hand_over(&agent).await;
+        }
+    }
+    agent.consensus.end_watches(WATCHES_END_WITHIN).await;
+    serving.abort();
+    plain.inspect(JoinHandle::abort);
+    rotating.abort();
+    remembering.abort();
+    telling.abort();
+    agent.consensus.shutdown().await;
+    let end_keeper = async |why: String| {
+        link_too.close();
+        keeper_link::end_keeper(&start.places.keeper_socket(), why, KEEPER_ENDS_WITHIN).await;
+    };
+    match outcome? {
+        None => return Ok(Ended::Told),
+        Some(Order::Timing(_)) => {}
+        Some(Order::Leave(record)) => end_keeper(record.sentence()).await,
+        Some(Order::Alone(going)) if agent.consensus.log_end()?.is_where(&going.end) => {
+            end_keeper("this node is becoming a standalone cluster".to_owned()).await;
+            going.commit(&state_dir)?;
+            standalone::finish(&state_dir)?;
+        }
+        Some(Order::Alone(_)) => {
+            tracing::warn!(
+                "cancelled the switch to standalone: a leader contacted this node in the meantime. The old store \
+                 remains in use"
+            );
+            standalone::discard(&state_dir)?;
+        }
+    }
+    Ok(Ended::Changed)
+}
+
+/// What this start was told of settings that count at a join alone, if it is not what the member has.
+fn unheeded(member: &Node, config: &Config, listen: SocketAddr) -> Option<String> {
+    let others = [
+        ("name", config.name.as_ref().is_some_and(|name| *name != member.name)),
+        ("listen", listen != member.address),
+        ("links", config.links != member.links),
+    ];
+    let others: Vec<&str> = others.into_iter().filter(|(_, is_other)| *is_other).map(|(key, _)| key).collect();
+    let name = &member.name;
+    (!others.is_empty()).then(|| {
+        format!(
+            "agent.toml has changed ({}) since this node joined as {name} at {}, and the cluster still uses the \
+             original values. Revert the change, or run `pkgctl cluster remove {name}` on another node and join this \
+             one again",
+            others.join(" and "),
+            member.address
+        )
+    })
+}
+
+/// Where others reach the plain listener: one on every address is reached at the one that the other nodes use.
+pub(super) fn http_address(given: SocketAddr, listen: SocketAddr) -> SocketAddr {
+    if given.ip().is_unspecified() { SocketAddr::new(listen.ip(), given.port()) } else { given }
+}
+
+/// Leads no more, if it did and another can: then the cluster takes writes while this agent is away.
+async fn hand_over(agent: &Agent<HostPlatform>) {
+    let status = agent.consensus.status();
+    if !status.is_leader() || status.voters.len() < 2 {
+        return;
+    }
+    match timeout(HAND_OVER_WITHIN, agent.consensus.step_down()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::info!("cannot transfer leadership: {error}"),
+        Err(_elapsed) => tracing::info!("no other node took over leadership within {HAND_OVER_WITHIN:?}"),
+    }
+}
+
+/// Members by their id, operators by their name.
+fn admits(agent: &Agent<HostPlatform>) -> crate::net::listener::Admits {
+    let agent = agent.clone();
+    let consensus = agent.consensus.clone();
+    Arc::new(move |subject| match subject {
+        Subject::Node(id) => match consensus.read(|state| state.removed(*id)) {
+            None => agent.too_old(*id).map_or(Standing::Known, Standing::TooOld),
+            Some(index) => Standing::Removed(Removed { cluster: consensus.identity().cluster, node: *id, index }),
+        },
+        Subject::Client(name) if consensus.read(|state| state.admits_operator(name)) => Standing::Known,
+        Subject::Client(_) => Standing::Unknown,
+    })
+}
+
+async fn until_told(agent: &Agent<HostPlatform>) -> Result<()> {
+    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
+    tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+        failure = agent.retired() => {
+            let why = format!("this node has taken itself out of service and released its packages to other nodes: {}", failure.why);
+            if failure.disk { Err(DiskFailed(why).into()) } else { bail!(why) }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Nonce;
+    use crate::package::NodeName;
+
+    #[test]
+    fn what_a_member_s_file_says_to_no_avail_is_named() {
+        let [listen, other]: [SocketAddr; 2] = ["10.0.0.1:7420", "10.0.0.9:7420"].map(|text| text.parse().unwrap());
+        let [n1, n9] = ["n1", "n9"].map(|name| NodeName::new(name).unwrap());
+        let member = Node { name: n1.clone(), address: listen, links: Vec::new(), request: Nonce(1), witness: false };
+        let config = |name: Option<&NodeName>, links| Config { name: name.cloned(), links, ..Config::default() };
+        assert_eq!(unheeded(&member, &config(None, Vec::new()), listen), None, "the host's name is none of the file's");
+        assert_eq!(unheeded(&member, &config(Some(&n1), Vec::new()), listen), None);
+        let said = unheeded(&member, &config(Some(&n9), vec![other]), other).unwrap();
+        assert!(said.contains("name and listen and links") && said.contains("cluster remove n1"), "{said}");
+    }
+}

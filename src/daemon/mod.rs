@@ -1,0 +1,312 @@
+//! The agent process: reads its configuration, opens its listeners and connects the `agent` logic to a real host.
+//!
+//! - `passive`: waits for `cluster init` or `cluster join`. `member`: runs Raft, the agent and the listeners in a cluster.
+//! - `admission`, `removal`, `standalone`, `witness`: membership changes. `timing`: changes of the lease profile.
+//! - `platform`, `users`: the agent's access to the host. `calls`: requests from other members.
+//! - `doorway`: the local API socket. `shared_port`: a port that several witnesses share.
+//! - `logs`, `history`, `figures`, `notify`: log rotation, stored events, metrics and notifications.
+
+mod admission;
+mod calls;
+mod doorway;
+mod figures;
+mod history;
+mod logs;
+mod member;
+mod notify;
+mod passive;
+mod platform;
+pub(crate) mod removal;
+mod shared_port;
+mod standalone;
+mod timing;
+mod users;
+mod witness;
+
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+
+use self::doorway::Doorway;
+use crate::bounded;
+use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
+use crate::host::own_files;
+use crate::host::systemd::Systemd;
+use crate::host::units::Services;
+use crate::keeper::daemon::log::Lines;
+use crate::net::identity::{Credentials, IdentityDir};
+use crate::package::NodeName;
+
+/// The agent's exit code after its disk failed (EX_IOERR of sysexits.h); its unit is not started again by itself then.
+pub const EXIT_DISK_FAILED: u8 = 74;
+
+/// Its exit code where another start by itself would hardly help: the file is wrong, or somebody else has its port.
+pub(crate) const EXIT_UNUSABLE: u8 = 2;
+
+/// How long an exiting agent waits for blocked threads, and then for its log. Its successor must attach within `agent_grace`.
+const EXIT_WAIT: Duration = Duration::from_secs(2);
+
+/// The queue in front of standard error, so that a stalled journal does not stall the process.
+static LOG: OnceLock<Lines> = OnceLock::new();
+
+/// The store has failed, and not for want of room: it must not be opened again before somebody has looked at the disk.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct DiskFailed(String);
+
+/// What an agent starts from.
+#[derive(Clone, Debug)]
+pub(crate) struct Start {
+    places: Places,
+    config: Config,
+    name: NodeName,
+    listen: std::net::SocketAddr,
+    /// Start the keeper when none is there (no systemd).
+    start_keeper: bool,
+    systemd: Arc<Systemd>,
+}
+
+/// Settings from the command line, which override the configuration file.
+pub(crate) struct Options {
+    pub root: Option<PathBuf>,
+    pub config: Option<PathBuf>,
+    pub name: Option<NodeName>,
+    pub listen: Option<std::net::SocketAddr>,
+    /// systemd runs the keeper.
+    pub no_keeper: bool,
+    /// The agent exits with this process.
+    pub with_parent: Option<i32>,
+}
+
+/// Runs the agent until it is stopped. `host_setup` runs in the background once logging works.
+pub(crate) fn run(options: &Options, host_setup: Option<fn()>) -> ExitCode {
+    let start = match prepare(options) {
+        Ok(start) => start,
+        Err(error) => {
+            anstream::eprintln!("pkgctl agent: {error:#}");
+            return ExitCode::from(EXIT_UNUSABLE);
+        }
+    };
+    let runtime = match tokio::runtime::Builder::new_multi_thread().thread_name("pkgctl-worker").enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            anstream::eprintln!("pkgctl agent: cannot start its threads: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    if let Some(host_setup) = host_setup {
+        runtime.spawn_blocking(host_setup);
+    }
+    // On a worker, where most of what it waits for happens: waking this thread for each would cost more than all else.
+    let ended = runtime.block_on(runtime.spawn(live(start)));
+    runtime.shutdown_timeout(EXIT_WAIT);
+    let code = match ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic())) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            tracing::error!("{error:#}");
+            ExitCode::from(exit_code(&error))
+        }
+    };
+    drain_log();
+    code
+}
+
+/// Whoever starts it again goes by this.
+fn exit_code(error: &anyhow::Error) -> u8 {
+    let is_in_use = |cause: &(dyn std::error::Error + 'static)| {
+        cause.downcast_ref::<std::io::Error>().is_some_and(|e| e.kind() == std::io::ErrorKind::AddrInUse)
+    };
+    match error {
+        error if error.is::<DiskFailed>() => EXIT_DISK_FAILED,
+        error if error.chain().any(is_in_use) => EXIT_UNUSABLE,
+        _ => 1,
+    }
+}
+
+/// Ends with the process that started this one, also when that is killed.
+fn end_with(parent: i32) -> Result<()> {
+    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGTERM).context("cannot set the parent-death signal")?;
+    if nix::unistd::getppid().as_raw() != parent {
+        bail!("the parent process {parent} has exited");
+    }
+    Ok(())
+}
+
+fn prepare(options: &Options) -> Result<Start> {
+    options.with_parent.map_or(Ok(()), end_with)?;
+    let places = Places::under(options.root.as_deref());
+    let config =
+        configuration(options.config.clone().unwrap_or_else(|| places.config_file()), options.config.is_some())?;
+    log_to_stderr(&config.log);
+    let name = match options.name.clone().or_else(|| config.name.clone()) {
+        Some(name) => name,
+        None => host_name()?,
+    };
+    let Some(listen) = options.listen.or(config.listen) else {
+        bail!(
+            "no listen address is configured: add `listen = \"ADDRESS:{PORT_DEFAULT}\"` with this node's own address \
+             to {}",
+            places.config_file().display()
+        );
+    };
+    own_directories(&places)?;
+    Ok(Start {
+        places,
+        config,
+        name,
+        listen,
+        start_keeper: !options.no_keeper,
+        systemd: Arc::new(Systemd::of_environment()),
+    })
+}
+
+/// Makes what is the agent's own, or checks that nobody else can change what is in it.
+fn own_directories(places: &Places) -> Result<()> {
+    let logs = places.log_dir();
+    // The socket in the first may be a group's to use, and logs are for people to read; the state is nobody else's. Who can
+    // write to a directory can put another one in the place of what is in it.
+    let open = [places.run_dir(), logs.clone(), logs.join("packages")].map(|dir| (dir, 0o755));
+    for (dir, mode) in open.into_iter().chain([(places.state_dir(), 0o700)]) {
+        own_files::dir(&dir, mode).with_context(|| format!("cannot use the directory {}", dir.display()))?;
+    }
+    Ok(())
+}
+
+fn configuration(path: PathBuf, named: bool) -> Result<Config> {
+    let shown = path.display().to_string();
+    match bounded::read_text(&path, FILE_LIMIT) {
+        Ok(text) => Config::parse(&shown, &text).map_err(|problems| anyhow::anyhow!("{problems}")),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound && !named => Ok(Config::default()),
+        Err(e) => Err(e).with_context(|| format!("cannot read {shown}")),
+    }
+}
+
+pub(crate) fn host_name() -> Result<NodeName> {
+    let name = nix::unistd::gethostname().context("cannot read the host name")?;
+    let name = name.to_string_lossy().into_owned();
+    NodeName::new(name).context("the host name is not a valid node name; set `name = \"n1\"` in the configuration")
+}
+
+/// What is logged of crates below us. openraft warns of every heartbeat that a lost node misses, many times a second, and once its
+/// store has failed it says so at every call. What ends it comes back to us, who say it once.
+const OTHERS: &str = "warn,openraft=off,sled=error";
+
+fn filter(level: &str) -> String {
+    format!("{OTHERS},pkgctl={level}")
+}
+
+pub(crate) fn log_to_stderr(level: &str) {
+    let filter = std::env::var("PKGCTL_LOG").unwrap_or_else(|_| filter(level));
+    // A second call in one process (tests) keeps the first logger.
+    let logger = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    let _ = match Lines::start(std::io::stderr()) {
+        Ok(lines) => logger.with_writer(LOG.get_or_init(|| lines).clone()).try_init(),
+        Err(_no_thread) => logger.with_writer(std::io::stderr).try_init(),
+    };
+}
+
+pub(crate) fn drain_log() {
+    if let Some(lines) = LOG.get() {
+        lines.drain(EXIT_WAIT);
+    }
+}
+
+async fn live(start: Start) -> Result<()> {
+    let state_dir = start.places.state_dir();
+    if let Some(gone) = standalone::finish(&state_dir)? {
+        tracing::warn!(
+            "this node is now standalone: it was node {} of cluster {} and now forms cluster {}",
+            gone.node,
+            gone.from,
+            gone.to
+        );
+    }
+    let files = IdentityDir::open(state_dir.join(removal::IDENTITY_DIR))?;
+    let doorway = Doorway::open(start.places.api_socket())?;
+    let removed = removal::Record::read(&state_dir)?;
+    let known = if removed.is_some() { None } else { files.load()? };
+    let credentials: Arc<Credentials> = match known {
+        Some(credentials) => Arc::new(credentials),
+        None => {
+            // Only after a removal: a member whose state directory is not mounted yet must keep its units bound.
+            let unbinding = removed.as_ref().map(|_| tokio::spawn(Services::owned_by(&state_dir).unbind_all()));
+            let credentials = passive::wait(&start, &files, &doorway, removed).await?;
+            unbinding.inspect(tokio::task::JoinHandle::abort);
+            credentials
+        }
+    };
+    match member::live(start, credentials, doorway).await? {
+        Ended::Told => Ok(()),
+        Ended::Changed => Err(begin_again()),
+    }
+}
+
+/// How a member's life ended well.
+enum Ended {
+    /// It was told to stop.
+    Told,
+    /// It is no member any more, or one of another cluster.
+    Changed,
+}
+
+/// Puts a fresh process in this one's place, with nothing left of the member that it was; answers why that failed.
+fn begin_again() -> anyhow::Error {
+    drain_log();
+    let mut words = std::env::args_os();
+    let mut command = std::process::Command::new("/proc/self/exe");
+    command.arg0(words.next().unwrap_or_default()).args(words);
+    anyhow::Error::new(command.exec())
+        .context("the agent cannot restart itself after the cluster change; start it manually")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    use tracing_subscriber::EnvFilter;
+
+    use super::*;
+
+    #[test]
+    fn a_port_that_somebody_else_has_is_not_tried_again_and_again() {
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let bound = runtime.block_on(async { crate::net::listener::Listener::bind(taken.local_addr().unwrap()) });
+        assert_eq!(exit_code(&bound.map(drop).unwrap_err().into()), EXIT_UNUSABLE);
+        assert_eq!(exit_code(&DiskFailed(String::new()).into()), EXIT_DISK_FAILED);
+        assert_eq!(exit_code(&std::io::Error::from(std::io::ErrorKind::AddrNotAvailable).into()), 1, "it may come yet");
+    }
+
+    #[test]
+    fn each_directory_of_the_agents_own_that_others_may_write_to_is_refused_with_what_mends_it() {
+        let root = tempfile::tempdir().unwrap();
+        let places = Places::under(Some(root.path()));
+        own_directories(&places).unwrap();
+        let logs = places.log_dir();
+        for dir in [places.run_dir(), logs.join("packages"), logs, places.state_dir()] {
+            let before = fs::metadata(&dir).unwrap().permissions();
+            fs::set_permissions(&dir, Permissions::from_mode(0o777)).unwrap();
+            let why = format!("{:#}", own_directories(&places).unwrap_err());
+            assert!(why.contains("chmod") && why.ends_with(&dir.display().to_string()), "{why}");
+            fs::set_permissions(&dir, before).unwrap();
+        }
+        own_directories(&places).unwrap();
+    }
+
+    #[test]
+    fn of_a_store_that_has_failed_only_we_speak() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap())).with_ansi(false);
+        tracing::subscriber::with_default(subscriber.with_env_filter(EnvFilter::new(filter("info"))).finish(), || {
+            tracing::error!(target: "openraft::raft::raft_inner", "failed to send RaftMsg to RaftCore");
+            tracing::error!(target: "pkgctl::raft::store::fault", "the store failed");
+        });
+        let said = std::fs::read_to_string(log.path()).unwrap();
+        assert!(said.lines().count() == 1 && said.contains("the store failed"), "{said}");
+    }
+}

@@ -1,0 +1,207 @@
+//! The real world around an agent.
+
+use std::collections::BTreeSet;
+use std::fs::DirBuilder;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::impls::TokioRuntime;
+
+use super::figures;
+use super::history::{self, HISTORY_DIR};
+use super::logs::PackageLogs;
+use super::notify;
+use super::users::UserCache;
+use crate::agent::platform::Platform;
+use crate::api::figures::Figures;
+use crate::api::types::NotifyOutcome;
+use crate::config::Places;
+use crate::config::notify::Target;
+use crate::engine::event::Event;
+use crate::engine::fence::call::FenceSaid;
+use crate::engine::output::quoted;
+use crate::engine::state::DatagramKey;
+use crate::engine::{Nonce, VoterTime, WallMillis};
+use crate::host::block;
+use crate::host::clock::{Clock, wall_now};
+use crate::host::containment::HostInspector;
+use crate::host::fence_agent::{self, Keep};
+use crate::host::needs;
+use crate::host::pressure;
+use crate::host::systemd::Systemd;
+use crate::host::units::Services;
+use crate::net::peers::TlsPeers;
+use crate::net::{health, presence, random};
+use crate::package::{Examination, Millis, NodeName, Package, PackageName, Question};
+use crate::resource::inspector::Inspector;
+use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
+
+/// What is kept there is root's, and others may look it up.
+const STATE_MODE: u32 = 0o1755;
+
+/// This host.
+#[derive(Clone)]
+pub(super) struct HostPlatform {
+    clock: Arc<Clock>,
+    places: Places,
+    systemd: Arc<Systemd>,
+    services: Arc<Services>,
+    inspector: Arc<HostInspector>,
+    logs: PackageLogs,
+    users: Arc<UserCache>,
+    /// One measurement at a time, or they would measure each other.
+    measuring: Arc<tokio::sync::Mutex<()>>,
+    figures: Figures,
+    notify: Arc<[Target]>,
+}
+
+impl HostPlatform {
+    pub(super) fn new(places: Places, systemd: Arc<Systemd>, figures: Figures, notify: Arc<[Target]>) -> Self {
+        let services = Arc::new(Services::owned_by(&places.state_dir()));
+        let inspector = Arc::new(HostInspector::new(&places.run_dir(), services.clone()));
+        let (clock, logs, measuring) = (Arc::new(Clock::start()), PackageLogs::start(), Arc::default());
+        let users = Arc::new(UserCache::load(places.run_dir().join("users.json")));
+        Self { clock, places, systemd, services, inspector, logs, users, measuring, figures, notify }
+    }
+}
+
+impl Platform for HostPlatform {
+    type Rt = TokioRuntime;
+    type Peers = TlsPeers;
+
+    fn now(&self) -> VoterTime {
+        self.clock.now().voter
+    }
+
+    fn wall(&self) -> WallMillis {
+        wall_now()
+    }
+
+    fn nonce(&self) -> Nonce {
+        random::nonce()
+    }
+
+    fn datagram_key(&self) -> DatagramKey {
+        random::datagram_key()
+    }
+
+    fn credentials(&self, user: &str) -> Result<Credentials, Trouble> {
+        self.users.get(user).ok_or_else(|| Trouble::Failed(format!("user \"{user}\" has not been looked up yet")))
+    }
+
+    async fn resolve_user(&self, user: &str, within: Duration) -> Result<(), Trouble> {
+        self.users.clone().refresh(user, within).await.map_err(|error| Trouble::Failed(error.to_string()))
+    }
+
+    async fn has_lsb_header(&self, script: &str) -> bool {
+        needs::has_lsb_header(script).await
+    }
+
+    fn make_directory(&self, path: &str) {
+        // Who needs it says so if there is none.
+        let _ = DirBuilder::new().mode(STATE_MODE).create(path);
+    }
+
+    fn log_file(&self, package: &PackageName) -> String {
+        self.places.package_log(package).display().to_string()
+    }
+
+    fn may_still_come(&self, device: &str) -> bool {
+        block::may_still_come(device.as_ref())
+    }
+
+    async fn run_fence_agent(&self, agent: String, input: String, within: Duration, whole: bool) -> FenceSaid {
+        let keep = if whole { Keep::Beginning } else { Keep::End };
+        fence_agent::run(&agent, &input, within, keep).await
+    }
+
+    async fn ask(&self, question: Question, within: Duration) -> Result<(), String> {
+        match question {
+            Question::Tcp(address) => health::tcp(address, within).await,
+            Question::Http(page) => health::http(&page, within).await,
+            Question::Command(_) | Question::Own => Ok(()),
+        }
+    }
+
+    async fn unit_up(
+        &self,
+        unit: String,
+        leash: impl Future<Output = Result<(), Trouble>> + Send,
+        within: Duration,
+    ) -> Result<String, Trouble> {
+        self.services.start(&unit, leash, within).await
+    }
+
+    async fn unit_down(&self, unit: String, within: Duration) -> Result<(), String> {
+        self.services.stop(&unit, within).await
+    }
+
+    async fn unit_ask(&self, unit: String, within: Duration) -> Result<(), String> {
+        self.services.ask(&unit, within).await
+    }
+
+    async fn bind_units(&self, units: BTreeSet<String>) -> Result<bool, String> {
+        self.services.prepare(&units).await
+    }
+
+    fn inspector(&self) -> Option<&dyn Inspector> {
+        Some(self.inspector.as_ref())
+    }
+
+    async fn run_on_host(&self, command: &ProgramSpec, within: Duration) -> Option<Result<Ran, Trouble>> {
+        let (program, arguments) = command.command.split_first()?;
+        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        Some(match fence_agent::run_with(program, &arguments, &command.environment, within, Keep::End).await {
+            FenceSaid::Ran { code, output } => {
+                Ok(Ran { code: Some(code), how: format!("exit code {code}"), said: quoted(&output) })
+            }
+            FenceSaid::Absent => Err(Trouble::Failed("no such file".to_owned())),
+            FenceSaid::Failed { why } => Err(Trouble::Failed(why)),
+        })
+    }
+
+    async fn examine(&self, package: Package) -> Examination {
+        needs::examine(&package).await
+    }
+
+    fn pressure(&self) -> Option<String> {
+        pressure::words()
+    }
+
+    async fn answers(&self, address: SocketAddr) -> bool {
+        presence::answers(address).await
+    }
+
+    async fn measure(&self, over: Duration) -> Result<(Millis, Millis), String> {
+        let Ok(_alone) = self.measuring.try_lock() else {
+            return Err("a measurement is already in progress: wait for it to finish (at most ten minutes)".to_owned());
+        };
+        let measured = figures::measure(self.clock.clone(), self.places.state_dir(), over).await;
+        measured.map_err(|e| format!("cannot write to its disk: {e}"))
+    }
+
+    async fn test_notices(&self, cluster: String, node: NodeName) -> Vec<NotifyOutcome> {
+        notify::test(&self.notify, &cluster, &node, self.wall()).await
+    }
+
+    fn figures(&self) -> Figures {
+        Figures { store_bytes: figures::size(&self.places.state_dir()), ..self.figures.clone() }
+    }
+
+    async fn history(&self, since: WallMillis) -> Vec<Event> {
+        history::since(self.places.state_dir().join(HISTORY_DIR), since).await
+    }
+
+    fn turned(&self, status: &str) {
+        self.systemd.status(status);
+        self.systemd.turned();
+    }
+
+    fn log_line(&self, package: &PackageName, line: &str) {
+        let at = std::time::UNIX_EPOCH + std::time::Duration::from_millis(wall_now().0);
+        let line = format!("{} pkgctl: {line}\n", humantime::format_rfc3339_millis(at));
+        self.logs.append(self.places.package_log(package), line);
+    }
+}

@@ -1,0 +1,53 @@
+//! That this node is a witness: a mark beside its store, which agent and keeper read before there is any log.
+
+use anyhow::{Context, Result};
+
+use crate::config::{Places, WITNESS_FILE};
+use crate::host::keeper_link::end_keeper;
+use crate::raft::store::disk::RealDisk;
+use crate::raft::store::identity::write_file;
+
+use super::member::KEEPER_ENDS_WITHIN;
+
+/// The node is to be a witness from now on, or none any more. A keeper that began as the other one ends, and begins again.
+pub(super) async fn mark(places: &Places, witness: bool) -> Result<()> {
+    if places.is_witness() == witness {
+        return Ok(());
+    }
+    if witness {
+        let path = places.state_dir().join(WITNESS_FILE);
+        write_file(&path, b"", &RealDisk).with_context(|| format!("cannot write {}", path.display()))?;
+    } else {
+        forget(places)?;
+    }
+    let why = if witness { "this node is now a witness" } else { "this node can now run packages" };
+    end_keeper(&places.keeper_socket(), why.to_owned(), KEEPER_ENDS_WITHIN).await;
+    Ok(())
+}
+
+/// Nothing is left of the mark.
+pub(super) fn forget(places: &Places) -> Result<()> {
+    let path = places.state_dir().join(WITNESS_FILE);
+    match std::fs::remove_file(&path) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+            Err(e).with_context(|| format!("cannot remove {}", path.display()))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_is_a_witness_until_it_is_taken_in_as_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let places = Places::under(Some(dir.path()));
+        std::fs::create_dir_all(places.state_dir()).unwrap();
+        for witness in [false, true, true, false, false] {
+            mark(&places, witness).await.unwrap();
+            assert_eq!(places.is_witness(), witness);
+        }
+    }
+}

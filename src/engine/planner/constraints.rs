@@ -1,0 +1,164 @@
+//! What packages wish of their place: the way back to a better node, and room for the most important ones.
+
+use super::{Decision, Draft, Observations, Plan, Step};
+use crate::engine::dependencies::{is_leaving, priority, stranded};
+use crate::engine::everywhere::{LocalHealth, condition};
+use crate::engine::placement::{Candidate, Obstacle, Placement, unreached};
+use crate::engine::reason::Reason;
+use crate::engine::retry::is_over;
+use crate::engine::state::{Ownership, PackageEntry, Phase, State};
+use crate::engine::{Command, NodeId, WallMillis};
+use crate::package::{Millis, NodeName, PackageName};
+
+/// Nothing is moved by a wish before it has been where it is for so long.
+const RESTS: Millis = Millis(60_000);
+/// Minutes of a day, and how many milliseconds one has.
+const DAY: u64 = 24 * 60;
+const MINUTE_MS: u64 = 60_000;
+
+/// What an operator has said for a time that is over counts no more.
+pub(super) fn end_directives(state: &State, seen: &Observations, plan: &mut Plan) {
+    for (scope, word) in state.worked_on().into_iter().filter(|(_, word)| word.is_over(seen.wall)) {
+        let why = format!("the maintenance period that {} set for {scope} has expired", word.by);
+        plan.decisions.push(Decision { step: Step::Propose(Command::EndMaintenance { scope }), why });
+    }
+    for (node, drained) in state.drained.iter().filter(|(_, word)| word.is_over(seen.wall)) {
+        let Some(member) = state.nodes.get(node) else { continue };
+        let command = Command::UndrainNode { node: member.name.clone() };
+        let why = format!("the drain period set by {} has expired", drained.by);
+        plan.decisions.push(Decision { step: Step::Propose(command), why });
+    }
+}
+
+/// Packages go back to a node that stands before their own in the list, where they wish to and it has been well for long enough.
+pub(super) fn go_home(draft: &mut Draft<'_>, plan: &mut Plan) {
+    let minute = u16::try_from(draft.seen.wall.0 / MINUTE_MS % DAY).unwrap_or_default();
+    // What runs with another goes where that goes.
+    let is_open = |entry: &PackageEntry| {
+        entry.definition.wishes.failback.is_open(minute) && entry.definition.wishes.with.is_empty()
+    };
+    let wishes = draft.wanted().into_iter().filter(|(_, entry)| is_open(entry));
+    for (name, entry) in wishes.collect::<Vec<_>>() {
+        let Some(owner) = resting(entry, draft.seen.wall) else { continue };
+        let rank = |name: &NodeName| entry.definition.nodes.iter().position(|node| node == name);
+        let Some(from) = draft.state.nodes.get(&owner.node).map(|member| member.name.clone()) else { continue };
+        let stranded = stranded(draft.state, entry, &draft.occupancy, owner.node);
+        let better =
+            |to: &&Candidate| rank(&to.name) < rank(&from) && to.stranded <= stranded && is_proven(draft, entry, to);
+        let Some(to) = draft.place(entry).candidates.iter().find(better).cloned() else { continue };
+        draft.occupancy.put(entry, to.node);
+        let why = Reason::Home { owner: from, next: to.name };
+        let said = why.to_string();
+        let command = Command::MovePackage { package: name.clone(), token: owner.token, to: to.node, why };
+        plan.decisions.push(Decision { step: Step::Propose(command), why: said });
+    }
+}
+
+/// The owner of a package that has run there for a while and is to stay.
+fn resting(entry: &PackageEntry, now: WallMillis) -> Option<&Ownership> {
+    let runs = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+    entry.owner.as_ref().filter(|owner| {
+        runs && owner.moving_to.is_none() && owner.gives_way.is_none() && is_over(RESTS, owner.since, now)
+    })
+}
+
+/// Whether a node has been well for as long as the package wishes, and has not failed it since it was told to run.
+fn is_proven(draft: &Draft<'_>, entry: &PackageEntry, to: &Candidate) -> bool {
+    let (state, now, after) = (draft.state, draft.seen.wall, entry.definition.wishes.failback_after);
+    let well = |since: Option<WallMillis>| since.is_some_and(|since| is_over(after, since, now));
+    let local = match condition(entry, to.node) {
+        None => true,
+        Some(LocalHealth::Well) => well(entry.every_node.get(&to.node).map(|report| report.since)),
+        Some(LocalHealth::Coming | LocalHealth::Ill) => false,
+    };
+    let failed = entry.failures.get(&to.name).is_some_and(|failures| !is_over(after, failures.last, now));
+    to.unreached.is_none() && local && !failed && well(state.well_since.get(&to.node).copied())
+}
+
+/// Has less important packages stop where one has no room that could run there; answers which do, in words, if any does or is
+/// about to.
+pub(super) fn make_room<'s>(
+    draft: &mut Draft<'s>,
+    entry: &'s PackageEntry,
+    placement: &Placement,
+    plan: &mut Plan,
+) -> Option<String> {
+    let crowded = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Apart { .. } | Obstacle::Full { .. });
+    let full = placement.ruled_out.iter().filter(|ruled| crowded(&ruled.obstacle));
+    let (state, priority) = (draft.state, |name: &PackageName| state_priority(draft.state, name));
+    let options = full.filter(|ruled| !entry.failures.contains_key(&ruled.name)).filter_map(|ruled| {
+        let node = state.node_named(&ruled.name).filter(|node| unreached(state, entry, *node).is_none())?;
+        Some((ruled, node, in_the_way(draft, entry, node)?))
+    });
+    // Where the least important ones have to go, and the fewest.
+    let cost = |(_, _, victims): &(_, _, Vec<(&PackageName, _)>)| {
+        (victims.iter().map(|(name, _)| priority(name)).max(), victims.len())
+    };
+    let (ruled, node, victims) = options.min_by_key(cost)?;
+    let names: Vec<&str> = victims.iter().map(|(name, _)| name.as_str()).collect();
+    let who = match names[..] {
+        [] => "other packages are stopping".to_owned(),
+        [one] => format!("{one} is stopping"),
+        [..] => format!("{} are stopping", names.join(", ")),
+    };
+    // Until they have stopped they are in everybody else's way.
+    for (name, owner) in victims {
+        if owner.gives_way.is_some() || owner.moving_to.is_some() {
+            continue;
+        }
+        let why = Reason::GivesWay { to: entry.definition.name.clone(), node: ruled.name.clone() };
+        let said = why.to_string();
+        let command = Command::GiveWay { package: name.clone(), token: owner.token, why };
+        plan.decisions.push(Decision { step: Step::Propose(command), why: said });
+    }
+    draft.occupancy.put(entry, node);
+    Some(format!("{who} to free capacity on {}", ruled.name))
+}
+
+fn state_priority(state: &State, name: &PackageName) -> i32 {
+    state.packages.get(name).map_or(0, |entry| priority(state, entry))
+}
+
+/// The fewest packages of lower priority without which there is room on a node, the least important first; none where that is
+/// not enough.
+fn in_the_way<'s>(
+    draft: &Draft<'s>,
+    entry: &PackageEntry,
+    node: NodeId,
+) -> Option<Vec<(&'s PackageName, &'s Ownership)>> {
+    let (own, rank) = (&entry.definition.name, |entry: &PackageEntry| priority(draft.state, entry));
+    let mut without = draft.occupancy.on(node).clone();
+    let capacities = draft.state.capacities.get(&node);
+    let yields = |(name, other): &(&PackageName, &PackageEntry)| {
+        rank(other) < rank(entry) && draft.state.maintenance.of(name).is_none()
+    };
+    let mut there: Vec<_> = without.others(own).filter(yields).collect();
+    // Whoever stops anyway is in nobody's way: nobody else has to stop instead.
+    there.retain(|(name, other)| {
+        let leaves = is_leaving(draft.state, other);
+        if leaves {
+            without.take(name);
+        }
+        !leaves
+    });
+    there.sort_by_cached_key(|(_, other)| rank(other));
+    let mut victims = Vec::new();
+    for (name, other) in there {
+        if without.bears(entry, capacities).is_ok() {
+            break;
+        }
+        without.take(name);
+        victims.push((name, other));
+    }
+    without.bears(entry, capacities).ok()?;
+    // One that was chosen early may not be in the way after all.
+    let mut needed = Vec::new();
+    for (name, other) in victims {
+        without.put(other);
+        if without.bears(entry, capacities).is_err() {
+            without.take(name);
+            needed.push((name, other.owner.as_ref()?));
+        }
+    }
+    Some(needed)
+}
