@@ -44,7 +44,7 @@ pub fn tables(all: &[Series], check: bool) -> usize {
     let head: Vec<&str> = ["PROFILE", "FAULT", "RUNS", "MIN ms", "MEDIAN ms", "MAX ms", "BOUND ms"]
         .into_iter()
         .chain(["NOTICED", "AGREED", "COMMITTED", "ANSWERING", "RUNNING"])
-        .chain(["TWO ACTING ms", "FAILED PROBES", "OWN STALL ms"])
+        .chain(["SPLIT-BRAIN ms", "FAILED PROBES", "OBSERVER STALL ms"])
         .collect();
     println!();
     print_table(&head, &all.iter().map(row).collect::<Vec<_>>());

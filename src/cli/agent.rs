@@ -11,13 +11,13 @@ use crate::package::NodeName;
 #[derive(Debug, Parser)]
 pub struct AgentArgs {
     /// Configuration file [default: <root>/etc/pkgctl/agent.toml]
-    #[arg(long)]
+    #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// This node's name [default: the configured name, then the host name]
     #[arg(long)]
     pub name: Option<NodeName>,
     /// Listen on this address and port instead of the configured ones
-    #[arg(long)]
+    #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<SocketAddr>,
     /// Do not start the keeper, because systemd runs it
     #[arg(long)]

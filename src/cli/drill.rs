@@ -191,8 +191,8 @@ fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: 
     }
     lines.push(match probe {
         Some(address) => format!(
-            "  {address}, probed from this machine every 10 ms, was down for at most {longest}; the result uses this \
-             value, not the times above, which run from the first stop to the last health check"
+            "  {address}, probed from this machine every 10 ms, was down for at most {longest}; this value decides \
+             the result. The times above run from the first stop to the last health check"
         ),
         None => {
             "  measured by the cluster's own clocks; use --probe ADDRESS:PORT to measure from this machine".to_owned()

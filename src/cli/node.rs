@@ -35,7 +35,7 @@ pub enum NodeArgs {
     Start,
     /// Move all packages off this node, then stop it
     Stop,
-    /// Move all packages off this node gracefully before a shutdown
+    /// Move all packages off this node before a shutdown; the node remains a cluster member
     Leave(Leave),
     /// Move all packages off a node and place no new ones on it
     Drain(Drain),
@@ -44,7 +44,7 @@ pub enum NodeArgs {
         /// The node
         node: NodeName,
     },
-    /// Set a node's capacities, which packages consume through `needs`: `pkgctl node set n1 memory=64 licences=none`
+    /// Set a node's capacities, which packages consume through `needs`: `pkgctl node set n1 memory=64`
     Set {
         /// The node
         node: NodeName,

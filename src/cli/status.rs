@@ -72,7 +72,7 @@ fn headline(cluster: &ClusterStatus, status: &Status) -> String {
     let leader = cluster.leader.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
     let scheduling = status.local.scheduling.as_deref().unwrap_or("unknown (no keeper)");
     let survives = match cluster.survives {
-        0 => "no failure".to_owned(),
+        0 => "0 failures".to_owned(),
         1 => "1 failure".to_owned(),
         n => format!("{n} failures"),
     };

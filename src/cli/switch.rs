@@ -17,7 +17,7 @@ pub struct Move {
     /// The package
     pub package: PackageName,
     /// The target node [default: the next eligible node in the package's list]
-    #[arg(long)]
+    #[arg(long, value_name = "NODE")]
     pub to: Option<NodeName>,
     /// Same as --to
     #[arg(value_name = "NODE", conflicts_with = "to", hide = true)]

@@ -100,14 +100,14 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Obstacle::NotRun => "has not been enabled with `pkgctl run`",
-            Obstacle::Stopped { by } => return write!(f, "was stopped by {by}"),
+            Obstacle::Stopped { by } => return write!(f, "was disabled by {by}"),
             Obstacle::Failed { reason } => return write!(f, "failed ({reason})"),
             Obstacle::NotListed => "is not in the package's node list",
             Obstacle::NoMember => "is not a member of the cluster",
             Obstacle::Witness => "is a witness, which only votes",
             Obstacle::Leaving => "is being removed",
             Obstacle::Ending => "is shutting down",
-            Obstacle::NoSession => "is down (its keeper is not up)",
+            Obstacle::NoSession => "is down or unreachable",
             Obstacle::Silent => "is unresponsive",
             Obstacle::Arriving => "has only just come up",
             Obstacle::Unleased => "has no lease yet",

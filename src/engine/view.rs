@@ -148,7 +148,7 @@ pub struct NodeView {
     /// Whether nothing but its absence keeps it out: it was told to run the package, not stopped, and has not failed.
     #[serde(default)]
     pub permitted: bool,
-    /// In words: `eligible`, `was stopped by root@n1`, `failed: exit code 1`, `is down: its keeper has no session`.
+    /// In words: `eligible`, `was disabled by root@n1`, `failed: exit code 1`, `is down: its keeper has no session`.
     pub why: String,
     /// Since when, if that is known.
     pub since: Option<WallMillis>,
@@ -364,7 +364,7 @@ fn not_permitted(entry: &PackageEntry, name: &NodeName) -> Option<String> {
     match entry.eligibility.get(name) {
         Some(Eligibility::Eligible) => None,
         Some(Eligibility::NotRun) | None => Some("has not been enabled with `pkgctl run`".to_owned()),
-        Some(Eligibility::Withdrawn { by, .. }) => Some(format!("was stopped by {by}")),
+        Some(Eligibility::Withdrawn { by, .. }) => Some(format!("was disabled by {by}")),
         Some(Eligibility::Failed { reason, .. }) => Some(format!("failed: {reason}")),
     }
 }

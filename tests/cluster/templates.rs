@@ -125,7 +125,7 @@ fn every_template_runs_as_it_stands_and_is_taken_over_by_the_standby() {
         bench.ctl("n3", &["stop", name]);
         on(&bench, "n2", is_answered);
         let shown = bench.ctl("n3", &["status", name]);
-        assert!(shown.contains("running") && shown.contains("was stopped by"), "{shown}");
+        assert!(shown.contains("running") && shown.contains("was disabled by"), "{shown}");
         bench.ctl("n3", &["halt", name]);
         bench.ctl("n3", &["delete", name]);
     }

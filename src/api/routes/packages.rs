@@ -314,9 +314,9 @@ mod tests {
         let placement = Placement { ruled_out, ..Placement::default() };
         let said = |to: Option<&str>| why_not(&n1, to.map(name).as_ref(), &listed, &placement);
         assert_eq!(said(Some("n1")), "is already on n1");
-        assert_eq!(said(Some("n2")), "stays on n1: n2 is silent");
+        assert_eq!(said(Some("n2")), "stays on n1: n2 is unresponsive");
         assert_eq!(said(Some("n9")), "stays on n1: n9 is not in its list of nodes: n1, n2, n3");
-        assert_eq!(said(None), "stays on n1: no other node can run it (n2 is silent, n3 was stopped by root)");
+        assert_eq!(said(None), "stays on n1: no other node can run it (n2 is unresponsive, n3 was disabled by root)");
         assert_eq!(why_not(&n1, None, &listed[..1], &placement), "stays on n1, the only node in its list");
     }
 }

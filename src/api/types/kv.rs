@@ -530,7 +530,7 @@ mod tests {
             (r#"{"then":[{"put":"a"}]}"#, "then[0]: specify `put` with `value`"),
             (r#"{"then":[{"delete":"a","value":"x"}]}"#, "then[0]"),
             (r#"{"then":[{"delete":""}]}"#, "then[0]: `delete` is empty"),
-            (r#"{"else":[{"delete":"a//b"}]}"#, "else[0]: 'a//b' is not a key"),
+            (r#"{"else":[{"delete":"a//b"}]}"#, "else[0]: 'a//b' is not a valid key"),
             (r#"{"when":[{"key":"a"}]}"#, "when[0]: specify `exists` alone"),
             (r#"{"when":[{"key":"a","exists":true,"op":"="}]}"#, "when[0]"),
             (r#"{"when":[{"key":"a","value":"1","base64":"MQ=="}]}"#, "not both"),

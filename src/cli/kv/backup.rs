@@ -310,7 +310,7 @@ mod tests {
         assert_eq!(read(file.as_bytes()).unwrap().items[0].1.value.bytes(), "Noë".as_bytes());
         let latin: Vec<u8> = file.chars().map(|c| u32::from(c) as u8).collect();
         let said = read(&*latin).unwrap_err();
-        assert!(said.starts_with("line 2, character 23: byte EB is no UTF-8"), "{said}");
+        assert!(said.starts_with("line 2, character 23: byte EB is not valid UTF-8"), "{said}");
     }
 
     #[test]

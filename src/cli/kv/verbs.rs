@@ -174,8 +174,8 @@ pub struct List {
     /// End at this key (exclusive)
     #[arg(long, value_name = "KEY")]
     pub to: Option<Key>,
-    /// List only direct children; directories have a trailing /
-    #[arg(long, value_name = "1", value_parser = clap::value_parser!(u8).range(1..=1))]
+    /// With 1, the only valid depth, list only direct children; directories have a trailing /
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=1))]
     pub depth: Option<u8>,
     /// The read consistency level
     #[arg(long, value_enum, default_value_t)]

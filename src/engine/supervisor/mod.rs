@@ -194,7 +194,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// As a line of a log, where nothing else says the phase: `stopping: n1 was stopped by root`.
+    /// As a line of a log, where nothing else says the phase: `stopping: n1 was disabled by root`.
     pub fn line(&self) -> String {
         match self.phase {
             Phase::Starting | Phase::Running => self.note.clone(),

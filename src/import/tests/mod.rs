@@ -47,7 +47,7 @@ fn two_balancers_become_an_address_that_is_where_the_balancer_runs() {
     let expected = r#"name = "front"
 nodes = ["lb1", "lb2"]
 
-# Only its check counts: the address goes where that passes.
+# This resource exists only for its health check: the address runs on a node where the check passes.
 [[resource]]
 kind = "program"
 name = "balancer"

@@ -66,11 +66,11 @@ impl Teller {
         };
         anstream::println!();
         let head =
-            ["FAULT", "OUTAGE ms", "FIRST OTHER ms", "TWO ACTING ms", "FAILED PROBES", "OWN STALL ms", "VERDICT"];
+            ["FAULT", "OUTAGE ms", "TAKEOVER ms", "SPLIT-BRAIN ms", "FAILED PROBES", "OBSERVER STALL ms", "VERDICT"];
         print_table(&head, &outcomes.iter().map(row).collect::<Vec<_>>());
         anstream::println!(
-            "(FIRST OTHER: time until another node answered. TWO ACTING: time with two active nodes (split-brain).\n \
-             OWN STALL: longest stall of the observer itself. A probe is a new connection every 5 ms, or every 1 ms \
+            "(TAKEOVER: time until another node answered. SPLIT-BRAIN: time with two active nodes.\n \
+             OBSERVER STALL: longest stall of the observer itself. A probe is a new connection every 5 ms, or every 1 ms \
              for move-address.)"
         );
     }

@@ -298,7 +298,6 @@ use pkgctl::net::listener::{
     Admits as _, CONNECTIONS_MAX as _, Doors as _, HANDSHAKE_TIME_MAX as _, HANDSHAKES_PER_SOURCE as _,
     JOIN_TIME_MIN as _, JOINS_MAX as _, JOINS_PER_SOURCE as _, ListenError as _, Listener as _, Standing as _,
 };
-use pkgctl::net::peers::serve::{serve as _, turn_away as _};
 use pkgctl::net::peers::{
     BODY_MAX_BYTES as _, Patience as _, TlsPeers as _, not_a_member as _, refuse as _, serve as _, turn_away as _,
 };

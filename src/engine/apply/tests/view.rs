@@ -40,7 +40,7 @@ fn a_stop_shows_as_stopping_then_as_failing_over_then_on_the_standby() {
     log.run();
     let token = log.assign(0);
     log.stop(StopScope::Owner);
-    assert_eq!(view(&log).headline(), "stopping: n1 was stopped by root@n1");
+    assert_eq!(view(&log).headline(), "stopping: n1 was disabled by root@n1");
     log.release(0, token, ReleaseOutcome::Stopped);
     assert_eq!(view(&log).headline(), "failing over: n1 has stopped it in good order");
     log.assign(1);
@@ -90,7 +90,7 @@ fn a_node_that_is_down_removed_or_kept_out_is_not_eligible_and_says_why() {
     assert_eq!(told(&log, 0), (false, "is being removed from the cluster".into(), since));
     log.stop(StopScope::Node(node_name(0)));
     let since = Some(WallMillis(log.state.applied.0 * 1000));
-    let why = "was stopped by root@n1; is being removed from the cluster".to_owned();
+    let why = "was disabled by root@n1; is being removed from the cluster".to_owned();
     assert_eq!(told(&log, 0), (false, why, since));
     log.run();
     log.state.nodes.retain(|_, node| node.name != node_name(0));

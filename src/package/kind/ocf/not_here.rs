@@ -129,7 +129,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:Xen", "the hypervisor runs the guest outside the lease"),
     (
         "heartbeat:Xinetd",
-        "xinetd is not visible from its PID namespace; run the service directly with kind = \"program\"",
+        "xinetd is outside the agent's PID namespace; run the service directly with kind = \"program\"",
     ),
     ("heartbeat:ZFS", "its pool outlasts the lease; use kind = \"volume_group\""),
     ("linbit:drbd", "it requires promotion, and its device outlasts the lease"),
