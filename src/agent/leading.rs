@@ -187,7 +187,10 @@ impl<P: Platform> EventLoop<P> {
             self.hand_over("this node's keeper is unresponsive", now);
         } else if self.is_cut_off(status, now) && self.deaf_at.is_none_or(|at| now.since(at) >= DEAF_AGAIN) {
             self.deaf_at = Some(now);
-            self.hand_over("this node's keeper cannot reach a majority of voters, whose agents responded recently", now);
+            self.hand_over(
+                "this node's keeper cannot reach a majority of voters, whose agents responded recently",
+                now,
+            );
         }
     }
 

@@ -33,7 +33,7 @@ pub use super::switch::Move;
 /// The help heading of the global options.
 const GLOBAL: &str = "Global options";
 
-/// Failover cluster manager: runs packages of IP addresses and programs on one node, and fails them over to a standby.
+/// Failover cluster manager: runs each package (addresses, storage and programs) on one node, and fails it over to a standby.
 #[derive(Debug, Parser)]
 #[command(name = "pkgctl", version, max_term_width = 110, after_help = EXAMPLES)]
 pub struct Args {
@@ -129,7 +129,7 @@ pub enum VerbArgs {
     Node(NodeArgs),
     /// Test a switchover and measure downtime (interrupts service)
     Drill(drill::DrillArgs),
-    /// Measure node latency and choose a safe lease duration
+    /// Measure stalls and I/O latency, and choose a safe lease duration
     Tune(tune::TuneArgs),
     /// Send a test notification
     #[command(subcommand)]

@@ -49,13 +49,13 @@ pub enum ClusterArgs {
     /// Remove this node from a cluster that has lost quorum or has no other member
     #[command(after_help = leave::EXAMPLES)]
     Leave(ClusterLeave),
-    /// Issue a client certificate, so that an operator can use pkgctl from outside the cluster
+    /// Issue a client certificate, so that a remote user can use pkgctl from outside the cluster
     Client(operators::ClusterClient),
-    /// Change an operator's role
+    /// Change a remote user's role
     Role(operators::ClusterRole),
-    /// List the operators who have client certificates
+    /// List the remote users who have client certificates
     Clients,
-    /// Permanently revoke an operator's certificates
+    /// Permanently revoke a remote user's certificates
     Revoke(operators::ClusterRevoke),
     /// Rotate the key that authenticates heartbeat datagrams, without interrupting service
     RotateKey,

@@ -34,7 +34,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   pkgctl fence set n1 --agent /usr/sbin/fence_ipmilan --option ip=10.9.0.1 \\
       --option username=fence --option lanplus=1 --option-file /root/n1.secret
-                            n1.secret (mode 0600) has a line: password=...
+                            n1.secret (mode 0600) contains password=...
   pkgctl fence test n1      run `monitor` and `status` from every member
   pkgctl fence list         list devices and pending operations
   pkgctl fence off n1 --force
@@ -79,7 +79,7 @@ pub struct FenceSetArgs {
     /// A fence agent option (repeatable). Other users can see the command line, so put passwords in --option-file
     #[arg(long = "option", value_name = "NAME=VALUE")]
     pub options: Vec<String>,
-    /// A file with an option per line, as NAME=VALUE; it must be readable by its owner only
+    /// A file with one option per line, as NAME=VALUE; it must be readable by its owner only
     #[arg(long, value_name = "FILE")]
     pub option_file: Option<PathBuf>,
     /// The fencing action
@@ -120,7 +120,7 @@ pub struct FenceConfirm {
     /// The node
     #[arg(required_unless_present = "unlisted")]
     pub node: Option<NodeName>,
-    /// After `raft force-standalone`: confirm that the old cluster has no active nodes other than those listed
+    /// After `raft force-standalone`: confirm that the old cluster has no active members that are unknown to this node
     #[arg(long, conflicts_with = "node")]
     pub unlisted: bool,
     /// Required only after `raft force-standalone`: the name of the node or of the cluster

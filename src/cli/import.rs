@@ -19,7 +19,7 @@ const SOURCE_LIMIT: Limit = Limit { of: "the file to import", bytes: 64 << 20 };
 /// In its help.
 pub const EXAMPLES: &str = "\
 Examples:
-  pkgctl import lb1.conf lb2.conf --nodes lb1,lb2    keepalived, a file per node
+  pkgctl import lb1.conf lb2.conf --nodes lb1,lb2    keepalived, one file each
   cibadmin --query > cib.xml; pkgctl import cib.xml  Pacemaker
   cmgetconf -p pkg1 pkg1.conf; pkgctl import pkg1.conf --device eth0";
 

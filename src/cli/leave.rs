@@ -30,7 +30,7 @@ const PACKAGES_DIR: &str = "packages";
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  pkgctl cluster leave --export /root/n1   export keys and packages first
+  pkgctl cluster leave --export /root/n1   export data and packages first
   pkgctl cluster leave --discard           leave without exporting
   pkgctl cluster leave --discard --yes-i-know prod
 
@@ -42,10 +42,10 @@ The node's store is kept. The node can then join a cluster as a new node
 #[derive(Debug, Parser)]
 #[command(group = clap::ArgGroup::new("writes").required(true))]
 pub struct ClusterLeave {
-    /// Export all keys and package files to this directory first; it must be new or empty
+    /// First export the key/value store and the package files to this directory, which must be new or empty
     #[arg(long, value_name = "DIR", group = "writes")]
     pub export: Option<PathBuf>,
-    /// Leave without exporting keys and package files
+    /// Leave without exporting the key/value store and the package files
     #[arg(long, group = "writes")]
     pub discard: bool,
     #[command(flatten)]

@@ -31,9 +31,9 @@ const LOOK_EVERY_MS: u64 = 500;
 /// `pkgctl node …`.
 #[derive(Debug, Subcommand)]
 pub enum NodeArgs {
-    /// Start the node in --root or the current directory, using systemd if pkgctl's units are installed
+    /// Start this node's agent and keeper: with systemd if the units are installed, otherwise from --root or the current directory
     Start,
-    /// Move all packages off this node, then stop it
+    /// Move all packages off this node, then stop its agent and keeper
     Stop,
     /// Move all packages off this node before a shutdown; the node remains a cluster member
     Leave(Leave),

@@ -19,12 +19,12 @@ use crate::package::PackageName;
 /// `pkgctl cluster client`.
 #[derive(Debug, Parser)]
 pub struct ClusterClient {
-    /// The operator's name: a-z 0-9 -
+    /// The remote user's name: a-z 0-9 -
     pub name: ClientName,
     /// The directory to create for the certificate, its key and client.toml [default: ./pkgctl-NAME]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// viewer is read-only; operator can also run, stop and move packages and read logs; admin equals root [default: admin]
+    /// viewer is read-only; operator can also run, stop and move packages and read logs; admin has the same access as root [default: admin]
     #[arg(long, value_name = "viewer|operator|admin")]
     pub role: Option<Role>,
     /// Restrict the operator role to these packages
@@ -35,9 +35,9 @@ pub struct ClusterClient {
 /// `pkgctl cluster role`.
 #[derive(Debug, Parser)]
 pub struct ClusterRole {
-    /// The operator
+    /// The remote user
     pub name: ClientName,
-    /// The new role, which applies to all of the operator's certificates: viewer, operator or admin
+    /// The new role, which applies to all of the user's certificates: viewer, operator or admin
     pub role: Role,
     /// Restrict the operator role to these packages
     #[arg(long, value_name = "P,P…", value_delimiter = ',')]
@@ -47,7 +47,7 @@ pub struct ClusterRole {
 /// `pkgctl cluster revoke`.
 #[derive(Debug, Parser)]
 pub struct ClusterRevoke {
-    /// The operator
+    /// The remote user
     pub name: ClientName,
 }
 

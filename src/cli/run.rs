@@ -17,7 +17,7 @@ use crate::package::{NodeName, PackageName};
 pub struct RunArgs {
     /// The package
     pub package: PackageName,
-    /// Re-enable only this node for the package
+    /// Re-enable only this node; the package may still start on another eligible node
     #[arg(long)]
     pub node: Option<NodeName>,
     /// Do not wait for the package to start

@@ -32,12 +32,12 @@ Examples:
   pkgctl raft force-standalone               show the risks, then prompt
   pkgctl raft force-standalone --dry-run     only show the risks
   pkgctl raft force-standalone --yes-i-know prod --fence
-  pkgctl fence confirm n2                    confirm that n2 is and stays off
-  pkgctl fence confirm --unlisted            confirm that no other node runs
+  pkgctl fence confirm n2                    confirm that n2 will stay off
+  pkgctl fence confirm --unlisted            confirm that no unknown node runs
 
 No package starts until all other nodes are known to be off. Exit codes:
 0 this node is standalone, 2 not confirmed, 4 refused (a quorum is reachable,
-or this node is not one of several voters), 5 still in progress.";
+or this node is not a voter or is the only voter), 5 still in progress.";
 
 /// `pkgctl raft force-standalone`.
 #[derive(Debug, Parser)]
@@ -244,8 +244,8 @@ pub async fn whole(client: &Client, out: &Out, given: &Typed) -> Result<(), Fail
     let Some(standalone) = &cluster.standalone else { return Err(Failed::rejected(nothing_to_declare(has_leader))) };
     let formers: Vec<&str> = standalone.formers.values().map(|former| former.name.as_str()).collect();
     out.say(&format!(
-        "this cluster was split from cluster {} by force-standalone. Declare it whole only if none of these nodes \
-         will ever start again with its old store: {}",
+        "this cluster was split from cluster {} by force-standalone. Continue only if none of these nodes will ever be started \
+         with its old store: {}",
         standalone.from,
         formers.join(", ")
     ));

@@ -51,17 +51,17 @@ pub struct UiArgs {
 /// Longest body that is passed on: the agent's own limit is smaller.
 const BODY_MAX_BYTES: usize = 4 << 20;
 /// Requests that wait for their turn; a browser has six connections.
-const ERRANDS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 64;
 /// Headers of an answer that the page needs.
 const PASSED_BACK: [HeaderName; 3] = [CONTENT_TYPE, DATE, ETAG];
 
 /// A request on its way to the agent, and where its answer is waited for.
-type Errand = (Call, oneshot::Sender<Result<HttpResponse, Failed>>);
+type PendingRequest = (Call, oneshot::Sender<Result<HttpResponse, Failed>>);
 
 /// What requests are judged by, and the way on for those that are let through.
 #[derive(Clone)]
 struct Backend {
-    errands: mpsc::Sender<Errand>,
+    requests: mpsc::Sender<PendingRequest>,
     address: SocketAddr,
     token: Arc<str>,
     opened: Arc<AtomicBool>,
@@ -93,10 +93,11 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
          Press Ctrl-C to stop)"
     ));
     let opened = Arc::default();
-    let (errands, mut asked) = mpsc::channel::<Errand>(ERRANDS_MAX);
-    let door = Backend { errands, address, token: token.into(), opened, secret: secret.into() };
+    let (requests, mut asked) = mpsc::channel::<PendingRequest>(REQUESTS_MAX);
+    let backend = Backend { requests, address, token: token.into(), opened, secret: secret.into() };
     let pages: Router<Backend> = page_routes();
-    let router = pages.fallback(pass_on).layer(middleware::from_fn_with_state(door.clone(), admit)).with_state(door);
+    let router =
+        pages.fallback(pass_on).layer(middleware::from_fn_with_state(backend.clone(), admit)).with_state(backend);
     let (client, mut under_way) = (client.quiet(), FuturesUnordered::new());
     let (input, output) = (std::io::stdin(), std::io::stdout());
     let gone = abandoned(input.as_fd(), output.as_fd());
@@ -134,10 +135,10 @@ fn open(url: &str) -> Option<NamedTempFile> {
 }
 
 /// Lets the requests of the page through that was opened with the token, and no others.
-async fn admit(State(door): State<Backend>, request: Request, next: Next) -> Response {
+async fn admit(State(backend): State<Backend>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let (address, port) = (door.address.to_string(), door.address.port());
+    let (address, port) = (backend.address.to_string(), backend.address.port());
     let host = text(HOST);
     // A name that leads here, but is another site's, is refused: its pages would read what this one may.
     if host != address && host != format!("localhost:{port}") {
@@ -147,17 +148,17 @@ async fn admit(State(door): State<Backend>, request: Request, next: Next) -> Res
         );
     }
     let cookie = format!("pkgctl-{port}");
-    if request.uri().path() == "/" && request.uri().query() == Some(&format!("token={}", door.token)) {
-        if door.opened.swap(true, Ordering::Relaxed) && !has_cookie(headers, &cookie, &door.secret) {
+    if request.uri().path() == "/" && request.uri().query() == Some(&format!("token={}", backend.token)) {
+        if backend.opened.swap(true, Ordering::Relaxed) && !has_cookie(headers, &cookie, &backend.secret) {
             return refused(StatusCode::FORBIDDEN, "this one-time URL has already been used; run `pkgctl ui` again");
         }
-        let given = format!("{cookie}={}; HttpOnly; SameSite=Lax; Path=/", door.secret);
+        let given = format!("{cookie}={}; HttpOnly; SameSite=Lax; Path=/", backend.secret);
         return (StatusCode::SEE_OTHER, [(LOCATION, "/".to_owned()), (SET_COOKIE, given)]).into_response();
     }
     let origin = text(ORIGIN);
     let is_ours = origin.is_empty() || origin == format!("http://{host}");
     let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
-    if !has_cookie(headers, &cookie, &door.secret) || !is_ours || (changes && origin.is_empty()) {
+    if !has_cookie(headers, &cookie, &backend.secret) || !is_ours || (changes && origin.is_empty()) {
         return refused(
             StatusCode::FORBIDDEN,
             "access denied; open the URL that `pkgctl ui` printed, or run `pkgctl ui` again",
@@ -176,7 +177,7 @@ fn refused(status: StatusCode, why: &str) -> Response {
 }
 
 /// Asks the agent what the page asks, and brings its answer back.
-async fn pass_on(State(door): State<Backend>, request: Request) -> Response {
+async fn pass_on(State(backend): State<Backend>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let path = head.uri.path_and_query().map_or_else(String::new, ToString::to_string);
     if !path.starts_with("/v1/") {
@@ -190,7 +191,7 @@ async fn pass_on(State(door): State<Backend>, request: Request) -> Response {
     let call = Call { headers, body: (!body.is_empty()).then(|| body.to_vec()), ..Call::new(head.method, path) };
     let (answer, answered) = oneshot::channel();
     // Both ends live as long as the command.
-    let Ok(()) = door.errands.send((call, answer)).await else { return ended() };
+    let Ok(()) = backend.requests.send((call, answer)).await else { return ended() };
     let Ok(answer) = answered.await else { return ended() };
     match answer {
         Ok(answer) => {

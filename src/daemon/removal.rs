@@ -100,7 +100,7 @@ impl Record {
         };
         let record: Self = serde_json::from_slice(&text).with_context(|| {
             format!(
-                "cannot parse {}; move it away and restart the agent, and the cluster will report the removal again",
+                "cannot parse {}; rename the file and restart the agent. The cluster will then report the removal again",
                 path.display()
             )
         })?;

@@ -99,7 +99,7 @@ texts! {
     }
     stopped_gracefully(holder) {
         frozen: "{holder} has stopped it in good order",
-        current: "{holder} has stopped it gracefully",
+        current: "{holder} stopped the package gracefully",
     }
     failed_everywhere() {
         frozen: "every node that may have it has failed it; it is tried again and again",
@@ -203,6 +203,14 @@ texts! {
         frozen: "goes without its watchdog: {why}",
         current: "cannot use its watchdog: {why}",
     }
+    watchdog_removed(name) {
+        frozen: "{name} has no watchdog configured any more",
+        current: "{name} no longer has a watchdog",
+    }
+    voter_up(name) {
+        frozen: "the keeper of {name} is up and counts as voter",
+        current: "the keeper of {name} is ready to grant leases",
+    }
 }
 
 #[cfg(test)]
@@ -243,6 +251,6 @@ mod tests {
     #[test]
     fn frozen_wording_is_unchanged() {
         let checksum = FROZEN.concat().bytes().fold(0_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
-        assert_eq!(checksum, 1_980_078_425, "update the checksum only when adding a text");
+        assert_eq!(checksum, 3_504_967_936, "update the checksum only when adding a text");
     }
 }

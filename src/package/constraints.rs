@@ -64,13 +64,13 @@ pub static FIELDS: &[Field] = &[
         "apart_from",
         "list of package names",
         "none",
-        "packages that never share a node with this one; the lower priority yields",
+        "packages that never share a node with this one; the package with the lower priority is displaced",
     ),
     Field::new(
         "autostart",
         "`true` or `false`",
         "`true`",
-        "if `false`, losing the owner and all other listed nodes halts the package until `pkgctl run`",
+        "if `false`, the package is halted when all its nodes fail, or when its owner restarts or regains quorum before a failover",
     ),
 ];
 
@@ -443,7 +443,7 @@ mod tests {
             ("priority = \"10\"", "without quotes"),
             ("needs = 8", "{ memory = 8 }"),
             ("needs = { Memory = 8 }", "begin with a letter"),
-            ("needs = { memory = -1 }", "from 0 on"),
+            ("needs = { memory = -1 }", "0 or greater"),
             ("apart_from = [\"a\", \"a\"]", "listed twice"),
             ("apart_from = \"a\"", "must be a list"),
             ("after = [\"p\"]", "names the package itself"),

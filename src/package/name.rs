@@ -121,6 +121,6 @@ mod tests {
 
     #[test]
     fn the_rule_tells_the_limit_that_holds() {
-        assert!(BadName::RULE.contains(&format!("1 to {NAME_MAX_BYTES} of")));
+        assert!(BadName::RULE.contains(&format!("1 to {NAME_MAX_BYTES} characters")));
     }
 }

@@ -82,5 +82,5 @@ fn a_forced_stop_is_reported_by_the_command_the_log_and_the_history() {
     let events: Vec<_> = serde_json::from_value(bench.package()["events"].clone()).unwrap();
     let notices = pkgctl::engine::notice::Choice::default().notices(events.iter(), pkgctl::engine::LogIndex(0));
     assert_eq!(notices.iter().filter(|notice| notice.events.contains("forced")).count(), 3, "{notices:?}");
-    assert!(events.iter().any(|event| event.why.to_string() == "n1 has stopped it by force"), "{events:?}");
+    assert!(events.iter().any(|event| event.why.to_string() == "n1 stopped the package by force"), "{events:?}");
 }

@@ -372,7 +372,10 @@ mod tests {
     fn a_file_without_an_end_is_read_no_further_than_a_line_and_a_tree_may_be_long() {
         let zero = BufReader::new(std::fs::File::open("/dev/zero").unwrap());
         let said = read(zero).unwrap_err();
-        assert!(said.starts_with("line 1: the line has more than 793600 bytes; at most 793600 (775 KiB)"), "{said}");
+        assert!(
+            said.starts_with("line 1: the line has more than 793600 bytes; the maximum is 793600 (775 KiB)"),
+            "{said}"
+        );
         let head = Head::new(ClusterId(7), String::new(), LogIndex(9), u64::MAX);
         let line = BackupWriter::begin(&head).1;
         let said = read_within(BufReader::new(Endless { line, at: 0, key: 0 }), 1 << 20).unwrap_err();

@@ -38,7 +38,7 @@ const TICK: Duration = Duration::from_secs(5);
 const PAST_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
 /// Something that was asked of the agent, and will be news.
-type Errand<'a> = LocalBoxFuture<'a, News>;
+type PendingRequest<'a> = LocalBoxFuture<'a, News>;
 
 /// Shows the cluster until it is left.
 pub async fn top(client: &Client, out: &Out) -> Result<(), Failed> {
@@ -68,8 +68,8 @@ async fn show(
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Times are the agent's, whose clock may differ from this machine's.
     let (first_tick, mut now) = (tick.tick().await, began);
-    let mut errands: FuturesUnordered<Errand<'_>> = FuturesUnordered::new();
-    errands.push(follow(client, String::new()).boxed_local());
+    let mut requests: FuturesUnordered<PendingRequest<'_>> = FuturesUnordered::new();
+    requests.push(follow(client, String::new()).boxed_local());
     loop {
         terminal.draw(|frame| draw::draw(frame, &screen, now))?;
         let wish = tokio::select! {
@@ -78,12 +78,12 @@ async fn show(
                 Some(_) => Wish::Nothing,
                 None => return Ok(()),
             },
-            Some(news) = errands.next() => {
+            Some(news) = requests.next() => {
                 if let News::Overview { tag, .. } | News::Same { tag } = &news {
-                    errands.push(follow(client, tag.clone()).boxed_local());
+                    requests.push(follow(client, tag.clone()).boxed_local());
                 }
                 if let News::Lost(_) = &news {
-                    errands.push(async { sleep(PAUSE).await; follow(client, String::new()).await }.boxed_local());
+                    requests.push(async { sleep(PAUSE).await; follow(client, String::new()).await }.boxed_local());
                 }
                 screen.hear(news)
             }
@@ -95,9 +95,9 @@ async fn show(
         match wish {
             Wish::Nothing => {}
             Wish::Leave => return Ok(()),
-            Wish::Look(name) => errands.push(look(client, name).boxed_local()),
-            Wish::Foresee(act) => errands.push(foresee(client, act).boxed_local()),
-            Wish::Perform(act) => errands.push(perform(client, act).boxed_local()),
+            Wish::Look(name) => requests.push(look(client, name).boxed_local()),
+            Wish::Foresee(act) => requests.push(foresee(client, act).boxed_local()),
+            Wish::Perform(act) => requests.push(perform(client, act).boxed_local()),
         }
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn say_watchdog(step: &mut Step, node: NodeId, said: Option<&Watchdog
     }
     let why = match &said {
         Some(watchdog) => format!("{name} {}", watchdog.sentence_at(step.state.level)),
-        None => format!("{name} has no watchdog configured any more"),
+        None => wording::watchdog_removed(step.state.level, &name),
     };
     match said {
         Some(watchdog) => drop(step.state.watchdogs.insert(node, watchdog)),

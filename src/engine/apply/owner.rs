@@ -109,7 +109,7 @@ fn end_ownership(
     let was_forced = step.package(package)?.report.as_ref().is_some_and(|last| forced_stop(&last.note).is_some());
     let line = match outcome {
         ReleaseOutcome::Stopped if was_forced && step.state.level >= Level::THIRD => {
-            Line::new("released", format!("{holder} has stopped it by force"))
+            Line::new("released", format!("{holder} stopped the package by force"))
         }
         ReleaseOutcome::Stopped => Line::new("released", wording::stopped_gracefully(step.state.level, holder)),
         ReleaseOutcome::Failed { reason } => Line::new("failed", format!("failed on {holder}: {reason}")),

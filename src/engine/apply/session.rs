@@ -15,7 +15,7 @@ pub(super) fn voter_up(step: &mut Step, voter: NodeId, nonce: Nonce) -> Result<R
     let before = step.state.voter_lives.insert(voter, VoterLife { nonce, incarnation });
     let why = match before {
         Some(life) if life.nonce == nonce => wording::expiry_votes_discarded(step.state.level, &name),
-        Some(_) | None => format!("the keeper of {name} is up and counts as voter"),
+        Some(_) | None => wording::voter_up(step.state.level, &name),
     };
     step.record(Line::new("voter_up", why).node(Some(name)));
     step.fact(Fact::VoterUp { voter, nonce, incarnation });

@@ -180,7 +180,7 @@ mod tests {
     fn a_node_that_is_down_with_a_session_or_without_being_a_member_is_found() {
         for node in [NodeId(1), NodeId(99)] {
             let what = spoiled(|s| s.down.extend([(node, WallMillis(0))]));
-            assert!(what.contains("is down"), "{what}");
+            assert!(what.contains("is marked down"), "{what}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Finds a package's service running without the package, and configuration that would break a failover.
+//! Finds a package's service running outside pkgctl's control, and configuration that would break a failover.
 
 use super::table::{Table, fingerprint};
 use crate::engine::containment::{Hazard, HazardClass};
@@ -20,7 +20,8 @@ pub(super) async fn in_systemd(
     let running = services.running_unbound(&unit, 0).await?;
     if let Some(copy) = running.first().filter(|_| was_standby && is_standby(instances, listed)) {
         let units = if *copy == unit { unit } else { format!("{unit} {copy}") };
-        let message = format!("{copy} is running without the package: run `systemctl disable --now {units}` there");
+        let message =
+            format!("{copy} is running outside pkgctl's control: run `systemctl disable --now {units}` there");
         return Ok(vec![hazard(listed, HazardClass::Duplicate, message)]);
     }
     let (class, messages) = match listed.resource.kind.hold().unit() {
@@ -47,7 +48,7 @@ pub(super) fn in_table(table: &Table, instances: &Instances, listed: &Listed) ->
     // In this order, a process of an instance that has just stopped is not reported.
     let name = is_standby(instances, listed).then(|| procfs::stat(pid))??.name;
     let message = format!(
-        "process {pid} ({}) appears to be this service, running without the package: stop it and disable its automatic start",
+        "process {pid} ({}) appears to be this service, running outside pkgctl's control: stop it and disable its automatic start",
         name.escape_debug()
     );
     Some(hazard(listed, HazardClass::Suspected, message))

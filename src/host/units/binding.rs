@@ -73,7 +73,9 @@ impl Services {
         let _exclusive = self.bound.lock().await;
         let was_bound = loaded.is_bound(unit).await?;
         if !was_bound && loaded.is_active().await? {
-            return Err(format!("{unit} is already running without the package: run `systemctl disable --now {unit}`"));
+            return Err(format!(
+                "{unit} is already running outside pkgctl's control: run `systemctl disable --now {unit}`"
+            ));
         }
         if !self.write_drop_in(unit).await? && was_bound {
             return Ok(());

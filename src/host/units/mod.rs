@@ -141,7 +141,10 @@ pub async fn examine(unit: &str) -> Result<(), (String, String)> {
         return Err((format!("{unit} is enabled, so systemd also starts it at boot"), remedy));
     }
     if !loaded.is_bound(unit).await.map_err(asked)? && loaded.is_active().await.map_err(asked)? {
-        return Err((format!("{unit} is already running without the package"), format!("run `systemctl stop {unit}`")));
+        return Err((
+            format!("{unit} is already running outside pkgctl's control"),
+            format!("run `systemctl stop {unit}`"),
+        ));
     }
     inspect::active_trigger(&bus, unit).await.map_err(asked)?.map_or(Ok(()), Err)
 }

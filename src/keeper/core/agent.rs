@@ -157,7 +157,7 @@ impl Core {
         // The agent has done its part.
         self.leave_alone();
         if self.tenure.held().is_some() && !self.tenure.has_lease() {
-            self.end_session("the agent took this node out of service before it acquired a lease", now);
+            self.end_session("the agent took this node out of service while the node had no valid lease", now);
         }
     }
 }

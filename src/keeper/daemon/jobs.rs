@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn jobs_are_done_in_order_and_the_one_who_sent_them_waits_for_none() {
-        let jobs = Jobs::start("errands", Vec::new()).unwrap();
+        let jobs = Jobs::start("jobs", Vec::new()).unwrap();
         let (go, gate) = channel::<()>();
         jobs.send(move |done: &mut Vec<u32>| {
             gate.recv().unwrap();

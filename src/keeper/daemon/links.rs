@@ -231,7 +231,7 @@ impl Links {
         self.told = self.drops;
         let each: Vec<String> = new.counts().map(|(why, count)| format!("{count} {why}")).collect();
         Some(format!(
-            "{} datagrams were dropped ({}), {} since the start; the last one, from {from}: {why}",
+            "{} datagrams were dropped ({}), {} since the keeper started; the last was from {from}: {why}",
             new.total(),
             each.join(", "),
             self.drops.total()

@@ -387,8 +387,7 @@ impl Worker {
             (Ok(None), _) => {}
             (Ok(Some(mac)), Phase::Probing { .. }) => {
                 let why = format!(
-                    "{ip} is already in use on {device} by the machine with hardware address {mac}; nothing was \
-                     started. Remove the address from that machine, or give the package another address",
+                    "{ip} is already in use on {device} by the machine with hardware address {mac}; the start failed. Remove the address from that machine, or give the package another address",
                     ip = held.ip.address,
                     device = held.link.name,
                 );
@@ -431,7 +430,7 @@ impl Worker {
 
 pub(super) fn probe_failed(ip: &IpResource, device: &str, e: &io::Error) -> String {
     format!(
-        "cannot probe on {device} whether {} is in use: {e}; nothing was started. Bring the interface up, or specify \
+        "cannot probe on {device} whether {} is in use: {e}; the start failed. Bring the interface up, or specify \
          another in the package file",
         ip.address
     )

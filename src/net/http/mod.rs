@@ -45,7 +45,7 @@ impl fmt::Display for Caller {
         match self {
             Caller::Local { uid } => write!(f, "user {uid}"),
             Caller::Remote(subject) => subject.fmt(f),
-            Caller::Plain { from } => write!(f, "somebody at {} (plain HTTP)", from.ip()),
+            Caller::Plain { from } => write!(f, "a client at {} (plain HTTP)", from.ip()),
         }
     }
 }

@@ -91,7 +91,10 @@ fn check(ask: &JoinRequest, source: IpAddr) -> Result<(), String> {
         return Err("the announced address has port 0: give this node a fixed port".into());
     }
     if ask.links.len() > LINKS_MAX {
-        return Err(format!("this node announces {} links; the maximum is {LINKS_MAX}", ask.links.len()));
+        return Err(format!(
+            "the joining node has {} addresses in `links`; the maximum is {LINKS_MAX}",
+            ask.links.len()
+        ));
     }
     if ask.address.ip().to_canonical() != source.to_canonical() {
         return Err(format!(

@@ -52,7 +52,7 @@ pub async fn turn_away(stream: &mut (impl AsyncWrite + Unpin), removed: Removed)
 
 /// What a node is told that is no member.
 pub fn not_a_member(who: &Subject) -> String {
-    format!("{who} is not a member of this cluster (any more)")
+    format!("{who} is not a member of this cluster")
 }
 
 /// Lets node `from` in and answers its requests until it closes the connection, or is no member any more.

@@ -53,7 +53,7 @@ pub enum OpenError {
         dir: PathBuf,
     },
     /// There is a node here already.
-    #[error("{} exists: this directory already belongs to a node; move it away to create a new node", .path.display())]
+    #[error("{} exists: the state directory already belongs to a node; rename the directory to create a new node", .path.display())]
     Exists {
         /// What is in the way.
         path: PathBuf,

@@ -73,7 +73,7 @@ pub fn run(args: &Args, verb: &SetupArgs) -> ExitCode {
 fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     if args.root.is_some() {
         return Err(Failed::usage(
-            "a node in its own directory needs no setup: run `pkgctl serve DIR`; nothing was changed".into(),
+            "setup cannot be used with --root; to run a node from a directory, use `pkgctl serve DIR`; nothing was changed".into(),
         ));
     }
     if !nix::unistd::geteuid().is_root() {

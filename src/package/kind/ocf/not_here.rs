@@ -60,7 +60,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:iscsi", "its session outlasts the lease; log in at boot on every node, and use kind = \"lun\""),
     ("heartbeat:iSCSILogicalUnit", "its kernel target outlasts the lease; use a userspace target: tgtd -f"),
     ("heartbeat:iSCSITarget", "its kernel target outlasts the lease; use a userspace target: tgtd -f"),
-    ("heartbeat:ldirectord", "its kernel services outlast the lease; use a userspace load balancer: haproxy, nginx"),
+    ("heartbeat:ldirectord", "its IPVS rules outlast the lease; use a userspace load balancer: haproxy, nginx"),
     ("heartbeat:LinuxSCSI", "its disk stays attached; attach it on every node, and use kind = \"lun\""),
     ("heartbeat:LVM", "its volumes outlast the lease; use kind = \"volume_group\""),
     ("heartbeat:LVM-activate", "its volumes outlast the lease; use kind = \"volume_group\""),
