@@ -57,7 +57,7 @@ fn the_guard_of_many_packages_is_put_back_after_a_flush() {
         let all = usize::try_from(MANY).expect("a count");
         until("every address answers", || answering(scene, MANY) == all);
         Nft::open().expect("nftables").commit(&pkgctl::host::netlink::nft::Shape::default().build()).expect("flushed");
-        let note = keeper.expect("note someone changed the rules");
+        let note = keeper.expect("floating addresses were changed");
         println!("{note}");
         assert!(answering(scene, MANY) == all, "all are open again");
         assert_eq!(keeper.count("lapsed"), 0);
@@ -130,7 +130,7 @@ fn an_ordinary_reload_of_the_firewall_leaves_connections_and_the_guard() {
         goes_on();
         for rules in [own.to_owned(), format!("{own}{saved}"), saved] {
             run(&nft, &["-f", "-"], &format!("flush ruleset\n{rules}")).expect("it loads");
-            let note = keeper.expect("note someone changed the rules");
+            let note = keeper.expect("floating addresses were changed");
             assert!(note.contains("(by nft, process "), "{note}");
             println!("{note}");
             goes_on();
@@ -161,7 +161,7 @@ fn a_copy_of_the_guard_that_is_loaded_where_nothing_is_guarded_goes_away() {
 
         // Beside a keeper that holds nothing.
         run(&nft, &["-f", "-"], &saved).expect("it loads");
-        keeper.expect("note somebody loaded a copy of the rules");
+        keeper.expect("note removed a copy of the guard");
         assert_eq!(tables(), []);
 
         // Before a keeper starts; the address lives elsewhere, and this host is a client of it like any other.
@@ -301,11 +301,11 @@ fn a_rule_of_the_guard_that_somebody_deletes_is_put_back() {
             "insert rule inet pkgctl entering accept",
         ] {
             run(&nft, &[damage], "").unwrap_or_else(|e| panic!("{damage}: {e}"));
-            keeper.expect("note someone changed the rules");
+            keeper.expect("floating addresses were changed");
             until("it is open again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
         }
         run(&nft, &["flush set inet pkgctl lease"], "").expect("it is there");
-        keeper.expect("note something deleted the guard's lease element");
+        keeper.expect("note another process deleted the guard's lease element");
         until("it is open again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
         assert_eq!(keeper.count("lapsed"), 0);
     });

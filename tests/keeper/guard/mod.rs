@@ -345,7 +345,7 @@ fn a_flushed_ruleset_is_put_back_and_guards_again() {
         for _ in 0..3 {
             // What `nft flush ruleset` does to our tables.
             Nft::open().expect("nftables").commit(&Shape::default().build()).expect("flushed");
-            keeper.expect("note someone changed the rules");
+            keeper.expect("floating addresses were changed");
             assert_eq!(tables().len(), guarded_by, "the tables are back");
             assert!(scene.on_client(|| ask::by_udp_patiently(ip(VIP4))(1)), "and open");
         }
@@ -544,7 +544,7 @@ fn an_address_that_someone_keeps_deleting_is_given_up_in_the_end() {
         let mut keeper = serving_keeper(run.path());
         for _ in 0..20 {
             crate::scene::delete_address(ip(VIP4), 32);
-            keeper.expect("note someone else deleted 10.0.0.100 from eth0, and it was put back");
+            keeper.expect("note restored 10.0.0.100 on eth0 after another process deleted it");
         }
         crate::scene::delete_address(ip(VIP4), 32);
         let lapsed = keeper.expect("lapsed testpkg1/10.0.0.100");

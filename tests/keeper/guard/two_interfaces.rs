@@ -145,7 +145,7 @@ fn what_another_interface_of_the_same_host_says_is_no_conflict() {
         keeper.up("testpkg1", VIP4);
         // Heard on the address's interface while it is up, before the stranger's, which is told.
         let stranger = Claimer::start(VIP4, foreign);
-        let note = keeper.expect("note the machine with hardware address");
+        let note = keeper.expect("note address conflict: the machine with hardware address");
         assert!(note.contains(&foreign.to_string()), "{note}");
         ourselves.finish();
         stranger.finish();

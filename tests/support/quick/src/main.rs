@@ -37,6 +37,6 @@ fn main() -> ExitCode {
         }
     }
     let left = if count < 3 { QUICK.len() + LATER.len() } else { LATER.len() };
-    eprintln!("well; {left} test programs are left for `cargo test`");
+    eprintln!("passed; {left} test programs are left for `cargo test`");
     ExitCode::SUCCESS
 }
