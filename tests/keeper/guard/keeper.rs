@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{Signal, kill};
@@ -66,8 +66,10 @@ impl Keeper {
         if let Some(at) = self.seen.iter().position(|line| line.contains(text)) {
             return self.seen.remove(at).expect("it is there");
         }
+        // One deadline for all lines: a keeper that renews its lease never stops printing.
+        let deadline = Instant::now() + PATIENCE;
         loop {
-            match self.lines.recv_timeout(PATIENCE) {
+            match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) if line.contains(text) => return line,
                 Ok(line) => self.seen.push_back(line),
                 Err(_) => panic!("no event with '{text}'; seen: {:#?}", self.seen),

@@ -194,7 +194,7 @@ fn a_thawed_renewer_revives_no_element_and_opens_again_by_a_new_one_while_its_le
         pass(over + Duration::from_millis(50));
         let before = now();
         keeper.thaw();
-        let note = keeper.expect("it is open again, and connections go on");
+        let note = keeper.expect("is now unblocked, and its connections were preserved");
         // Stopped inside a transaction, the thread can only tell that the transaction took so long.
         assert!(note.contains("did not run") || note.contains("renewal"), "{note}");
         until("it answers again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
