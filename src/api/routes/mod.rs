@@ -18,6 +18,7 @@ mod page;
 mod permits;
 mod plain;
 mod plan;
+mod preflight;
 mod raft;
 mod standby;
 mod status;

@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::body::{Body, By, Called, QueryParams, name};
 use super::permits::sees_all;
+use super::preflight::stored_start_blocker;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{
@@ -216,19 +217,11 @@ pub async fn switch<D: Backend>(
     let chosen = loop {
         let chosen = backend.read(|state| choose(state, &package, request.to.as_ref(), &barred, &by.0))?;
         // Nothing is stopped for a start that must fail.
-        let Some(why) = start_fails(&backend, &package, &chosen.to).await else { break chosen };
+        let Some(why) = stored_start_blocker(&backend, &package, &chosen.to).await else { break chosen };
         barred.add(chosen.session, Obstacle::Unfit { why });
     };
     let Json(changed) = change(&backend, chosen.command, by).await?;
     Ok(Json(Moving { package, index: changed.index, from: chosen.from, to: chosen.to }))
-}
-
-/// Why a start there would fail for sure, as that node says; none where it cannot be asked.
-async fn start_fails<D: Backend>(backend: &D, package: &PackageName, node: &NodeName) -> Option<String> {
-    let stored = backend.read(|state| state.packages.get(package).map(|entry| entry.definition.clone()))?;
-    let asked = backend.examine(Package { nodes: vec![node.clone()], ..stored }).await;
-    let found = asked.into_iter().flat_map(|said| said.findings).find(|finding| finding.prevents_start)?;
-    Some(format!("cannot start the package: {} ({})", found.what, found.remedy))
 }
 
 /// A move that can be asked for.
