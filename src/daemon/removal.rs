@@ -253,7 +253,7 @@ mod tests {
         record(9).keep(dir.path()).unwrap();
         assert_eq!(Record::read(dir.path()).unwrap(), None, "it is about an earlier life");
         fs::write(dir.path().join(REMOVAL_FILE), "{").unwrap();
-        assert!(format!("{:#}", Record::read(dir.path()).unwrap_err()).contains("move it away"));
+        assert!(format!("{:#}", Record::read(dir.path()).unwrap_err()).contains("rename the file"));
     }
 
     #[test]
