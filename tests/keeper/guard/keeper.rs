@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{Signal, kill};
@@ -67,9 +67,9 @@ impl Keeper {
             return self.seen.remove(at).expect("it is there");
         }
         // One deadline for all lines: a keeper that renews its lease never stops printing.
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = now() + PATIENCE;
         loop {
-            match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            match self.lines.recv_timeout(deadline.since(now())) {
                 Ok(line) if line.contains(text) => return line,
                 Ok(line) => self.seen.push_back(line),
                 Err(_) => panic!("no event with '{text}'; seen: {:#?}", self.seen),
