@@ -280,7 +280,7 @@ mod tests {
         assert!(refusal(&answers(newer).await).contains("install the same pkgctl release on both"));
         let mut linked = ask("right", "127.0.0.1:1");
         linked.links = vec![linked.address; LINKS_MAX + 1];
-        assert!(refusal(&answers(linked).await).contains("links; the maximum is"));
+        assert!(refusal(&answers(linked).await).contains("`links`; the maximum is"));
     }
 
     #[tokio::test]
