@@ -14,6 +14,7 @@
 //! - `check`: health checks. `examine`: checks a package's prerequisites on its nodes. `tuning`: latency measurements.
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
 //! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
+//! - `secrets`: values from files in the environment of commands.
 //! - `fencing`: runs fence agents on this node or on other members.
 //! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
 
@@ -40,6 +41,7 @@ mod ops;
 mod parts;
 mod programs;
 mod runner;
+mod secrets;
 mod self_report;
 mod stalled_change;
 mod tenures;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::channel::oneshot;
 
 use super::platform::Platform;
+use super::secrets::Secrets;
 use crate::engine::VoterTime;
 use crate::engine::output::quoted;
 use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper, killed_resource};
@@ -125,7 +126,8 @@ impl<P: Platform> Host for Hands<P> {
     }
 
     async fn program_up(&self, place: Place, program: ProgramSpec) -> Result<i32, Trouble> {
-        let program = self.with_instance_variables(&place, program);
+        let mut program = self.with_instance_variables(&place, program);
+        Secrets::resolve(&self.platform, &mut program, false).await?;
         let pid = self.settle(Op::StartProgram { place: place.clone(), program }).await?;
         if let Some(inspector) = self.platform.inspector() {
             inspector.instances().update(&place, |instance| instance.leash = pid);
@@ -149,10 +151,11 @@ impl<P: Platform> Host for Hands<P> {
     }
 
     async fn run(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {
-        let command = self.with_instance_variables(&place, command);
+        let mut command = self.with_instance_variables(&place, command);
+        let secrets = Secrets::resolve(&self.platform, &mut command, true).await?;
         match self.carry_out(Op::Run { place, command, within }).await {
             OperationOutcome::Ran { exit, said } => {
-                Ok(Ran { code: exit.code(), how: exit.to_string(), said: quoted(&said) })
+                Ok(Ran { code: exit.code(), how: exit.to_string(), said: quoted(&secrets.mask(&said)) })
             }
             OperationOutcome::Refused { why } => Err(Trouble::Refused(why)),
             OperationOutcome::Failed { why } => Err(Trouble::Failed(why)),

@@ -47,6 +47,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// There is no such user on this host.
     fn credentials(&self, user: &str) -> Result<Credentials, Trouble>;
 
+    /// Reads a secret from a file. With `allow_cached`, an unreadable file yields its previous content, if there is one.
+    fn read_secret(&self, path: &str, _allow_cached: bool) -> impl Future<Output = Result<String, String>> + Send {
+        std::future::ready(Err(format!("cannot read {path}: this platform has no files")))
+    }
+
     /// Whether a script has an LSB header; false if it cannot be read.
     fn has_lsb_header(&self, _script: &str) -> impl Future<Output = bool> + Send {
         async { false }

@@ -20,7 +20,7 @@ use crate::api::types::{Asker, Moving, PackageDetail};
 use crate::engine::forecast::Forecast;
 use crate::engine::incident::{Incident, IncidentKind};
 use crate::engine::view::StateWord;
-use crate::package::{Millis, NodeName, PackageName, Question};
+use crate::package::{Millis, NodeName, PackageName};
 
 /// `pkgctl drill`.
 #[derive(Debug, Parser)]
@@ -206,10 +206,6 @@ fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: 
 /// What the package's own checks connect to; an address of each host itself leads to another program from here.
 fn asked_by_checks(detail: &PackageDetail) -> Option<SocketAddr> {
     let mut asked =
-        detail.definition.resources.iter().filter_map(|resource| match &resource.check.as_ref()?.question {
-            Question::Tcp(address) => Some(*address),
-            Question::Http(page) => Some(page.address),
-            Question::Command(_) | Question::Own => None,
-        });
+        detail.definition.resources.iter().filter_map(|resource| resource.check.as_ref()?.question.address());
     asked.find(|address| !address.ip().is_loopback())
 }

@@ -117,6 +117,7 @@ async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Fa
         }
         answer => answer?,
     };
+    let detail = PackageDetail { definition: detail.definition.masked(), ..detail };
     out.value(&detail);
     let view = &detail.view;
     packages(out, std::slice::from_ref(view), false);

@@ -4,15 +4,26 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use toml::de::DeValue;
+use url::Url;
 
 use crate::engine::notice::{Choice, EVENTS, Severity, TARGETS_MAX};
 use crate::package::PackageName;
 use crate::package::file::suggest::choice;
 use crate::package::file::{At, Diagnostics, Keys};
+use crate::package::secret::Secret;
 
-const KEYS: &[&str] = &["name", "command", "url", "format", "severity", "events", "packages"];
+const KEYS: &[&str] = &["name", "command", "url", "format", "token", "routing_key", "severity", "events", "packages"];
 const COMMAND: &str = "command = [\"/usr/local/bin/page-me\"]";
 const URL: &str = "url = \"https://hooks.example.org/pkgctl\"";
+const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
+const FORMATS: [(&str, Format); 6] = [
+    ("json", Format::Json),
+    ("slack", Format::Slack),
+    ("teams", Format::Teams),
+    ("discord", Format::Discord),
+    ("pagerduty", Format::PagerDuty),
+    ("ntfy", Format::Ntfy),
+];
 
 /// Somebody who is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +48,35 @@ pub enum Channel {
         /// Only a `text`, as Slack and those like it want it.
         slack: bool,
     },
+    /// A webhook with another format, a token, or a URL from a file.
+    Service(Webhook),
+}
+
+/// The settings of a webhook.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Webhook {
+    pub(crate) url: Secret,
+    pub(crate) format: Format,
+    /// PagerDuty's routing key, or a bearer token for the other formats.
+    pub(crate) token: Option<Secret>,
+}
+
+/// The service whose request format a webhook uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Json,
+    Slack,
+    Teams,
+    Discord,
+    PagerDuty,
+    Ntfy,
+}
+
+impl Channel {
+    /// Whether the receiver opens incidents that must be resolved.
+    pub(crate) fn tracks_incidents(&self) -> bool {
+        matches!(self, Channel::Service(Webhook { format: Format::PagerDuty, .. }))
+    }
 }
 
 impl fmt::Display for Channel {
@@ -44,14 +84,17 @@ impl fmt::Display for Channel {
         match self {
             Channel::Command(words) => f.write_str(words.first().map_or("", String::as_str)),
             // The rest of the address is often its secret.
-            Channel::Webhook { url, .. } => f.write_str(host(url).unwrap_or(url)),
+            Channel::Webhook { url, .. } | Channel::Service(Webhook { url: Secret::Text(url), .. }) => {
+                f.write_str(&host(url).unwrap_or_default())
+            }
+            Channel::Service(Webhook { url: Secret::File { file }, .. }) => f.write_str(file),
         }
     }
 }
 
-/// The host of an address.
-fn host(url: &str) -> Option<&str> {
-    url.split_once("://")?.1.split(['/', ':', '?']).next()
+/// The host of a valid HTTP or HTTPS URL.
+fn host(url: &str) -> Option<String> {
+    Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?.host_str().map(str::to_owned)
 }
 
 pub(super) fn targets(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<Target> {
@@ -86,7 +129,12 @@ fn target(keys: &Keys<'_>, header: std::ops::Range<usize>, report: &mut Diagnost
     keys.check(KEYS, |_| None, report);
     let owned = |all: Vec<At<&str>>| all.into_iter().map(|one| (*one.get_ref()).to_owned()).collect::<Vec<_>>();
     let command = keys.texts("command", COMMAND, report);
-    let url = keys.text("url", URL, report);
+    let format = format(keys, report);
+    let default_url = (format == Format::PagerDuty && command.is_none())
+        .then(|| At::new(header.clone(), Secret::Text(PAGERDUTY_URL.to_owned())));
+    let url =
+        keys.get("url").map_or(default_url, |url| Some(At::new(url.span(), Secret::read(url, "url", URL, report)?)));
+    let token = token(keys, format, report);
     let way = match (command, url) {
         (Some(command), None) => {
             let words = owned(command.get_ref().clone());
@@ -97,15 +145,16 @@ fn target(keys: &Keys<'_>, header: std::ops::Range<usize>, report: &mut Diagnost
                     format!("write {COMMAND}"),
                 );
             }
+            if token.is_some() {
+                report.add(
+                    command.span(),
+                    "a [[notify]] with 'command' takes no 'token' or 'routing_key'",
+                    "remove it",
+                );
+            }
             Channel::Command(words)
         }
-        (None, Some(url)) => {
-            let text = (*url.get_ref()).to_owned();
-            if !(text.starts_with("https://") || text.starts_with("http://")) || host(&text).is_none_or(str::is_empty) {
-                report.add(url.span(), "'url' must be a full http:// or https:// URL", format!("write {URL}"));
-            }
-            Channel::Webhook { url: text, slack: format(keys, report) }
-        }
+        (None, Some(url)) => webhook(url, format, token, report),
         (Some(_), Some(url)) => {
             report.add(
                 url.span(),
@@ -125,9 +174,37 @@ fn target(keys: &Keys<'_>, header: std::ops::Range<usize>, report: &mut Diagnost
     Some(Target { name: name.unwrap_or_else(|| way.to_string()), way, choice: chosen(keys, report) })
 }
 
-fn format(keys: &Keys<'_>, report: &mut Diagnostics) -> bool {
-    let given = super::word(keys, "format", &["json", "slack"], report);
-    given.as_deref() == Some("slack")
+fn webhook(url: At<Secret>, format: Format, token: Option<Secret>, report: &mut Diagnostics) -> Channel {
+    if let Secret::Text(text) = url.get_ref() {
+        let has_credentials = Url::parse(text).is_ok_and(|url| url.authority().contains('@'));
+        if host(text).is_none() {
+            report.add(url.span(), "'url' must be a full http:// or https:// URL", format!("write {URL}"));
+        } else if has_credentials && token.is_some() && format != Format::PagerDuty {
+            report.add(url.span(), "a [[notify]] cannot have both credentials and 'token'", "remove one of them");
+        }
+    }
+    match (url.into_inner(), format, token) {
+        (Secret::Text(url), Format::Json | Format::Slack, None) => {
+            Channel::Webhook { url, slack: format == Format::Slack }
+        }
+        (url, format, token) => Channel::Service(Webhook { url, format, token }),
+    }
+}
+
+fn format(keys: &Keys<'_>, report: &mut Diagnostics) -> Format {
+    let given = super::word(keys, "format", &FORMATS.map(|(word, _)| word), report);
+    FORMATS.into_iter().find(|(word, _)| given.as_deref() == Some(word)).map_or(Format::Json, |(_, format)| format)
+}
+
+fn token(keys: &Keys<'_>, format: Format, report: &mut Diagnostics) -> Option<Secret> {
+    let (key, other) = if format == Format::PagerDuty { ("routing_key", "token") } else { ("token", "routing_key") };
+    if let Some(value) = keys.get(other) {
+        let remedy = "use 'routing_key' with format = \"pagerduty\", and 'token' with other formats";
+        report.add(value.span(), format!("'{other}' does not apply to this format"), remedy);
+    } else if format == Format::PagerDuty {
+        keys.need(key, "routing_key = { file = \"/etc/pkgctl/secrets/pagerduty\" }", report);
+    }
+    Secret::of(keys, key, report)
 }
 
 fn chosen(keys: &Keys<'_>, report: &mut Diagnostics) -> Choice {
@@ -175,6 +252,18 @@ mod tests {
     }
 
     #[test]
+    fn the_default_name_contains_no_secret() {
+        for (keys, name) in [
+            ("url = \"https://SECRET@h.example?SECRET\"", "h.example"),
+            ("url = \"http://bot:SECRET@[::1]:81/\"\nformat = \"ntfy\"", "[::1]"),
+            ("url = { file = \"/etc/hook\" }", "/etc/hook"),
+            ("format = \"pagerduty\"\nrouting_key = \"SECRET\"", "events.pagerduty.com"),
+        ] {
+            assert_eq!(Config::parse("agent.toml", &format!("[[notify]]\n{keys}")).unwrap().notify[0].name, name);
+        }
+    }
+
+    #[test]
     fn what_cannot_be_told_is_refused_with_what_to_write() {
         for (text, words) in [
             ("notify = 7", "'notify' must be an array of tables"),
@@ -183,6 +272,10 @@ mod tests {
             ("[[notify]]\nurl = \"hooks.example\"", "full http:// or https:// URL"),
             ("[[notify]]\ncommand = [\"/a\"]\nurl = \"https://b\"", "both 'command' and 'url'"),
             ("[[notify]]\ncommand = [\"/a\"]\nevents = [\"failover\"]", "unknown notification event 'failover'"),
+            ("[[notify]]\nformat = \"pagerduty\"", "needs 'routing_key'"),
+            ("[[notify]]\nurl = \"http://a\"\nrouting_key = \"k\"", "'routing_key' does not apply"),
+            ("[[notify]]\nurl = \"http://u:p@a\"\ntoken = \"t\"", "both credentials and 'token'"),
+            ("[[notify]]\nurl = { file = \"url\" }", "absolute path"),
             ("[[notify]]\ncommand = [\"/a\"]\nseverty = \"info\"", "severty"),
             ("[[notify]]\ncommand = [\"/a\"]\n[[notify]]\ncommand = [\"/a\"]", "two [[notify]] targets are named '/a'"),
         ] {

@@ -130,7 +130,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: D
     let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
     let remembering =
         tokio::spawn(history::follow(agent.consensus.clone(), state_dir.join(HISTORY_DIR), keep, figures));
-    let telling = tokio::spawn(notify::follow(agent.clone(), targets));
+    let telling = tokio::spawn(notify::follow(agent.clone(), targets, state_dir.clone()));
     start.systemd.ready();
     tracing::info!(node = %start.name, id = %me, listen = %start.listen, "member of the cluster");
     let outcome = tokio::select! {

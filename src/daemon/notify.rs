@@ -2,49 +2,76 @@
 //!
 //! Before each notice a leader proves that it still is one, so that two never tell the same. One that dies between a delivery and
 //! its entry leaves a notice that is told again, under the same id.
+//!
+//! - `delivery`: attempts and retries. `formats`: the request for each service.
+//! - `quorum`: notifications that every node sends by itself when there is no leader.
 
-use std::collections::BTreeMap;
+mod delivery;
+mod formats;
+mod quorum;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use tokio::task::JoinSet;
+use futures::future::join_all;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
+use self::delivery::{Backoff, PAUSE_MAX, RETRY_FOR, deliver};
+use self::quorum::Quorum;
 use super::platform::HostPlatform;
 use crate::agent::Agent;
+use crate::agent::platform::Platform;
 use crate::api::backend::Backend;
 use crate::api::types::NotifyOutcome;
-use crate::config::notify::{Channel, Target};
+use crate::config::notify::Target;
 use crate::engine::command::Command;
-use crate::engine::fence::call::FenceSaid;
-use crate::engine::notice::{Notice, Severity};
-use crate::engine::output::quoted;
+use crate::engine::notice::{Alert, Notice, Severity};
+use crate::engine::outage::OutageDetector;
 use crate::engine::{Level, LogIndex, Reply, WallMillis};
-use crate::host::fence_agent::{self, Keep};
-use crate::net::http::webhook;
 use crate::package::NodeName;
 
-/// How long one attempt may take.
-const ATTEMPT_WITHIN: Duration = Duration::from_secs(30);
-/// Pause after the first attempt that failed; it doubles.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How long a notice is tried before it is given up, also where every attempt hangs.
-const TRIED_FOR_MS: u64 = 600_000;
+/// How often the leader looks for outages.
+const DETECT_EVERY: Duration = Duration::from_secs(1);
 /// What happens within so long of the first event is looked at together.
 const GATHER: Duration = Duration::from_millis(200);
 /// How often a node that has nothing to tell looks whether it leads.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
 /// Tells every target of what happens while this node leads, until it is dropped.
-pub(super) async fn follow(agent: Agent<HostPlatform>, targets: Arc<[Target]>) {
-    let mut tasks = JoinSet::new();
-    for at in 0..targets.len() {
-        let (agent, targets) = (agent.clone(), targets.clone());
-        tasks.spawn(async move { tell_all(&agent, &targets[at]).await });
+pub(super) async fn follow(agent: Agent<HostPlatform>, targets: Arc<[Target]>, state_dir: PathBuf) {
+    if targets.is_empty() {
+        return;
     }
-    while tasks.join_next().await.is_some() {}
+    let (publisher, quorum) = watch::channel(Quorum::Unknown);
+    let events = join_all(targets.iter().map(|target| tell_all(&agent, target)));
+    let losses = join_all(targets.iter().map(|target| quorum::report(&agent, target, &state_dir, quorum.clone())));
+    tokio::join!(events, losses, quorum::watch(&agent, publisher), record_outages(&agent));
+}
+
+/// Writes the beginning and end of outages to the ledger while this node leads.
+async fn record_outages(agent: &Agent<HostPlatform>) {
+    let mut detector = OutageDetector::default();
+    loop {
+        sleep(DETECT_EVERY).await;
+        if !agent.raft().is_leader() || agent.read(|state| state.level) < Level::THIRD {
+            detector = OutageDetector::default();
+            continue;
+        }
+        let changes = agent.read(|state| detector.advance(state, DETECT_EVERY));
+        // A leader without quorum would commit outdated changes when it returns.
+        if !changes.is_empty() && agent.linearize().await.is_ok() {
+            // After a failure, the next round finds the same changes.
+            let _ = agent.submit(Command::ReportOutages { changes }, format!("notifier@{}", agent.node_name())).await;
+        }
+    }
+}
+
+fn cluster_name(agent: &Agent<HostPlatform>) -> String {
+    agent.read(|state| state.cluster.as_ref().map(|cluster| cluster.name.clone())).unwrap_or_default()
 }
 
 async fn tell_all(agent: &Agent<HostPlatform>, target: &Target) {
@@ -53,23 +80,23 @@ async fn tell_all(agent: &Agent<HostPlatform>, target: &Target) {
     loop {
         applied = agent.applied_after(applied, LOOK_EVERY).await;
         sleep(GATHER).await;
-        while let Some(notice) = next(agent, target, told).await {
+        while let Some((up_to, alerts)) = next(agent, target, told).await {
             // A leader that was replaced and has not heard of it may know of nothing new, and must not tell what another tells.
             if agent.linearize().await.is_err() || !agent.raft().is_leader() {
                 break;
             }
-            let lost = deliver_in_the_end(agent, target, &notice).await;
+            let lost = deliver_in_the_end(agent, target, &alerts).await;
             if !agent.raft().is_leader() && lost.is_some() {
                 break;
             }
-            told = notice.id;
-            say(agent, target, notice.id, lost).await;
+            told = up_to;
+            say(agent, target, up_to, lost).await;
         }
     }
 }
 
 /// The next thing that a target is to be told; none where another node tells it.
-async fn next(agent: &Agent<HostPlatform>, target: &Target, by_me: LogIndex) -> Option<Notice> {
+async fn next(agent: &Agent<HostPlatform>, target: &Target, by_me: LogIndex) -> Option<(LogIndex, Vec<Alert>)> {
     if !agent.raft().is_leader() || agent.read(|state| state.level) < Level::SECOND {
         return None;
     }
@@ -80,7 +107,11 @@ async fn next(agent: &Agent<HostPlatform>, target: &Target, by_me: LogIndex) -> 
         return None;
     };
     let told = told.max(by_me);
-    agent.read(|state| target.choice.notices(state.events.iter(), told).into_iter().next())
+    let alerts = agent.read(|state| match target.way.tracks_incidents() {
+        true => target.choice.alerts(state.events.iter(), told),
+        false => target.choice.notices(state.events.iter(), told).into_iter().take(1).map(Alert::from).collect(),
+    });
+    Some((alerts.last()?.notice.id, alerts))
 }
 
 async fn say(agent: &Agent<HostPlatform>, target: &Target, up_to: LogIndex, lost: Option<String>) {
@@ -99,26 +130,31 @@ async fn say(agent: &Agent<HostPlatform>, target: &Target, up_to: LogIndex, lost
     sleep(PAUSE_MAX).await;
 }
 
-/// Tries until it has arrived, or has been tried long enough; why it did not arrive then.
-async fn deliver_in_the_end(agent: &Agent<HostPlatform>, target: &Target, notice: &Notice) -> Option<String> {
-    let cluster = agent.read(|state| state.cluster.as_ref().map(|cluster| cluster.name.clone())).unwrap_or_default();
-    let (mut pause, began) = (PAUSE_MIN, agent.wall());
-    let mut failed = None;
-    loop {
-        // Whoever leads meanwhile tells it, and a leader that was replaced may not know that yet.
-        if failed.is_none() || agent.linearize().await.is_ok() {
-            let why = deliver(&target.way, &cluster, notice).await.err()?;
-            if failed.is_none() {
-                tracing::warn!(target = %target.name, "cannot deliver a notification, will retry: {why}");
+/// Delivers the alerts in order, with retries. Returns the error if one of them was dropped.
+async fn deliver_in_the_end(agent: &Agent<HostPlatform>, target: &Target, alerts: &[Alert]) -> Option<String> {
+    let (cluster, began) = (cluster_name(agent), agent.platform.now());
+    let mut dropped = None;
+    for alert in alerts {
+        let mut backoff = Backoff::new();
+        while let Err(failure) = deliver(&target.way, &cluster, alert).await {
+            let Some(mut pause) = backoff.pause(&target.name, &failure) else {
+                dropped = Some(failure.why);
+                break;
+            };
+            // Another node may lead by now, and then delivers it.
+            loop {
+                if agent.platform.now().since(began) >= RETRY_FOR || !agent.raft().is_leader() {
+                    return Some(failure.why);
+                }
+                sleep(pause).await;
+                if agent.linearize().await.is_ok() && agent.raft().is_leader() {
+                    break;
+                }
+                pause = DETECT_EVERY;
             }
-            failed = Some(why);
         }
-        if agent.wall().0.saturating_sub(began.0) >= TRIED_FOR_MS || !agent.raft().is_leader() {
-            return failed;
-        }
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
     }
+    dropped
 }
 
 /// Tries every target once, with something that did not happen.
@@ -132,94 +168,14 @@ pub(super) async fn test(targets: &[Target], cluster: &str, node: &NodeName, at:
         nodes: [node.clone()].into(),
         sentence: format!("this is a test notification from pkgctl, sent by {node}; no action is needed"),
     };
+    let trigger = Alert { notice, key: format!("test/{node}"), resolves: false };
+    let resolve = Alert { resolves: true, ..trigger.clone() };
     let tried = targets.iter().map(async |target| {
-        let failed = deliver(&target.way, cluster, &notice).await.err();
-        NotifyOutcome { target: target.name.clone(), failed }
-    });
-    futures::future::join_all(tried).await
-}
-
-async fn deliver(way: &Channel, cluster: &str, notice: &Notice) -> Result<(), String> {
-    match way {
-        Channel::Command(words) => run(words, cluster, notice).await,
-        Channel::Webhook { url, slack } => {
-            let body = if *slack { for_slack(cluster, notice) } else { whole(cluster, notice) };
-            webhook::post(url, body.to_string().into_bytes(), ATTEMPT_WITHIN).await
+        let mut result = deliver(&target.way, cluster, &trigger).await;
+        if result.is_ok() && target.way.tracks_incidents() {
+            result = deliver(&target.way, cluster, &resolve).await;
         }
-    }
-}
-
-/// Everything that is known of it.
-fn whole(cluster: &str, notice: &Notice) -> Value {
-    let mut value = serde_json::to_value(notice).unwrap_or_default();
-    value["cluster"] = cluster.into();
-    value
-}
-
-/// Slack reads `<!channel>` and the like as more than text.
-fn for_slack(cluster: &str, notice: &Notice) -> Value {
-    let text = format!("{} {}: {}", notice.severity.word(), cluster, notice.sentence);
-    json!({ "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;") })
-}
-
-async fn run(words: &[String], cluster: &str, notice: &Notice) -> Result<(), String> {
-    let Some((program, arguments)) = words.split_first() else { return Err("there is no command".to_owned()) };
-    let list = |all: Vec<String>| all.join(" ");
-    // A NUL ends a variable, and would keep the program from being started.
-    let plain =
-        |text: &str| text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect::<String>();
-    let environment = BTreeMap::from([
-        ("PKGCTL_SENTENCE".to_owned(), plain(&notice.sentence)),
-        ("PKGCTL_SEVERITY".to_owned(), notice.severity.word().to_owned()),
-        ("PKGCTL_EVENTS".to_owned(), list(notice.events.iter().cloned().collect())),
-        ("PKGCTL_PACKAGES".to_owned(), list(notice.packages.iter().map(ToString::to_string).collect())),
-        ("PKGCTL_NODES".to_owned(), list(notice.nodes.iter().map(ToString::to_string).collect())),
-        ("PKGCTL_CLUSTER".to_owned(), plain(cluster)),
-    ]);
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let input = format!("{}\n", whole(cluster, notice));
-    match fence_agent::run_fed(program, &arguments, &environment, &input, ATTEMPT_WITHIN, Keep::End).await {
-        FenceSaid::Ran { code: 0, .. } => Ok(()),
-        FenceSaid::Ran { code, output } => Err(format!("{program} failed with exit code {code}: {}", quoted(&output))),
-        FenceSaid::Absent => Err(format!("program {program} not found")),
-        FenceSaid::Failed { why } => Err(format!("{program}: {why}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn notice(sentence: &str) -> Notice {
-        let (events, packages, nodes) = (["held".to_owned()].into(), [].into(), [].into());
-        let (id, at, severity) = (LogIndex(7), WallMillis(1), Severity::Critical);
-        Notice { id, at, events, severity, packages, nodes, sentence: sentence.to_owned() }
-    }
-
-    #[test]
-    fn what_users_wrote_calls_nobody_in_a_chat() {
-        let sent = for_slack("c", &notice("<!channel> & <http://evil|click>"));
-        assert_eq!(sent["text"], "critical c: &lt;!channel&gt; &amp; &lt;http://evil|click&gt;");
-    }
-
-    #[tokio::test]
-    async fn a_command_gets_the_sentence_and_json_and_its_failure_is_told() {
-        let dir = tempfile::tempdir().unwrap();
-        let out = dir.path().join("out").display().to_string();
-        let script = format!("printf '%s|%s|' \"$PKGCTL_SENTENCE\" \"$PKGCTL_SEVERITY\" > {out}; cat >> {out}");
-        let words = ["/bin/sh", "-c", &script].map(str::to_owned);
-        run(&words, "c", &notice("a\0b $(id) \"x\"")).await.unwrap();
-        let said = std::fs::read_to_string(&out).unwrap();
-        let (text, json) = said.rsplit_once('|').unwrap();
-        assert_eq!(text, "a b $(id) \"x\"|critical");
-        let json: Value = serde_json::from_str(json).unwrap();
-        assert_eq!(
-            (&json["id"], &json["cluster"], &json["sentence"]),
-            (&7.into(), &"c".into(), &"a\0b $(id) \"x\"".into())
-        );
-        let failed =
-            run(&["/bin/sh", "-c", "echo no dial tone >&2; exit 3"].map(str::to_owned), "c", &notice("x")).await;
-        assert!(failed.unwrap_err().contains("exit code 3: ‹no dial tone›"));
-        assert!(run(&["/no/such".to_owned()], "c", &notice("x")).await.unwrap_err().contains("/no/such not found"));
-    }
+        NotifyOutcome { target: target.name.clone(), failed: result.err().map(|failure| failure.why) }
+    });
+    join_all(tried).await
 }

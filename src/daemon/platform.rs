@@ -1,6 +1,6 @@
 //! The real world around an agent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
@@ -30,11 +30,12 @@ use crate::host::containment::HostInspector;
 use crate::host::fence_agent::{self, Keep};
 use crate::host::needs;
 use crate::host::pressure;
+use crate::host::secrets::SecretCache;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
 use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
-use crate::package::{Examination, Millis, NodeName, Package, PackageName, Question};
+use crate::package::{Examination, Millis, NodeName, Package, PackageName, Question, Thing};
 use crate::resource::inspector::Inspector;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
@@ -51,6 +52,7 @@ pub(super) struct HostPlatform {
     inspector: Arc<HostInspector>,
     logs: PackageLogs,
     users: Arc<UserCache>,
+    secrets: Arc<SecretCache>,
     /// One measurement at a time, or they would measure each other.
     measuring: Arc<tokio::sync::Mutex<()>>,
     figures: Figures,
@@ -63,7 +65,19 @@ impl HostPlatform {
         let inspector = Arc::new(HostInspector::new(&places.run_dir(), services.clone()));
         let (clock, logs, measuring) = (Arc::new(Clock::start()), PackageLogs::start(), Arc::default());
         let users = Arc::new(UserCache::load(places.run_dir().join("users.json")));
-        Self { clock, places, systemd, services, inspector, logs, users, measuring, figures, notify }
+        Self {
+            clock,
+            places,
+            systemd,
+            services,
+            inspector,
+            logs,
+            users,
+            secrets: Arc::default(),
+            measuring,
+            figures,
+            notify,
+        }
     }
 }
 
@@ -95,6 +109,10 @@ impl Platform for HostPlatform {
         self.users.clone().refresh(user, within).await.map_err(|error| Trouble::Failed(error.to_string()))
     }
 
+    async fn read_secret(&self, path: &str, allow_cached: bool) -> Result<String, String> {
+        self.secrets.read(path, allow_cached).await
+    }
+
     async fn has_lsb_header(&self, script: &str) -> bool {
         needs::has_lsb_header(script).await
     }
@@ -121,6 +139,15 @@ impl Platform for HostPlatform {
         match question {
             Question::Tcp(address) => health::tcp(address, within).await,
             Question::Http(page) => health::http(&page, within).await,
+            Question::Request(check) => {
+                let mut files = BTreeMap::new();
+                for thing in check.needs() {
+                    if let Thing::Secret(path) | Thing::Certificates(path) = thing {
+                        files.insert(path.clone(), self.secrets.read(&path, true).await?);
+                    }
+                }
+                health::request(&check, &files, within).await
+            }
             Question::Command(_) | Question::Own => Ok(()),
         }
     }

@@ -430,6 +430,11 @@ pub enum Command {
         /// The name that its certificates say.
         name: ClientName,
     },
+    /// Outages have begun or ended.
+    ReportOutages {
+        /// What the leader has detected.
+        changes: Vec<super::outage::OutageChange>,
+    },
     /// Somebody was told of what happened.
     SayTold {
         /// The target's name in the configuration.

@@ -40,6 +40,8 @@ pub struct Event {
     /// `taken_over`, `unowned`, `moving`, `moved`, `released`, `failed`,
     /// `failed_everywhere`, `uncontained`, `duplicate`, `misconfigured`. Its owner's word: `starting`, `running`,
     /// `stopping`, `held`, and `report` when the phase is the same as before.
+    /// Outages: `unavailable`, `available`, `degraded`, `repaired`. Sent as notifications but never stored: `quorum_lost`,
+    /// `quorum_restored`.
     pub what: String,
     /// Why.
     pub why: Reason,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Command;
 use super::reason::Reason;
-use crate::package::{Package, Resource};
+use crate::package::{Package, Question, Resource, Thing};
 
 /// A level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -95,6 +95,11 @@ const KINDS: [(&str, Level); 8] = [
 
 /// What a member must be able to read of a resource.
 fn resource_level(resource: &Resource) -> Level {
+    let reads_files = resource.kind.spec().needs().iter().any(|(_, thing)| matches!(thing, Thing::Secret(_)));
+    let has_request = resource.check.as_ref().is_some_and(|check| matches!(check.question, Question::Request(_)));
+    if reads_files || has_request {
+        return Level::THIRD;
+    }
     if resource.is_unfenced() {
         return Level::THIRD;
     }
@@ -159,6 +164,7 @@ impl Command {
             Command::Report { steps, .. } | Command::Release { steps, .. } if !steps.is_empty() => Level::SECOND,
             // Members that do not know of roles would let it do everything.
             Command::AdmitOperator { grant: Some(_), .. } => Level::SECOND,
+            Command::ReportOutages { .. } => Level::THIRD,
             // They would give a witness packages.
             Command::AddNode { node, .. } if node.witness => Level::SECOND,
             Command::RaiseLevel { .. }
@@ -204,6 +210,24 @@ impl Command {
 mod tests {
     use super::*;
     use crate::package::kind;
+
+    #[test]
+    fn file_references_and_new_check_keys_require_level_three() {
+        for (line, level) in [
+            ("environment = { A = \"b\" }", Level::FIRST),
+            ("check = { http = \"http://127.0.0.1/a?b\", status = 204 }", Level::SECOND),
+            ("environment = { A = { file = \"/b\" } }", Level::THIRD),
+            ("check = { http = \"https://127.0.0.1/\", ca_file = \"/a\", token = { file = \"/b\" } }", Level::THIRD),
+            ("check = { http = \"http://u:p@127.0.0.1/\", status = \"2xx\" }", Level::THIRD),
+        ] {
+            let text =
+                format!("name = \"p\"\nnodes = [\"n\"]\n[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n{line}");
+            let package = crate::package::parse("p", &text).unwrap();
+            assert_eq!(definition_level(&package), level, "{line}");
+            let stored = crate::engine::codec::encode(&package);
+            assert_eq!(crate::engine::codec::decode::<Package>(&stored).unwrap(), package, "{line}");
+        }
+    }
 
     #[test]
     fn every_kind_has_the_level_of_the_release_that_brought_it() {

@@ -43,6 +43,7 @@ pub mod message_pack;
 pub mod notice;
 pub mod occupancy;
 pub mod operator;
+pub mod outage;
 pub mod output;
 pub mod placement;
 pub mod planner;

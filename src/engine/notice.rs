@@ -1,10 +1,13 @@
 //! What people are told of without asking: the ledger's events that matter, those of one entry as one.
 
+mod alert;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::alert::Alert;
 use super::event::Event;
 use super::{LogIndex, WallMillis};
 use crate::package::{NodeName, PackageName};
@@ -52,6 +55,12 @@ impl FromStr for Severity {
 
 /// Events that are told of, by the ledger's words for them.
 pub const EVENTS: &[(&str, Severity)] = &[
+    ("unavailable", Severity::Critical),
+    ("available", Severity::Info),
+    ("quorum_lost", Severity::Critical),
+    ("quorum_restored", Severity::Info),
+    ("degraded", Severity::Warning),
+    ("repaired", Severity::Info),
     ("unowned", Severity::Critical),
     ("failed_everywhere", Severity::Critical),
     ("held", Severity::Critical),
@@ -78,6 +87,20 @@ pub const EVENTS: &[(&str, Severity)] = &[
     ("operator", Severity::Info),
     ("revoked", Severity::Info),
 ];
+
+fn severity_of(kind: &str) -> Option<Severity> {
+    EVENTS.iter().find(|(what, _)| *what == kind).map(|(_, severity)| *severity)
+}
+
+/// The event whose end this event reports.
+fn problem_of(kind: &str) -> Option<&'static str> {
+    match kind {
+        "available" => Some("unavailable"),
+        "repaired" => Some("degraded"),
+        "quorum_restored" => Some("quorum_lost"),
+        _ => None,
+    }
+}
 
 /// Something that somebody is told.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,14 +134,17 @@ pub struct Choice {
 
 impl Choice {
     fn takes(&self, event: &Event) -> Option<Severity> {
-        let kind = event.kind();
-        let (_, severity) = EVENTS.iter().find(|(what, _)| *what == kind)?;
-        let is_chosen = match self.events.is_empty() {
-            true => *severity >= self.severity,
+        let of_package = self.packages.is_empty() || event.package.as_ref().is_some_and(|p| self.packages.contains(p));
+        self.takes_kind(event.kind()).filter(|_| of_package)
+    }
+
+    /// The severity of a kind of event, if the target wants it. A recovery goes to every target that wants the problem.
+    pub(crate) fn takes_kind(&self, kind: &str) -> Option<Severity> {
+        let is_chosen = |kind: &str| match self.events.is_empty() {
+            true => severity_of(kind) >= Some(self.severity),
             false => self.events.contains(kind),
         };
-        let of_package = self.packages.is_empty() || event.package.as_ref().is_some_and(|p| self.packages.contains(p));
-        (is_chosen && of_package).then_some(*severity)
+        severity_of(kind).filter(|_| is_chosen(kind) || problem_of(kind).is_some_and(is_chosen))
     }
 
     /// What is to be told of the events after that entry, in their order; of many that have waited, one notice tells. That a
@@ -245,6 +271,20 @@ mod tests {
         assert_eq!(told(&only_b, &events), ["7 warning: b fails over to n2: w7"]);
         let moves = Choice { events: ["moved".to_owned()].into(), ..Choice::default() };
         assert_eq!(told(&moves, &events), ["3 info: a: w3"]);
+    }
+
+    #[test]
+    fn a_target_that_receives_a_problem_also_receives_its_recovery() {
+        let events = [
+            event(1, "degraded", "a"),
+            event(2, "unavailable", "a"),
+            event(3, "repaired", "a"),
+            event(4, "available", "a"),
+        ];
+        let critical = Choice { severity: Severity::Critical, ..Choice::default() };
+        assert_eq!(told(&critical, &events), ["2 critical: a: w2", "4 info: a: w4"]);
+        let degraded = Choice { events: ["degraded".to_owned()].into(), ..Choice::default() };
+        assert_eq!(told(&degraded, &events), ["1 warning: a: w1", "3 info: a: w3"]);
     }
 
     #[test]

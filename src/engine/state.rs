@@ -15,6 +15,7 @@ use super::ledger::Ledger;
 use super::maintenance::{Directive, Maintenance};
 use super::notice::Told;
 use super::operator::{ClientName, Operator};
+use super::outage::Outage;
 use super::reason::Reason;
 use super::retry::Failures;
 use super::standalone::Standalone;
@@ -117,6 +118,9 @@ pub struct State {
     /// How far each target of notices has been told of what happened.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub told: BTreeMap<String, Told>,
+    /// Outages that have been reported and have not ended, from level 3 on.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub outages: BTreeSet<Outage>,
     /// Where the replacement of the datagrams' key stands.
     #[serde(default)]
     pub rotation: Rotation,

@@ -14,7 +14,7 @@
 //! - [`shared_port`]: the protocol between a node and a process that listens on one port for several nodes.
 //! - [`keeper_link`]: connects the agent to its keeper, starting one if needed.
 //! - [`needs`]: checks a package's prerequisites on this node.
-//! - [`users`]: user and group lookup.
+//! - [`users`]: user and group lookup. `secrets`: reads secrets from files.
 //! - [`netlink`]: interfaces, addresses, nftables, and the sockets bound to an address.
 //! - [`pr`]: persistent reservations on block devices.
 //! - [`pressure`]: pressure stall information for CPU, I/O and memory.
@@ -42,6 +42,7 @@ pub mod pressure;
 pub mod process;
 pub(crate) mod procfs;
 pub mod sched;
+pub(crate) mod secrets;
 pub mod shared_port;
 pub mod stalls;
 pub mod systemd;

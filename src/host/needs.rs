@@ -18,12 +18,14 @@ use tokio::time::timeout;
 use super::fence_agent::{self, Keep};
 use super::mounts::Mounted;
 use super::users::UserError;
-use super::{block, mounts, units, users};
+use super::{block, mounts, secrets, units, users};
 use crate::blocking;
 use crate::engine::fence::call::FenceSaid;
+use crate::engine::fence::secret::strike;
 use crate::host::block::lvm_system_id;
 use crate::package::kind::ocf::metadata;
 use crate::package::kind::{Verb, Verbs};
+use crate::package::secret::variables;
 use crate::package::{Advice, Examination, Finding, Millis, Need, OcfResource, Package, Thing, needs};
 
 /// How long a look may take: whoever asked waits for all of them.
@@ -72,6 +74,19 @@ async fn look(need: &Need) -> Examination {
     let amiss = match &need.thing {
         Thing::Unit(unit) => units::examine(unit).await.err(),
         Thing::VolumeGroup(group) => volume_group(group).await.err(),
+        Thing::Secret(path) => match readable(path).await {
+            Ok(_) if secrets::is_world_readable(path).await => {
+                let (what, remedy) = (format!("every user can read {path}"), format!("run `chmod o-r {path}`"));
+                return lacking(Finding::warning(need.resource.clone(), need.key, &what, &remedy));
+            }
+            result => result.err(),
+        },
+        Thing::Certificates(path) => match readable(path).await {
+            Ok(text) if !text.contains("-----BEGIN CERTIFICATE-----") => {
+                Some((format!("{path} contains no certificate"), "use a file in PEM format".to_owned()))
+            }
+            result => result.err(),
+        },
         Thing::Agent { agent, is_complete } => return agent_and_parameters(need, agent, *is_complete).await,
         Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::Script(_) => see(need).await,
         Thing::User(_) | Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => see(need).await,
@@ -85,11 +100,16 @@ async fn look(need: &Need) -> Examination {
     }
 }
 
+async fn readable(path: &str) -> Result<String, Amiss> {
+    secrets::read(path).await.map_err(|why| (why, "create the file on that node, or correct the path".to_owned()))
+}
+
 /// Whether no start can succeed without it. What a script or an agent says of itself is a guess.
 fn is_needed_to_start(thing: &Thing) -> bool {
     match thing {
         Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => true,
         Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => true,
+        Thing::Secret(_) | Thing::Certificates(_) => true,
         Thing::Script(_) | Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } => false,
     }
 }
@@ -235,7 +255,7 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
         },
         Thing::Executable(path) => first_line(path),
         Thing::Script(path) => first_line(path).and_then(|()| says_how_it_is(path)),
-        Thing::Interface(_) | Thing::Directory(_) => Ok(()),
+        Thing::Interface(_) | Thing::Directory(_) | Thing::Secret(_) | Thing::Certificates(_) => Ok(()),
         Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } => Ok(()),
     }
 }
@@ -294,7 +314,14 @@ async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: boo
         return lacking(need.lacks(format!("resource agent {path} does not exist"), remedy.to_owned()));
     }
     let within = Millis(u64::try_from(LOOK_WITHIN.as_millis()).unwrap_or(u64::MAX));
-    let environment = agent.environment(need.resource.as_str(), Verb::Probe, within);
+    let mut environment = agent.environment(need.resource.as_str(), Verb::Probe, within);
+    let mut from_files = Vec::new();
+    for value in environment.values_mut() {
+        let Some(file) = variables::file(value) else { continue };
+        // A file that cannot be read has its own finding.
+        *value = secrets::read(file).await.unwrap_or_default();
+        from_files.push(value.clone());
+    }
     let described = fence_agent::run_with(&path, &["meta-data"], &environment, LOOK_WITHIN, Keep::Beginning).await;
     let mut said = Examination::default();
     if let FenceSaid::Ran { output, .. } = described {
@@ -311,8 +338,12 @@ async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: boo
             return said;
         }
     }
+    if from_files.iter().any(String::is_empty) {
+        return said;
+    }
     let validated = validated(agent, &path, &environment).await;
-    said.findings.extend(validated.err().map(|(what, remedy)| need.lacks(what, remedy)));
+    let masked = |what: &str| strike(what, from_files.iter().flat_map(|value| value.lines()));
+    said.findings.extend(validated.err().map(|(what, remedy)| need.lacks(masked(&what), remedy)));
     said
 }
 

@@ -1,20 +1,22 @@
 //! Whether a service on the network answers as it should, asked as its clients do.
 
+use std::collections::BTreeMap;
+use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::time::Duration;
 
-use http_body_util::Empty;
-use hyper::Request;
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, HOST, USER_AGENT};
-use hyper_util::rt::TokioIo;
+use reqwest::header::{CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use reqwest::{RequestBuilder, Response};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::http::outbound::{self, Roots, cause};
+use crate::package::check::{HttpCheck, Login, Trust};
 use crate::package::{Millis, Page};
+
+/// The rest of a longer response body is ignored.
+const BODY_MAX_BYTES: usize = 1 << 20;
 
 /// Whether a connection is taken there.
 ///
@@ -29,33 +31,101 @@ pub async fn tcp(address: SocketAddr, within: Duration) -> Result<(), String> {
 /// # Errors
 /// What was seen instead.
 pub async fn http(page: &Page, within: Duration) -> Result<(), String> {
-    let get = async {
-        let stream = connect(page.address, within).await?;
-        let broke_off = |error: hyper::Error| format!("{page} did not return a valid HTTP response: {error}");
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broke_off)?;
-        let request = Request::get(page.path.as_str())
-            .header(HOST, page.address.to_string())
-            .header(USER_AGENT, "pkgctl")
-            .header(CONNECTION, "close")
-            .body(Empty::<Bytes>::new())
-            .map_err(|error| format!("cannot request {page}: {error}"))?;
-        let answer = async {
-            let answer = sender.send_request(request).await.map_err(broke_off)?;
-            match answer.status().as_u16() {
-                status if status == page.status => Ok(()),
-                other => Err(format!("{page} returned {other} instead of {}", page.status)),
-            }
-        };
-        let mut answer = pin!(answer);
-        tokio::select! {
-            biased;
-            answer = &mut answer => answer,
-            // It drives the request; when it ends, there is an answer, or never will be one.
-            _ = connection => answer.await,
+    request(&page.clone().into(), &BTreeMap::new(), within).await
+}
+
+/// Runs an HTTP check. `files` has the contents of the files that it refers to.
+///
+/// The error becomes a failure reason that every viewer can read, so it contains no path, header or response body.
+pub(crate) async fn request(
+    check: &HttpCheck,
+    files: &BTreeMap<String, String>,
+    within: Duration,
+) -> Result<(), String> {
+    let origin = format!("{}://{}", check.scheme(), check.address);
+    let mut late = "did not respond";
+    let exchange = async {
+        let request = prepare(check, files).await.map_err(|why| format!("cannot request {origin}: {why}"))?;
+        let response = request.send().await.map_err(|error| describe(check.address, &origin, error))?;
+        let status = response.status().as_u16();
+        if !check.status.iter().any(|(low, high)| (*low..=*high).contains(&status)) {
+            return Err(format!("{origin} returned {status} instead of {}", check.statuses().join(" or ")));
         }
+        late = "did not finish its response";
+        let body =
+            body(response).await.map_err(|error| format!("{origin} sent an incomplete response: {}", cause(error)))?;
+        if check.body.as_ref().is_some_and(|text| !body.contains(text)) {
+            return Err(format!("the response of {origin} does not contain the text in 'body'"));
+        }
+        let matches = |pattern: &String| regex_lite::Regex::new(pattern).is_ok_and(|regex| regex.is_match(&body));
+        if !check.body_regex.as_ref().is_none_or(matches) {
+            return Err(format!("the response of {origin} does not match 'body_regex'"));
+        }
+        Ok(())
     };
-    let late = || format!("{page} did not respond within {}", Millis::from(within));
-    timeout(within, get).await.unwrap_or_else(|_| Err(late()))
+    let result = timeout(within, exchange).await;
+    result.unwrap_or_else(|_| Err(format!("{origin} {late} within {}", Millis::from(within))))
+}
+
+async fn prepare(check: &HttpCheck, files: &BTreeMap<String, String>) -> Result<RequestBuilder, String> {
+    let roots = match &check.tls {
+        None => Roots::None,
+        Some(Trust::System) => Roots::System,
+        Some(Trust::CaFile(path)) => Roots::Pem(files.get(path).map_or("", String::as_str)),
+        Some(Trust::Insecure) => Roots::Any,
+    };
+    // A proxy would report on its own health, or on another node's.
+    let mut client = outbound::client(roots).await?.no_proxy();
+    let mut authority = check.address.to_string();
+    let mut headers = HeaderMap::from_iter([(CONNECTION, HeaderValue::from_static("close"))]);
+    if check.server_name.is_none() {
+        headers.extend(HeaderValue::from_str(&authority).ok().map(|host| (HOST, host)));
+    }
+    // A URL cannot express the scope of a link-local address, but a name can resolve to it.
+    let is_scoped = matches!(check.address, SocketAddr::V6(address) if address.scope_id() != 0);
+    if let Some(name) = check.server_name.as_deref().or(is_scoped.then_some("localhost")) {
+        client = client.resolve(name, check.address);
+        authority = format!("{name}:{}", check.address.port());
+    }
+    for (name, value) in &check.headers {
+        let invalid = || format!("the header {name} contains invalid characters");
+        let value = HeaderValue::from_bytes(value.resolve(files).as_bytes()).map_err(|_| invalid())?;
+        headers.insert(HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?, value);
+    }
+    let url = format!("{}://{authority}{}", check.scheme(), check.path);
+    let request = client.build().map_err(cause)?.get(url).headers(headers);
+    Ok(match &check.login {
+        Some(Login::Basic { username, password }) => request.basic_auth(username, Some(password.resolve(files))),
+        Some(Login::Bearer { token }) => request.bearer_auth(token.resolve(files)),
+        None => request,
+    })
+}
+
+async fn body(mut response: Response) -> reqwest::Result<String> {
+    // Without framing, the body ends with the connection. Simple servers reset it, or omit the TLS closure alert.
+    let is_framed = response.content_length().is_some() || response.headers().contains_key(TRANSFER_ENCODING);
+    let mut body = Vec::new();
+    while body.len() < BODY_MAX_BYTES {
+        match response.chunk().await {
+            Ok(Some(chunk)) => body.extend_from_slice(&chunk),
+            Err(error) if is_framed => return Err(error),
+            Ok(None) | Err(_) => break,
+        }
+    }
+    body.truncate(BODY_MAX_BYTES);
+    Ok(String::from_utf8_lossy(&body).into_owned())
+}
+
+fn describe(address: SocketAddr, origin: &str, error: reqwest::Error) -> String {
+    let is_refused = std::iter::successors(error.source(), |error| (*error).source())
+        .any(|error| error.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == io::ErrorKind::ConnectionRefused));
+    if is_refused {
+        format!("nothing is listening on {address}")
+    } else if error.is_connect() || error.is_builder() {
+        format!("{origin} cannot be reached: {}", cause(error))
+    } else {
+        format!("{origin} did not return a valid HTTP response: {}", cause(error))
+    }
 }
 
 async fn connect(address: SocketAddr, within: Duration) -> Result<TcpStream, String> {
@@ -74,52 +144,4 @@ async fn connect(address: SocketAddr, within: Duration) -> Result<TcpStream, Str
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    const SOON: Duration = Duration::from_secs(5);
-
-    /// Answers one request with these bytes; none: never.
-    async fn served(answer: Option<&str>, status: u16, within: Duration) -> Result<(), String> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let page = Page { address: listener.local_addr().unwrap(), path: "/health?a=b".to_owned(), status };
-        let serve = async {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let mut asked = vec![0; 1024];
-            let count = stream.read(&mut asked).await.unwrap();
-            assert!(asked[..count].starts_with(b"GET /health?a=b HTTP/1.1\r\n"));
-            match answer {
-                Some(answer) => stream.write_all(answer.as_bytes()).await.unwrap(),
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            asked = http(&page, within) => asked,
-            () = async { serve.await; std::future::pending().await } => unreachable!(),
-        }
-    }
-
-    #[tokio::test]
-    async fn a_page_is_well_by_its_status_alone() {
-        let ok = Some("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok");
-        assert_eq!(served(ok, 200, SOON).await, Ok(()));
-        let other = served(ok, 204, SOON).await.unwrap_err();
-        assert!(other.contains("returned 200 instead of 204"), "{other}");
-        let garbled = served(Some("220 mail ready\r\n"), 200, SOON).await.unwrap_err();
-        assert!(garbled.contains("did not return a valid HTTP response"), "{garbled}");
-        let silent = served(None, 200, Duration::from_millis(50)).await.unwrap_err();
-        assert!(silent.contains("did not respond within 50ms"), "{silent}");
-    }
-
-    #[tokio::test]
-    async fn a_port_is_well_if_somebody_listens() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        assert_eq!(tcp(address, SOON).await, Ok(()));
-        drop(listener);
-        assert!(tcp(address, SOON).await.unwrap_err().contains("nothing is listening on 127.0.0.1"));
-    }
-}
+mod tests;

@@ -1,5 +1,8 @@
 //! How a resource's health is asked: `check` in a package file. The answers are judged by its supervisor.
 
+mod http;
+mod read_http;
+
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -7,23 +10,54 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
 
+pub use self::http::HttpCheck;
+pub(crate) use self::http::{Login, Trust};
 use super::Millis;
 use super::file::keys::kind_of;
 use super::file::{At, Diagnostics, Keys};
-use super::kind::{Field, Schema, program};
+use super::kind::{Field, Schema, mask_arguments, program};
 use super::problem::quoted;
 
 /// Its keys.
 pub static FIELDS: &[Field] = &[
     Field::new("tcp", "string `ADDRESS:PORT`", "none", "passes if the address accepts a connection"),
-    Field::new("http", "string `http://ADDRESS:PORT/PATH`", "none", "passes if a GET request returns `status`"),
+    Field::new(
+        "http",
+        "string `http://ADDRESS:PORT/PATH` or `https://…`",
+        "none",
+        "passes if a GET request returns `status` and a complete body",
+    ),
     Field::new(
         "command",
         "list of strings",
         "none",
         "passes on exit code 0; runs alongside the program, with its user and environment",
     ),
-    Field::new("status", "100 to 599", "`200`", "expected HTTP status code"),
+    Field::new(
+        "status",
+        "code, range or list",
+        "`200`",
+        "accepted status codes: `204`, `\"2xx\"`, `[\"200-399\", 401]`",
+    ),
+    Field::new("body", "string", "none", "text that the response must contain"),
+    Field::new("body_regex", "string", "none", "regular expression that must match somewhere in the response"),
+    Field::new("headers", "table of strings or files", "empty", "additional request headers"),
+    Field::new("username", "string", "none", "user for basic authentication; `USER:PASSWORD@` in the URL also works"),
+    Field::new("password", "string or file", "empty", "password for basic authentication"),
+    Field::new("token", "string or file", "none", "bearer token"),
+    Field::new(
+        "server_name",
+        "host name",
+        "the address",
+        "name for the `Host` header, SNI and certificate verification",
+    ),
+    Field::new(
+        "ca_file",
+        "absolute path",
+        "the system's CAs",
+        "PEM file with the CA or the self-signed server certificate",
+    ),
+    Field::new("insecure", "true or false", "`false`", "accept any server certificate"),
     Field::new("every", "duration, 100 ms to 1 day", "`\"10s\"`", "pause between checks"),
     Field::new("timeout", "duration, 10 ms to 1 h", "`\"5s\"`", "time limit for one check"),
     Field::new("failures", "1 to 100", "`3`", "consecutive failures that make the resource unhealthy"),
@@ -31,7 +65,6 @@ pub static FIELDS: &[Field] = &[
 
 const EXAMPLE: &str = "check = { tcp = \"127.0.0.1:5432\" }";
 const TCP: &str = "tcp = \"127.0.0.1:5432\"";
-const HTTP: &str = "http = \"http://127.0.0.1:8080/health\"";
 const EVERY_DEFAULT: Millis = Millis::from_secs(10);
 const EVERY_MIN: Millis = Millis(100);
 const EVERY_MAX: Millis = Millis::from_secs(24 * 3600);
@@ -41,8 +74,6 @@ const TIMEOUT_MIN: Millis = Millis(10);
 pub const TIMEOUT_MAX: Millis = Millis::from_secs(3600);
 const FAILURES_DEFAULT: u32 = 3;
 const FAILURES_MAX: u32 = 100;
-const STATUS_DEFAULT: u32 = 200;
-const URL_MAX_BYTES: usize = 1000;
 
 /// How a resource's health is asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +100,30 @@ pub enum Question {
     Command(Vec<String>),
     /// What does it say itself?
     Own,
+    /// An HTTP check with TLS, headers, authentication, status ranges or body matching.
+    Request(Box<HttpCheck>),
+}
+
+impl Question {
+    /// The address that the check connects to.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Tcp(address) => Some(*address),
+            Self::Http(page) => Some(page.address),
+            Self::Request(request) => Some(request.address),
+            Self::Command(_) | Self::Own => None,
+        }
+    }
+
+    /// Hides everything that may be a secret.
+    pub(super) fn mask(&mut self) {
+        match self {
+            Self::Http(page) => http::mask_path(&mut page.path),
+            Self::Request(request) => request.mask(),
+            Self::Command(command) => mask_arguments(command),
+            Self::Tcp(_) | Self::Own => {}
+        }
+    }
 }
 
 /// What is asked for by HTTP, and the answer that means well.
@@ -97,6 +152,9 @@ impl Check {
             Question::Http(page) => {
                 table.insert("http".into(), page.to_string().into());
                 table.insert("status".into(), i64::from(page.status).into());
+            }
+            Question::Request(request) => {
+                table.extend(request.values().into_iter().map(|(key, value)| (key.to_owned(), value)));
             }
             Question::Command(command) => drop(table.insert("command".into(), command.clone().into())),
             Question::Own => {}
@@ -136,9 +194,9 @@ pub fn read(resource: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> O
 }
 
 fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Option<Question> {
-    let status = keys.number("status", STATUS_DEFAULT, 100..=599, report);
+    let http_keys: Vec<_> = read_http::KEYS.into_iter().filter_map(|key| Some((key, keys.get(key)?))).collect();
     let asked: Vec<&str> = ["tcp", "http", "command"].into_iter().filter(|key| keys.get(key).is_some()).collect();
-    if asked.is_empty() && schema.asks_itself && keys.get("status").is_none() {
+    if asked.is_empty() && schema.asks_itself && http_keys.is_empty() {
         return Some(Question::Own);
     }
     let [only] = asked[..] else {
@@ -154,20 +212,16 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
         );
         return None;
     };
-    if let Some(value) = keys.get("status").filter(|_| only != "http") {
+    for (key, value) in http_keys.into_iter().filter(|_| only != "http") {
         report.add(
             value.span(),
-            format!("'status' applies only to http checks, but this check uses {only}"),
+            format!("'{key}' applies only to http checks, but this check uses {only}"),
             "remove it",
         );
     }
     match only {
         "tcp" => keys.text("tcp", TCP, report).and_then(|given| address(&given, report)).map(Question::Tcp),
-        "http" => {
-            let given = keys.text("http", HTTP, report)?;
-            let status = u16::try_from(status).ok()?;
-            page(&given, status, report).map(Question::Http)
-        }
+        "http" => read_http::read(keys, report).map(HttpCheck::into_question),
         _ if !schema.has_processes => {
             let value = keys.get("command")?;
             let what = "a command check requires a resource that runs processes";
@@ -201,35 +255,6 @@ fn socket_address(given: &str) -> Option<SocketAddr> {
     here.as_deref().unwrap_or(given).parse().ok().filter(|address: &SocketAddr| address.port() != 0)
 }
 
-fn page(given: &At<&str>, status: u16, report: &mut Diagnostics) -> Option<Page> {
-    let url = *given.get_ref();
-    let rest = url.strip_prefix("http://");
-    let (host, path) = rest.map(|rest| rest.split_at(rest.find('/').unwrap_or(rest.len()))).unwrap_or_default();
-    let path = if path.is_empty() { "/" } else { path };
-    let with_port = if host.parse::<std::net::IpAddr>().is_ok() || host == "localhost" || host.ends_with(']') {
-        format!("{host}:80")
-    } else {
-        host.to_owned()
-    };
-    let plain = path.bytes().all(|b| b.is_ascii_graphic()) && url.len() <= URL_MAX_BYTES && !path.contains('#');
-    let (what, remedy) = match socket_address(&with_port) {
-        Some(address) if plain => return Some(Page { address, path: path.to_owned(), status }),
-        _ if url.starts_with("https://") => (
-            "uses HTTPS, which http checks do not support",
-            "use a command check, for example [\"/usr/bin/curl\", \"--fail\", …]".to_owned(),
-        ),
-        Some(_) => {
-            ("has invalid characters in its path", "percent-encode them, for example %20 for a space".to_owned())
-        }
-        None => (
-            "must be an HTTP URL with an IP address",
-            format!("write for example {HTTP}; host names are not supported"),
-        ),
-    };
-    report.add(given.span(), format!("{} {what}", quoted(url)), remedy);
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::{Package, parse, to_toml};
@@ -250,11 +275,27 @@ mod tests {
             "{ tcp = \"127.0.0.1:5432\" }",
             "{ tcp = \"[fd00::7]:80\", every = \"1s\", timeout = \"500ms\", failures = 1 }",
             "{ http = \"http://10.0.0.7:8080/a?b=c\", status = 204 }",
+            "{ http = \"https://u:p%40@[::1]?a\", status = [\"2xx\", 401], insecure = true, body = \"a\", body_regex = 'b+' }",
+            "{ http = \"https://10.0.0.7\", ca_file = \"/ca\", server_name = \"a.test\", token = { file = \"/t\" } }",
+            "{ http = \"http://localhost\", headers = { A = \"b\", C = { file = \"/d\" } }, username = \"u\" }",
+            "{ http = \"http://[fe80::1%2]:80/a/../b\" }",
             "{ command = [\"/usr/bin/pg_isready\", \"-q\"] }",
         ] {
             let package = read(check);
             assert!(package.resources[0].check.is_some());
             assert_eq!(parse("p", &to_toml(&package)).unwrap(), package, "{check}");
+        }
+    }
+
+    #[test]
+    fn masking_hides_paths_headers_and_credentials() {
+        for check in [
+            "{ http = \"http://127.0.0.1/SECRET?token=SECRET\" }",
+            "{ http = \"https://SECRET:SECRET@127.0.0.1/?SECRET\", headers = { X-Key = \"SECRET\" } }",
+            "{ http = \"http://127.0.0.1/\", token = \"SECRET\" }",
+        ] {
+            let shown = serde_json::to_string(&read(check).masked()).unwrap();
+            assert!(!shown.contains("SECRET") && shown.contains("127.0.0.1"), "{shown}");
         }
     }
 
@@ -273,7 +314,18 @@ mod tests {
             ("{ tcp = \"db.example:5432\" }", "host names are not supported"),
             ("{ tcp = \"127.0.0.1\" }", "127.0.0.1:5432"),
             ("{ tcp = \"127.0.0.1:1\", status = 200 }", "'status' applies only to http"),
-            ("{ http = \"https://127.0.0.1/\" }", "curl"),
+            ("{ tcp = \"127.0.0.1:1\", body = \"a\" }", "'body' applies only to http"),
+            ("{ http = \"ftp://127.0.0.1/\" }", "must be an HTTP URL"),
+            ("{ http = \"http://127.0.0.1/\", status = \"299-200\" }", "from 100 to 599"),
+            ("{ http = \"http://127.0.0.1/\", status = [] }", "from 100 to 599"),
+            ("{ http = \"http://127.0.0.1/\", body_regex = \"(\" }", "not a valid regular expression"),
+            ("{ http = \"http://127.0.0.1/\", headers = { \"a b\" = \"c\" } }", "not a valid header name"),
+            ("{ http = \"http://127.0.0.1/\", headers = { a = \"b\\nc: d\" } }", "control character"),
+            ("{ http = \"http://127.0.0.1/\", password = \"p\" }", "requires 'username'"),
+            ("{ http = \"http://u:p@127.0.0.1/\", token = \"t\" }", "more than one kind of authentication"),
+            ("{ http = \"http://127.0.0.1/\", insecure = true }", "requires an https:// URL"),
+            ("{ http = \"https://127.0.0.1/\", insecure = true, ca_file = \"/ca\" }", "has no effect"),
+            ("{ http = \"https://127.0.0.1/\", server_name = \"a:1\" }", "not a host name"),
             ("{ http = \"http://web/\" }", "host names are not supported"),
             ("{ http = \"http://127.0.0.1/a b\" }", "%20"),
             ("{ command = \"/x -f\" }", "must be a list"),

@@ -4,8 +4,7 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use super::Kind;
-use super::check::Question;
-use super::kind::{Guarantee, mask_arguments};
+use super::kind::Guarantee;
 use super::{Check, Constraints, Millis, NodeName, PackageName, ResourceName};
 
 /// An ordered list of resources that runs on one node at a time.
@@ -76,8 +75,8 @@ impl Resource {
     #[must_use]
     pub fn masked(mut self) -> Self {
         self.kind.mask();
-        if let Some(Check { question: Question::Command(command), .. }) = &mut self.check {
-            mask_arguments(command);
+        if let Some(check) = &mut self.check {
+            check.question.mask();
         }
         self
     }

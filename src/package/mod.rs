@@ -14,6 +14,7 @@ pub mod need;
 pub mod parse;
 pub mod pasted;
 pub mod problem;
+pub mod secret;
 pub mod storage;
 pub mod text;
 pub mod units;

@@ -34,6 +34,10 @@ pub enum Thing {
     User(String),
     /// A directory.
     Directory(String),
+    /// A file that holds a secret.
+    Secret(String),
+    /// A file of PEM certificates.
+    Certificates(String),
     /// A block device.
     Device(String),
     /// That nobody but this package's owner has mounted this device, or anything at this directory.
@@ -133,9 +137,13 @@ pub fn needs(package: &Package) -> Vec<Need> {
         if let Some(Question::Command(command)) = resource.check.as_ref().map(|check| &check.question) {
             things.extend(command.first().map(|program| ("check", Thing::Executable(program.clone()))));
         }
+        if let Some(Question::Request(request)) = resource.check.as_ref().map(|check| &check.question) {
+            things.extend(request.needs().into_iter().map(|thing| ("check", thing)));
+        }
         for (key, mut thing) in things {
             let is_brought = match &mut thing {
                 Thing::Executable(path) | Thing::Script(path) | Thing::Directory(path) => is_mounted(path),
+                Thing::Secret(path) | Thing::Certificates(path) => is_mounted(path),
                 Thing::Device(device) => {
                     package.resources[..at].iter().any(|earlier| brings(earlier.kind.hold(), device))
                 }

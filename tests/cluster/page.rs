@@ -227,7 +227,10 @@ fn the_page_for_looking_only_is_there_for_everybody_and_shows_no_secrets() {
         let said = bench.lab.run_in("n1", &["curl", "-s", &format!("{url}{route}")], PATIENCE).unwrap().stdout;
         assert!(said.contains("\"p\"") && !said.contains("hunter2") && !said.contains("86399"), "{route}: {said}");
     }
-    assert!(bench.ctl("n1", &["status", "p", "--json"]).contains("hunter2"), "root sees what it wrote");
+    assert!(!bench.ctl("n1", &["status", "p", "--json"]).contains("hunter2"));
+    let socket = bench.lab.place("n1").disk.join("run/pkgctl/api.sock").display().to_string();
+    let definition = ["curl", "-s", "--unix-socket", &socket, "http://localhost/v1/packages/p"];
+    assert!(bench.lab.run_in("n1", &definition, PATIENCE).unwrap().stdout.contains("hunter2"), "an admin can read it");
     let Some(browser) = Browser::open(&bench, "n1", &url) else { return };
     browser.shows("#headline", "The only package is running");
     browser.run("location.hash = '#package/p'");

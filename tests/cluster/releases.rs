@@ -11,6 +11,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use pkgctl::engine::Level;
 use pkgctl::lab::{LabNode, LabSpec};
+use pkgctl::package::Resource;
 use serde_json::Value;
 
 use super::bench::{Bench, PATIENCE, PKGCTL, lab_of};
@@ -43,8 +44,9 @@ fn json_of(text: &str) -> Value {
 fn lasting(status: &Value) -> BTreeMap<String, Value> {
     let packages = status["packages"].as_array().cloned().unwrap_or_default();
     let lasting = |package: Value| {
-        let resources: Vec<Value> =
-            package["resources"].as_array().unwrap().iter().map(|said| said["resource"].clone()).collect();
+        // Earlier releases showed secrets in the status.
+        let masked = |said: &Value| serde_json::from_value::<Resource>(said["resource"].clone()).unwrap().masked();
+        let resources: Vec<Resource> = package["resources"].as_array().unwrap().iter().map(masked).collect();
         let permitted: Vec<Value> =
             package["nodes"].as_array().unwrap().iter().map(|node| node["permitted"].clone()).collect();
         let name = package["name"].as_str().unwrap().to_owned();
@@ -89,6 +91,13 @@ fn stored_data_is_intact(release: &str) {
     bench.until("its package runs again", || again(&job(&bench.cluster())));
     let status = bench.cluster();
     assert_eq!(lasting(&status), lasting(&expected));
+    let socket = bench.lab.place("n1").disk.join("run/pkgctl/api.sock").display().to_string();
+    for package in expected["packages"].as_array().unwrap() {
+        let url = format!("http://localhost/v1/packages/{}", package["name"].as_str().unwrap());
+        let stored = bench.lab.run_in("n1", &["curl", "-s", "--unix-socket", &socket, &url], PATIENCE).unwrap();
+        let resources = package["resources"].as_array().unwrap().iter().map(|said| said["resource"].clone());
+        assert_eq!(json_of(&stored.stdout)["definition"]["resources"], Value::from_iter(resources));
+    }
     for key in ["id", "name", "profile", "datagram_keys"] {
         assert_eq!(status["cluster"][key], expected["cluster"][key], "{key}");
     }

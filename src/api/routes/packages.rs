@@ -46,15 +46,11 @@ pub async fn define<D: Backend>(
 }
 
 /// `GET /v1/packages/P/view`: this node's copy, so that it is there without a leader too.
-pub async fn view<D: Backend>(
-    State(backend): State<D>,
-    Called(given): Called,
-    granted: Option<Extension<Grant>>,
-) -> Answer<PackageView> {
+pub async fn view<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<PackageView> {
     let (package, notes) = (name(&given)?, backend.notes());
     let view = backend.read(|state| super::status::detailed(state, &package, &notes));
     let view = view.ok_or(Rejected::NoSuchPackage { package })?;
-    Ok(Json(if sees_all(granted.as_ref()) { view } else { view.masked() }))
+    Ok(Json(view.masked()))
 }
 
 /// `POST /v1/packages/P/check`: nothing is changed by it.
@@ -116,7 +112,7 @@ pub async fn show<D: Backend>(
     });
     let PackageDetail { view, definition, events } = detail.ok_or(Rejected::NoSuchPackage { package })?;
     Ok(Json(match sees_all(granted.as_ref()) {
-        true => PackageDetail { view, definition, events },
+        true => PackageDetail { view: view.masked(), definition, events },
         false => PackageDetail { view: view.masked(), definition: definition.masked(), events },
     }))
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use axum::Json;
 use axum::extract::State;
-use axum::{Extension, Json};
 use serde::Deserialize;
 
 use super::body::QueryParams;
-use super::permits::sees_all;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
@@ -17,7 +16,6 @@ use crate::engine::dependencies::lack;
 use crate::engine::lease::majority;
 use crate::engine::maintenance::Directive;
 use crate::engine::notice::Lost;
-use crate::engine::operator::Grant;
 use crate::engine::placement::{Barred, place};
 use crate::engine::planner::Note;
 use crate::engine::state::{Cluster, Node, State as ClusterState, Watchdog};
@@ -30,12 +28,11 @@ use crate::raft::RaftStatus;
 const WAIT_MAX_MS: u64 = 60_000;
 
 /// `GET /v1/status`: linearizable when a leader can be asked, this node's copy, and marked so, when not.
-pub async fn status<D: Backend>(State(backend): State<D>, granted: Option<Extension<Grant>>) -> Json<Status> {
+pub async fn status<D: Backend>(State(backend): State<D>) -> Json<Status> {
     let stale = backend.linearize().await.is_err();
     let (local, raft, notes, waits) = (backend.local(), backend.raft(), backend.notes(), backend.change_waits().await);
     // Who votes is no use whose agent has stopped, and whose keeper alone is not heard is no machine that is down.
     let leader = if stale { None } else { backend.leaders_raft().await };
-    let shown = |view: PackageView| if sees_all(granted.as_ref()) { view } else { view.masked() };
     let answer = backend.read(|state| Status {
         cluster: state
             .cluster
@@ -46,7 +43,7 @@ pub async fn status<D: Backend>(State(backend): State<D>, granted: Option<Extens
         node: backend.node_name(),
         applied: state.applied,
         stale,
-        packages: state.packages.keys().filter_map(|name| view(state, name, &notes)).map(shown).collect(),
+        packages: state.packages.keys().filter_map(|name| view(state, name, &notes)).map(PackageView::masked).collect(),
     });
     Json(answer)
 }

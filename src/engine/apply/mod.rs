@@ -7,6 +7,7 @@
 //! - `step`: one entry being applied: its stamps, its facts for the keepers, its lines in the ledger.
 //! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: wishes that cannot all be. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
 //! - `containment`: inspection reports and exemptions.
+//! - `outage`: the beginning and end of outages.
 //! - `standalone`: what is known of the others by a node that went on alone.
 //! - `keys`: the key of the datagrams. `kv`: the key/value tree. `operator`: who may come in from elsewhere. `fence`: external fencing. `node`: what a node says of its machine. `notice`: how far people have been told. `set`: lease sets. `package`: definitions and what operators want. `owner`: who owns what.
 
@@ -22,6 +23,7 @@ mod maintenance;
 mod node;
 mod notice;
 mod operator;
+mod outage;
 mod owner;
 mod package;
 mod session;
@@ -151,6 +153,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::StopPackage { package, scope } => package::stop(step, package, scope),
         Command::AdmitOperator { name, grant } => operator::admit(step, name, grant.as_ref()),
         Command::RevokeOperator { name } => operator::revoke(step, name),
+        Command::ReportOutages { changes } => Ok(outage::report(step, changes)),
         Command::SayTold { target, up_to, lost } => notice::say_told(step, target, *up_to, lost.as_deref()),
         Command::SetProfile { profile } => cluster::set_profile(step, *profile),
         Command::Retime { session, ttl, after } => session::retime(step, *session, *ttl, *after),

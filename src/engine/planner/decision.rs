@@ -200,6 +200,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::RotateKey
         | Command::SetProfile { .. }
         | Command::Retime { .. }
+        | Command::ReportOutages { .. }
         | Command::SayTold { .. }
         | Command::AddKey { .. }
         | Command::HaveKeys { .. }

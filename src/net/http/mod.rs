@@ -3,7 +3,7 @@
 //! - `client`: requests, JSON in and out, and answers that go on as lines.
 //! - `server`: serves a router on a stream or a Unix socket, and tells it who asks.
 //! - `plain`: HTTP for whoever reaches the port, where it is switched on.
-//! - `webhook`: posts to addresses on the web.
+//! - `outbound`: the client for servers outside the cluster. `webhook`: posts notifications with it.
 //! - `unix`: the agent's socket: who may use it, and replacing one that a dead agent left behind.
 
 use std::fmt;
@@ -12,6 +12,9 @@ use std::net::SocketAddr;
 use super::identity::Subject;
 
 mod client;
+#[cfg(test)]
+pub(crate) mod mock;
+pub(super) mod outbound;
 mod plain;
 mod server;
 mod unix;

@@ -1,123 +1,137 @@
-//! Posts to an address somewhere on the web: whom the machine's certificates vouch for, and no redirects.
+//! Posts to webhooks. Proxy variables are honoured, and credentials in the URL become an `Authorization` header.
 
-use std::net::ToSocketAddrs;
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use http_body_util::Full;
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
-use hyper::{Request, Uri};
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
-use tokio::net::TcpStream;
+use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap, RETRY_AFTER};
+use reqwest::{StatusCode, Url};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
-use super::client::Stream;
-use crate::blocking;
-use crate::net::tls;
+use super::outbound::{self, Roots, cause};
 
-/// Posts JSON; any answer of the second hundred is a good one.
+/// The content of a POST request.
+pub(crate) struct Payload {
+    pub(crate) headers: Vec<(&'static str, String)>,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Payload {
+    pub(crate) fn json(body: impl Into<Vec<u8>>) -> Self {
+        Self { headers: vec![(CONTENT_TYPE.as_str(), "application/json".to_owned())], body: body.into() }
+    }
+}
+
+/// A failed delivery.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Undelivered {
+    /// Names at most the host, because the rest of the URL may be a secret.
+    pub(crate) why: String,
+    /// The minimum delay before a retry; none if a retry cannot succeed.
+    pub(crate) retry_after: Option<Duration>,
+}
+
+impl From<String> for Undelivered {
+    fn from(why: String) -> Self {
+        Self { why, retry_after: Some(Duration::ZERO) }
+    }
+}
+
+/// Posts JSON. Any 2xx response is a success.
 ///
 /// # Errors
-/// What went wrong, without the address, which may hold a secret.
+/// What went wrong, without the URL, which may hold a secret.
 pub async fn post(url: &str, body: Vec<u8>, within: Duration) -> Result<(), String> {
-    let late = |_| format!("no response within {within:?}");
-    timeout(within, deliver(url, body)).await.map_err(late)?
+    send(url, Payload::json(body), within, None).await.map_err(|failure| failure.why)
 }
 
-async fn deliver(url: &str, body: Vec<u8>) -> Result<(), String> {
-    let uri: Uri = url.parse().map_err(|e| format!("invalid URL: {e}"))?;
-    let host = uri.host().ok_or("the URL has no host")?;
-    let is_secret = uri.scheme_str() == Some("https");
-    let port = uri.port_u16().unwrap_or(if is_secret { 443 } else { 80 });
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    let stream = connect(bare.to_owned(), port).await.map_err(|e| format!("{host} cannot be reached: {e}"))?;
-    let stream: Box<dyn Stream> = if is_secret { encrypted(bare, stream).await? } else { Box::new(stream) };
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let request = Request::post(path)
-        .header(HOST, uri.authority().map_or(host, |authority| authority.as_str()))
-        .header(USER_AGENT, "pkgctl")
-        .header(CONTENT_TYPE, "application/json")
-        .header(CONNECTION, "close")
-        .body(Full::<Bytes>::from(body))
-        .map_err(|e| e.to_string())?;
-    let broke_off = |e: hyper::Error| format!("lost the connection to {host}: {e}");
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broke_off)?;
-    let driven = tokio::spawn(connection);
-    let answer = sender.send_request(request).await.map_err(broke_off);
-    driven.abort();
-    let status = answer?.status();
-    if status.is_success() { Ok(()) } else { Err(format!("{host} answered {status}")) }
-}
-
-async fn connect(host: String, port: u16) -> std::io::Result<TcpStream> {
-    let addresses = blocking::run(format!("host {host}"), move || (host, port).to_socket_addrs()).await??;
-    TcpStream::connect(addresses.as_slice()).await
-}
-
-async fn encrypted(host: &str, stream: TcpStream) -> Result<Box<dyn Stream>, String> {
-    let mut roots = RootCertStore::empty();
-    let loaded = blocking::run("CA certificates", rustls_native_certs::load_native_certs).await;
-    roots.add_parsable_certificates(loaded.map_err(|e| e.to_string())?.certs);
-    if roots.is_empty() {
-        return Err("this machine has no CA certificates: install ca-certificates".to_owned());
+/// Posts once. `now` is needed only for a `Retry-After` date in a response that has no `Date` header.
+pub(crate) async fn send(
+    url: &str,
+    payload: Payload,
+    within: Duration,
+    now: Option<SystemTime>,
+) -> Result<(), Undelivered> {
+    let permanent = |why| Undelivered { why, retry_after: None };
+    let url = Url::parse(url).map_err(|error| permanent(format!("invalid URL: {error}")))?;
+    let host = url.host_str().unwrap_or_default().to_owned();
+    let exchange = async {
+        // An https:// proxy needs the system's CAs even for an http:// URL, but most machines need none for that.
+        let builder = match outbound::client(Roots::System).await {
+            Err(_) if url.scheme() == "http" => outbound::client(Roots::None).await?,
+            builder => builder?,
+        };
+        let mut request = builder.build().map_err(cause)?.post(url).body(payload.body);
+        for (name, value) in payload.headers {
+            request = request.header(name, value);
+        }
+        request.send().await.map_err(|error| match error.is_builder() {
+            true => permanent(format!("cannot build the request to {host}: {}", cause(error))),
+            false => format!("{host} cannot be reached: {}", cause(error)).into(),
+        })
+    };
+    let response = timeout(within, exchange).await.map_err(|_| format!("no response within {within:?}"))??;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(());
     }
-    let builder = ClientConfig::builder_with_provider(tls::provider().into());
-    let builder = builder.with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
-    let config = builder.with_root_certificates(roots).with_no_client_auth();
-    let name = ServerName::try_from(host.to_owned()).map_err(|e| format!("'{host}' is not a valid host name: {e}"))?;
-    let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    Ok(Box::new(stream.map_err(|e| format!("TLS handshake with {host} failed: {e}"))?))
+    let temporary = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_EARLY, StatusCode::TOO_MANY_REQUESTS];
+    let is_temporary = status.is_server_error() || temporary.contains(&status);
+    let retry_after = is_temporary.then(|| requested_delay(response.headers(), now).unwrap_or_default());
+    Err(Undelivered { why: format!("{host} answered {status}"), retry_after })
+}
+
+/// `Retry-After` holds either seconds or a date.
+fn requested_delay(headers: &HeaderMap, now: Option<SystemTime>) -> Option<Duration> {
+    let value = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    if let Ok(seconds) = value.parse() {
+        return Duration::try_from_secs_f64(seconds).ok();
+    }
+    let sent = headers.get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+    httpdate::parse_http_date(value).ok()?.duration_since(sent.or(now)?).ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
-
+    use super::super::mock;
     use super::*;
 
-    /// Answers one request with that, and answers what was sent.
-    async fn served(answer: &'static str) -> (String, tokio::task::JoinHandle<String>) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("127.0.0.1:{}/hook?key=SECRET", listener.local_addr().unwrap().port());
-        let heard = tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let mut said = Vec::new();
-            // A TLS client says hello first, and then waits.
-            while !said.ends_with(b"}") && !said.starts_with(&[0x16]) {
-                let read = stream.read_buf(&mut said).await.unwrap();
-                if read == 0 {
-                    break;
-                }
-            }
-            let _ = stream.write_all(answer.as_bytes()).await;
-            String::from_utf8_lossy(&said).into_owned()
-        });
-        (url, heard)
-    }
-
-    const WITHIN: Duration = Duration::from_secs(20);
+    const WITHIN: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn json_is_posted_and_an_answer_that_is_no_success_is_told_without_the_address() {
-        let (url, heard) = served("HTTP/1.1 204 x\r\n\r\n").await;
-        post(&format!("http://{url}"), b"{\"a\":1}".to_vec(), WITHIN).await.unwrap();
-        let said = heard.await.unwrap();
-        assert!(said.starts_with("POST /hook?key=SECRET HTTP/1.1") && said.ends_with("{\"a\":1}"), "{said}");
-        let (url, _heard) = served("HTTP/1.1 404 x\r\ncontent-length: 0\r\n\r\n").await;
-        let why = post(&format!("http://{url}"), b"{}".to_vec(), WITHIN).await.unwrap_err();
-        assert!(why.contains("404") && !why.contains("SECRET"), "{why}");
+    async fn credentials_become_a_header_and_a_query_needs_no_path() {
+        let (address, mut requests) = mock::serve(&["HTTP/1.1 204 x\r\n\r\n"], None).await;
+        post(&format!("http://bot:p%40ss@{address}?x=y"), b"{\"a\":1}".to_vec(), WITHIN).await.unwrap();
+        let request = requests.recv().await.unwrap();
+        assert!(request.starts_with("POST /?x=y HTTP/1.1") && request.ends_with("{\"a\":1}"), "{request}");
+        assert!(request.contains("authorization: Basic Ym90OnBAc3M=\r\n"), "{request}");
+        assert!(request.contains(&format!("host: {address}\r\n")), "{request}");
     }
 
     #[tokio::test]
-    async fn nobody_is_told_who_does_not_prove_who_it_is() {
-        let (url, _heard) = served("this is no TLS").await;
-        let why = post(&format!("https://{url}"), b"{}".to_vec(), WITHIN).await.unwrap_err();
-        assert!(why.contains("TLS handshake with") || why.contains("install ca-certificates"), "{why}");
+    async fn only_temporary_failures_are_retried_and_errors_omit_the_url() {
+        for (head, seconds) in [
+            ("400 x", None),
+            ("404 x", None),
+            ("302 x\r\nlocation: /other", None),
+            ("500 x", Some(0)),
+            ("429 x\r\nretry-after: 7", Some(7)),
+            ("429 x\r\nretry-after: -1", Some(0)),
+            ("503 x\r\nretry-after: Thu, 01 Jan 1970 00:01:00 GMT", Some(60)),
+            ("503 x\r\ndate: Thu, 01 Jan 1970 00:00:50 GMT\r\nretry-after: Thu, 01 Jan 1970 00:01:00 GMT", Some(10)),
+        ] {
+            let (address, _) = mock::serve(&[&format!("HTTP/1.1 {head}\r\ncontent-length: 0\r\n\r\n")], None).await;
+            let url = format!("http://u:SECRET@{address}/SECRET?key=SECRET");
+            let failure = send(&url, Payload::json("{}"), WITHIN, Some(SystemTime::UNIX_EPOCH)).await.unwrap_err();
+            assert_eq!(failure.retry_after, seconds.map(Duration::from_secs), "{head}");
+            assert!(failure.why.contains(&head[..3]) && !failure.why.contains("SECRET"), "{failure:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn nothing_is_sent_to_a_server_with_an_untrusted_certificate() {
+        let (tls, _) = mock::self_signed("localhost");
+        let (address, mut requests) = mock::serve(&["HTTP/1.1 204 x\r\n\r\n"], Some(tls)).await;
+        let why = post(&format!("https://{address}/SECRET"), b"{}".to_vec(), WITHIN).await.unwrap_err();
+        assert!(why.contains("certificate") && !why.contains("SECRET"), "{why}");
+        assert!(requests.try_recv().is_err());
     }
 }

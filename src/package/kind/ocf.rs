@@ -18,6 +18,7 @@ use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec};
 use crate::package::file::keys::kind_of;
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
+use crate::package::secret::{Secret, variables};
 use crate::package::{Millis, Thing};
 
 /// What a file says of it.
@@ -37,7 +38,7 @@ pub static SCHEMA: Schema = Schema {
             "parameters",
             "table",
             "empty",
-            "agent parameters, as listed by `pcs resource describe` or the agent's manual",
+            "agent parameters, as listed by `pcs resource describe` or the agent's manual; see [Secrets](#secrets)",
         ),
         RESTARTS,
         RESTART_WINDOW,
@@ -61,7 +62,7 @@ pub struct OcfResource {
     /// `heartbeat:nginx`.
     pub agent: String,
     /// By name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", with = "variables")]
     pub parameters: BTreeMap<String, String>,
     /// Restarts in place within `restart_window` before the package moves elsewhere.
     pub restarts: u32,
@@ -83,9 +84,7 @@ impl Spec for OcfResource {
     fn values(&self) -> Vec<(&'static str, Value)> {
         let mut values = vec![("agent", self.agent.as_str().into())];
         if !self.parameters.is_empty() {
-            let table: toml::Table =
-                self.parameters.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
-            values.push(("parameters", table.into()));
+            values.push(("parameters", variables::to_toml(&self.parameters)));
         }
         values.extend(restart_values(self.restarts, self.restart_window));
         values
@@ -96,7 +95,9 @@ impl Spec for OcfResource {
     }
 
     fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("agent", Thing::Agent { agent: Box::new(self.clone()), is_complete: false })]
+        let agent = ("agent", Thing::Agent { agent: Box::new(self.clone()), is_complete: false });
+        let secrets = variables::files(&self.parameters).map(|path| ("parameters", Thing::Secret(path.to_owned())));
+        [agent].into_iter().chain(secrets).collect()
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
@@ -104,7 +105,7 @@ impl Spec for OcfResource {
     }
 
     fn passed_on(&self) -> Vec<&str> {
-        self.parameters.values().map(String::as_str).collect()
+        variables::literals(&self.parameters).collect()
     }
 }
 
@@ -241,14 +242,18 @@ fn parameters(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, Str
             DeValue::Integer(number) => number.to_string(),
             DeValue::Boolean(truth) => truth.to_string(),
             DeValue::Float(number) => number.to_string(),
-            other @ (DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_)) => {
+            DeValue::Table(_) => {
+                let secret = Secret::read(value, word, &format!("{word} = \"…\""), report);
+                secret.map(variables::encode).unwrap_or_default()
+            }
+            other @ (DeValue::Datetime(_) | DeValue::Array(_)) => {
                 let what = format!("{} must be a string, not {}", quoted(word), kind_of(other));
                 report.add(value.span(), what, format!("write {word} = \"…\""));
                 continue;
             }
         };
         let plain = word.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-'));
-        if word.is_empty() || !plain || text.contains('\0') {
+        if word.is_empty() || !plain || value.get_ref().as_str().is_some_and(|text| text.contains('\0')) {
             report.add(
                 name.span(),
                 format!("{} is not a valid OCF parameter", quoted(word)),

@@ -12,6 +12,7 @@ use crate::package::file::keys::{kind_of, text};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::parse::signal;
 use crate::package::problem::quoted;
+use crate::package::secret::{Secret, variables};
 use crate::package::{Millis, Thing};
 
 /// What a file says of it.
@@ -29,7 +30,12 @@ pub static SCHEMA: Schema = Schema {
         ),
         Field::new("user", "name or number", "root", "user to run as; must exist on every listed node"),
         Field::new("working_directory", "absolute path", "`/`", "initial working directory"),
-        Field::new("environment", "table of strings", "empty", "additional environment variables"),
+        Field::new(
+            "environment",
+            "table of strings or files",
+            "empty",
+            "additional environment variables; see [Secrets](#secrets)",
+        ),
         Field::new("stop_signal", "name or number", "`\"SIGTERM\"`", "signal for a graceful stop").live(),
         Field::new(
             "restarts",
@@ -60,7 +66,7 @@ pub struct ProgramResource {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub working_directory: Option<String>,
     /// Added to the environment beside `PKG_*`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", with = "variables")]
     pub environment: BTreeMap<String, String>,
     /// Signal number of an orderly stop (15 is SIGTERM).
     pub stop_signal: i32,
@@ -81,9 +87,7 @@ impl Spec for ProgramResource {
         values.extend(self.user.iter().map(|user| ("user", user.as_str().into())));
         values.extend(self.working_directory.iter().map(|path| ("working_directory", path.as_str().into())));
         if !self.environment.is_empty() {
-            let table: toml::Table =
-                self.environment.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
-            values.push(("environment", table.into()));
+            values.push(("environment", variables::to_toml(&self.environment)));
         }
         values.push(("stop_signal", signal::word(self.stop_signal).into()));
         values.push(("restarts", i64::from(self.restarts).into()));
@@ -99,7 +103,8 @@ impl Spec for ProgramResource {
         let command = self.command.first().map(|program| ("command", Thing::Executable(program.clone())));
         let user = self.user.iter().map(|user| ("user", Thing::User(user.clone())));
         let directory = self.working_directory.iter().map(|path| ("working_directory", Thing::Directory(path.clone())));
-        command.into_iter().chain(user).chain(directory).collect()
+        let secrets = variables::files(&self.environment).map(|path| ("environment", Thing::Secret(path.to_owned())));
+        command.into_iter().chain(user).chain(directory).chain(secrets).collect()
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
@@ -107,8 +112,8 @@ impl Spec for ProgramResource {
     }
 
     fn passed_on(&self) -> Vec<&str> {
-        let words = self.command.iter().chain(&self.working_directory).chain(self.environment.values());
-        words.map(String::as_str).collect()
+        let words = self.command.iter().chain(&self.working_directory);
+        words.map(String::as_str).chain(variables::literals(&self.environment)).collect()
     }
 }
 
@@ -249,8 +254,8 @@ fn environment(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, St
             DeValue::String(_) | DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => "text".to_owned(),
         };
         let example = format!("{word} = \"{scalar}\"");
-        if let Some(text) = text(value, word, &example, report) {
-            environment.insert(word.to_owned(), (*text.get_ref()).to_owned());
+        if let Some(secret) = Secret::read(value, word, &example, report) {
+            environment.insert(word.to_owned(), variables::encode(secret));
         }
     }
     environment

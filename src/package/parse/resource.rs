@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use toml::de::DeValue;
 
 use super::super::problem::quoted;
-use super::super::{Check, Kind, Millis, On, Question, Resource, ResourceName, check};
+use super::super::{Check, Kind, Millis, On, Resource, ResourceName, check};
 use super::devices;
 use crate::package::file::keys::name;
 use crate::package::file::suggest::{choice, nearest};
@@ -201,11 +201,7 @@ fn on(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> On {
 
 /// The package's address is the owner's: each node would be told how another one is.
 fn refuse_to_ask_the_owner(keys: &Keys<'_>, check: Option<&Check>, floating: &[IpAddr], report: &mut Diagnostics) {
-    let asked = check.and_then(|check| match &check.question {
-        Question::Tcp(address) => Some(*address),
-        Question::Http(page) => Some(page.address),
-        Question::Command(_) | Question::Own => None,
-    });
+    let asked = check.and_then(|check| check.question.address());
     let Some(asked) = asked.filter(|asked| floating.contains(&asked.ip())) else { return };
     let Some(value) = keys.get("check") else { return };
     let what =

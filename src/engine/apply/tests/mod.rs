@@ -8,6 +8,7 @@ mod keys;
 mod kv;
 mod lease;
 mod node;
+mod outage;
 mod owner;
 mod package;
 mod standalone;

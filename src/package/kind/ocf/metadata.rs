@@ -7,6 +7,7 @@ use roxmltree::{Document, Node, ParsingOptions};
 use crate::package::Millis;
 use crate::package::file::suggest::nearest;
 use crate::package::problem::quoted;
+use crate::package::secret::variables;
 
 /// Parameters that every agent has without naming them.
 const EVERYWHERE: [&str; 3] = ["OCF_CHECK_LEVEL", "trace_dir", "trace_ra"];
@@ -137,7 +138,7 @@ impl<'d> Parameter<'d> {
             _ => return None,
         };
         // Some agents call a text a number: their own default is none.
-        if is_fit(value) || self.default.is_some_and(|default| !is_fit(default)) {
+        if is_fit(value) || variables::file(value).is_some() || self.default.is_some_and(|default| !is_fit(default)) {
             return None;
         }
         let Self { name, default, .. } = self;

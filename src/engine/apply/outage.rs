@@ -1,0 +1,27 @@
+//! Records the beginning and end of outages.
+
+use super::step::{Line, Step};
+use crate::engine::Reply;
+use crate::engine::outage::{CHANGES_MAX, OutageChange};
+
+/// Ignores changes that are already recorded, such as those a previous leader proposed.
+pub(super) fn report(step: &mut Step, changes: &[OutageChange]) -> Reply {
+    let mut reply = Reply::Already;
+    for OutageChange { outage, is_over, why } in changes.iter().take(CHANGES_MAX) {
+        let is_new = match is_over {
+            true => step.state.outages.remove(outage),
+            false => step.state.packages.contains_key(&outage.package) && step.state.outages.insert(outage.clone()),
+        };
+        let event = match (&outage.node, is_over) {
+            (None, false) => "unavailable",
+            (None, true) => "available",
+            (Some(_), false) => "degraded",
+            (Some(_), true) => "repaired",
+        };
+        if is_new {
+            step.record(Line::new(event, why.clone()).package(&outage.package).node(outage.node.clone()));
+            reply = Reply::Done;
+        }
+    }
+    reply
+}

@@ -1,0 +1,138 @@
+//! Detects lasting outages of packages. The leader records their beginning and end in the ledger, which drives notifications.
+//!
+//! Events only describe transitions, and several ways of losing a service have none. This looks at the resulting state instead.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::State;
+use super::everywhere::LocalHealth;
+use super::state::{Desired, PackageEntry};
+use super::view::{StateWord, package_view};
+use crate::package::{NodeName, PackageName};
+
+/// Downtime after which an outage is reported. A restart or failover normally takes less.
+const GRACE: Duration = Duration::from_secs(10);
+/// The same while a start, stop or switchover is in progress and nothing has failed.
+const TRANSITION_GRACE: Duration = Duration::from_secs(60);
+/// Uptime after which an outage is over. A service that keeps crashing therefore has one outage.
+const STABLE_FOR: Duration = Duration::from_secs(5);
+/// Limits the size of a log entry.
+pub(crate) const CHANGES_MAX: usize = 64;
+
+/// What is out of service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Outage {
+    pub(crate) package: PackageName,
+    /// Set if it concerns only this node's copy of the every-node resources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node: Option<NodeName>,
+}
+
+/// The beginning or end of an outage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutageChange {
+    pub(crate) outage: Outage,
+    pub(crate) is_over: bool,
+    pub(crate) why: String,
+}
+
+enum Condition {
+    Down {
+        why: String,
+        grace: Duration,
+    },
+    /// An outage neither begins nor ends.
+    Unknown,
+}
+
+#[derive(Default)]
+struct Timer {
+    down: Duration,
+    up: Duration,
+}
+
+/// The leader's timers. Which outages have been reported is in [`State::outages`], so a new leader repeats none.
+#[derive(Default)]
+pub(crate) struct OutageDetector {
+    timers: BTreeMap<Outage, Timer>,
+}
+
+impl OutageDetector {
+    /// Advances the timers and returns the changes to record.
+    pub(crate) fn advance(&mut self, state: &State, elapsed: Duration) -> Vec<OutageChange> {
+        let conditions: BTreeMap<_, _> = state.packages.values().flat_map(|entry| conditions(state, entry)).collect();
+        for outage in conditions.keys().chain(&state.outages) {
+            self.timers.entry(outage.clone()).or_default();
+        }
+        let mut changes = Vec::new();
+        self.timers.retain(|outage, timer| {
+            let is_reported = state.outages.contains(outage);
+            match conditions.get(outage) {
+                Some(Condition::Down { why, grace }) => {
+                    *timer = Timer { down: timer.down + elapsed, up: Duration::ZERO };
+                    if !is_reported && timer.down >= *grace {
+                        changes.push(OutageChange { outage: outage.clone(), is_over: false, why: why.clone() });
+                    }
+                }
+                Some(Condition::Unknown) => timer.up = Duration::ZERO,
+                None => timer.up += elapsed,
+            }
+            if is_reported && timer.up >= STABLE_FOR {
+                changes.push(OutageChange { outage: outage.clone(), is_over: true, why: ending(state, outage) });
+            }
+            is_reported || timer.up < STABLE_FOR
+        });
+        changes.truncate(CHANGES_MAX);
+        changes
+    }
+}
+
+/// Everything of a package that is not known to be in service.
+fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
+    let package = &entry.definition.name;
+    let Some(view) = package_view(state, package).filter(|_| entry.desired == Desired::Running) else {
+        return Vec::new();
+    };
+    let in_maintenance = state.maintenance.of(package).is_some();
+    let down = |why, grace| if in_maintenance { Condition::Unknown } else { Condition::Down { why, grace } };
+    let mut all = Vec::new();
+    if view.is_missed() {
+        let is_changing = matches!(view.state, StateWord::Starting | StateWord::Stopping | StateWord::Moving);
+        let is_orderly = is_changing && view.owner.is_some() && entry.failing_since.is_none();
+        let why = format!("clients are not served ({})", view.headline());
+        let grace = if is_orderly { TRANSITION_GRACE } else { GRACE };
+        all.push((Outage { package: package.clone(), node: None }, down(why, grace)));
+    }
+    for node in &entry.definition.nodes {
+        let Some(id) = state.node_named(node) else { continue };
+        let condition = match entry.every_node.get(&id).map(|report| (report.condition, &report.note)) {
+            Some((LocalHealth::Ill, note)) => {
+                down(format!("the every-node resources on {node} are down: {note}"), GRACE)
+            }
+            Some((LocalHealth::Coming, _)) => Condition::Unknown,
+            // A node's report is dropped with its session.
+            None if state.session_of(id).is_none() => Condition::Unknown,
+            Some((LocalHealth::Well, _)) | None => continue,
+        };
+        all.push((Outage { package: package.clone(), node: Some(node.clone()) }, condition));
+    }
+    all
+}
+
+fn ending(state: &State, outage: &Outage) -> String {
+    let Some(entry) = state.packages.get(&outage.package) else { return "the package was deleted".to_owned() };
+    let has_copy = |node| state.node_named(node).is_some_and(|id| entry.every_node.contains_key(&id));
+    match (&outage.node, entry.owner.as_ref()) {
+        (Some(node), _) if entry.desired == Desired::Running && has_copy(node) => {
+            format!("the every-node resources on {node} are healthy again")
+        }
+        (Some(node), _) => format!("the every-node resources are no longer meant to run on {node}"),
+        (None, Some(owner)) if entry.desired == Desired::Running => {
+            format!("clients are served again by {}", state.name_of(owner.node))
+        }
+        (None, _) => "the package was halted".to_owned(),
+    }
+}
