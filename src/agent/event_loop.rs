@@ -13,6 +13,7 @@ use super::fencing::Fencer;
 use super::handovers::Handovers;
 use super::in_flight::InFlight;
 use super::isolation::{Apart, Isolation};
+use super::keep_running::Relay;
 use super::leading::Leading;
 use super::ops::Hands;
 use super::parts::Part;
@@ -162,6 +163,7 @@ pub(super) struct EventLoop<P: Platform> {
     keeper_waits: Option<String>,
     pub(super) configured: Option<Configuration>,
     pub(super) wants_voter_up: bool,
+    pub(super) keep_running: Relay,
     /// Whether this agent has once applied up to a known leader's commit index; before that it does nothing to packages,
     /// because an older state may want what the newer one does not (I5).
     pub(super) current: bool,
@@ -237,6 +239,7 @@ impl<P: Platform> EventLoop<P> {
             keeper_waits: None,
             configured: None,
             wants_voter_up: false,
+            keep_running: Relay::default(),
             current: false,
             runners: BTreeMap::new(),
             handovers: Handovers::default(),
@@ -339,6 +342,7 @@ impl<P: Platform> EventLoop<P> {
         self.look_at_sessions(now);
         self.configure();
         self.live();
+        self.relay_keep_running();
         if self.current {
             self.bind_units();
             self.run_packages(now);
@@ -383,7 +387,8 @@ impl<P: Platform> EventLoop<P> {
         let within = if is_cut_off { self.ttl() / 2 } else { MAJORITY_WITHIN };
         let is_heard = hears_log(&status, within) && !self.is_unheard;
         let is_sought = self.keeper.as_ref().is_some_and(|keeper| keeper.lease.is_sought);
-        if self.isolation.look(is_heard, is_sought, is_cut_off, now) {
+        // Giving up would only cause an outage while no other node can take over.
+        if self.isolation.look(is_heard, is_sought && !self.keeps_running(), is_cut_off, now) {
             let why = match is_cut_off {
                 true => {
                     "this node's `listen` network is down and it reaches the other nodes only over `links`. They \
@@ -442,6 +447,7 @@ impl<P: Platform> EventLoop<P> {
         }
         self.keeper = Some(welcome);
         self.configured = None;
+        self.keep_running = Relay::default();
         self.configure();
         let whole = self.consensus.read(Knowledge::of);
         self.tell_keeper(ToKeeper::Learn(Learn::Whole(whole)));
@@ -468,6 +474,7 @@ impl<P: Platform> EventLoop<P> {
             // The keeper's own measure is for its log; the leader's collector measures on the leader's clock.
             FromKeeper::Agreed { session, voter, incarnation, after: _ } => self.agreed(session, voter, incarnation),
             FromKeeper::WantsVoterUp => self.wants_voter_up = true,
+            FromKeeper::KeepRunning(report) => self.keep_running.report = Some(report),
             FromKeeper::Exited { place, exit, left_others } => {
                 self.ended(&place, Some(exit));
                 self.exited(&place, exit, left_others);

@@ -149,7 +149,8 @@ impl<P: Platform> EventLoop<P> {
         let cut_off: BTreeSet<NodeId> = cut_off.union(&apart).copied().collect();
         let silent = &self.silent;
         let nodes = self.consensus.read(|state| {
-            let renews = |node: &NodeId| state.session_of(*node).is_some_and(|session| !silent.contains_key(&session));
+            let may_give_up = |session: SessionId| !silent.contains_key(&session) && !state.keeps_running(session);
+            let renews = |node: &NodeId| state.session_of(*node).is_some_and(may_give_up);
             cut_off.into_iter().filter(renews).collect::<Vec<_>>()
         });
         let before = leading.sought.take_if(|(_, at)| nodes.is_empty() || now.since(*at) >= SEEK_EVERY);
@@ -231,9 +232,10 @@ impl<P: Platform> EventLoop<P> {
         leading.collectors.into_keys().for_each(|session| self.tell_keeper(ToKeeper::Abandon { session }));
     }
 
-    /// Forgets collections of sessions that are over.
+    /// Forgets collections of sessions that are over or must not expire.
     fn drop_settled(&mut self) {
-        let live: BTreeSet<SessionId> = self.consensus.read(|s| s.sessions.keys().copied().collect());
+        let live: BTreeSet<SessionId> =
+            self.consensus.read(|s| s.sessions.keys().copied().filter(|id| !s.keeps_running(*id)).collect());
         let Some(leading) = self.leading.as_mut() else { return };
         let over: Vec<_> = leading.collectors.keys().filter(|id| !live.contains(id)).copied().collect();
         for session in over {

@@ -32,6 +32,7 @@ mod fencing;
 mod handovers;
 mod in_flight;
 mod isolation;
+mod keep_running;
 mod keeper_configuration;
 mod leadership;
 mod leading;

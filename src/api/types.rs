@@ -1,5 +1,6 @@
 //! What travels through the backend, as JSON. Names are stable; fields are only added.
 
+pub(crate) mod keep_running;
 pub mod kv;
 pub mod overview;
 pub mod raft;

@@ -1,12 +1,17 @@
 //! `pkgctl maintenance`: keeps pkgctl's hands off what somebody works on.
 
+use std::pin::pin;
+
 use clap::{ArgGroup, Parser, Subcommand};
+use tokio::time::sleep;
 
 use super::client::Client;
 use super::exit::Failed;
 use super::print::{Out, when};
 use crate::api::routes::TermRequest;
-use crate::api::types::{Changed, WorkedOn};
+use crate::api::types::keep_running::KeepRunning;
+use crate::api::types::{Changed, Progress, WorkedOn};
+use crate::engine::LogIndex;
 use crate::engine::maintenance::Scope;
 use crate::package::{Millis, NodeName, PackageName};
 
@@ -17,8 +22,15 @@ Examples:
   pkgctl maintenance on web --for 30m    stop managing web for 30 minutes
   pkgctl maintenance on --node n1        stop managing the packages on n1
   pkgctl maintenance off --node n1
+  pkgctl maintenance on --all --keep-running
+                                         keep packages running during a network outage
 
-Leases still apply: a node that loses its lease kills its packages.";
+Without --keep-running, leases still apply: a node that loses its lease kills its packages.
+Exit status 5 means that an owner has not confirmed the start or end of --keep-running.";
+
+const KEEP_RUNNING: &str = "/v1/maintenance/keep-running";
+/// The longest single request for a change of the state.
+const POLL_MS: u64 = 1000;
 
 /// `pkgctl maintenance`.
 #[derive(Debug, Parser)]
@@ -34,7 +46,7 @@ pub enum MaintenanceVerb {
     /// Enter maintenance mode: keep monitoring, but do not start, stop, restart or move anything
     On(Begin),
     /// Leave maintenance mode
-    Off(Target),
+    Off(End),
 }
 
 /// `pkgctl maintenance on`.
@@ -46,6 +58,22 @@ pub struct Begin {
     /// End maintenance mode automatically after this time; repeating the command restarts the timer
     #[arg(long = "for", value_name = "TIME", default_value = "2h")]
     pub time: Millis,
+    /// With --all: turn failover off, so that packages keep running even if quorum is lost
+    #[arg(long, conflicts_with_all = ["package", "node"])]
+    keep_running: bool,
+    /// How long to wait for every owner to confirm --keep-running
+    #[arg(long, value_name = "TIME", default_value = "30s")]
+    timeout: Millis,
+}
+
+/// `pkgctl maintenance off`.
+#[derive(Debug, Parser)]
+pub struct End {
+    #[command(flatten)]
+    target: Target,
+    /// How long to wait for every owner to acknowledge the end of --keep-running
+    #[arg(long, value_name = "TIME", default_value = "30s")]
+    timeout: Millis,
 }
 
 /// What is worked on.
@@ -96,22 +124,74 @@ pub async fn maintenance(client: &Client, out: &Out, verb: &MaintenanceArgs) -> 
             };
             out.table(&["WHAT", "BY", "SINCE", "UNTIL"], &all.iter().map(row).collect::<Vec<_>>());
         }
-        Some(MaintenanceVerb::On(begin)) => {
-            let scope = begin.target.scope();
-            let request = TermRequest { for_ms: Some(begin.time.0) };
-            let changed: Changed = client.call("POST", &path(&scope), &request).await?;
-            let time = humantime::format_duration(begin.time.duration());
-            out.say(&format!(
-                "{scope} is in maintenance for {time}: nothing is started, stopped or moved, but leases still apply"
-            ));
-            out.value(&changed);
-        }
-        Some(MaintenanceVerb::Off(target)) => {
-            let scope = target.scope();
-            let changed: Changed = client.call("DELETE", &path(&scope), &serde_json::json!({})).await?;
-            out.say(&format!("maintenance has ended for {scope}"));
-            out.value(&changed);
-        }
+        Some(MaintenanceVerb::On(begin)) => on(client, out, begin).await?,
+        Some(MaintenanceVerb::Off(end)) => off(client, out, end).await?,
     }
     Ok(())
+}
+
+async fn on(client: &Client, out: &Out, begin: &Begin) -> Result<(), Failed> {
+    let scope = begin.target.scope();
+    let request = TermRequest { for_ms: Some(begin.time.0) };
+    let path = if begin.keep_running { KEEP_RUNNING.to_owned() } else { path(&scope) };
+    let changed: Changed = client.call("POST", &path, &request).await?;
+    if begin.keep_running {
+        wait_for_owners(client, out, changed.index, true, begin.timeout).await?;
+    }
+    // An earlier --keep-running stays in effect.
+    let keeps_running = begin.keep_running || client.get::<KeepRunning>(KEEP_RUNNING).await.is_ok_and(|mode| mode.on);
+    let leases = match keeps_running {
+        true => "and failover is off: packages keep running even if quorum is lost",
+        false => "but leases still apply",
+    };
+    let time = humantime::format_duration(begin.time.duration());
+    out.say(&format!("{scope} is in maintenance for {time}: nothing is started, stopped or moved, {leases}"));
+    out.value(&changed);
+    Ok(())
+}
+
+async fn off(client: &Client, out: &Out, end: &End) -> Result<(), Failed> {
+    let scope = end.target.scope();
+    let changed: Changed = client.call("DELETE", &path(&scope), &serde_json::json!({})).await?;
+    if scope == Scope::Everything {
+        wait_for_owners(client, out, changed.index, false, end.timeout).await?;
+    }
+    out.say(&format!("maintenance has ended for {scope}"));
+    out.value(&changed);
+    Ok(())
+}
+
+/// Waits until every owner has confirmed that `--keep-running` was turned `on` or off by the entry at `index`.
+async fn wait_for_owners(client: &Client, out: &Out, index: LogIndex, on: bool, limit: Millis) -> Result<(), Failed> {
+    let client = client.after_change();
+    let (mut deadline, mut is_late) = (pin!(sleep(limit.duration())), false);
+    let mut announced = String::new();
+    loop {
+        let Some(mode) = client.get_if_any::<KeepRunning>(KEEP_RUNNING).await? else {
+            // An agent of 0.2.0 does not have the mode.
+            return Ok(());
+        };
+        let is_current = mode.applied >= index;
+        if is_current && mode.on != on {
+            let cause = if on { "has already expired or been ended" } else { "was turned on again" };
+            return Err(Failed::outcome(format!("--keep-running {cause}; see `pkgctl maintenance`")));
+        }
+        if is_current && mode.waiting_for.is_empty() {
+            return Ok(());
+        }
+        if is_late {
+            let lagging = || "this node has not applied the change yet; check `pkgctl status`".to_owned();
+            let why = mode.warning().filter(|_| is_current).unwrap_or_else(lagging);
+            return Err(Failed::waiting(why).with_found(&mode));
+        }
+        if is_current && announced != mode.names() {
+            announced = mode.names();
+            out.progress(&format!("waiting for confirmation from {announced}"));
+        }
+        let changes = format!("/v1/changes?after={}&within_ms={POLL_MS}", mode.applied);
+        is_late = tokio::select! {
+            () = &mut deadline => true,
+            progress = client.get::<Progress>(&changes) => progress.map(|_| false)?,
+        };
+    }
 }

@@ -5,6 +5,7 @@ use clap::Parser;
 use super::client::Client;
 use super::exit::Failed;
 use super::print::{Out, when, word};
+use crate::api::types::keep_running::StatusJson;
 use crate::api::types::{ClusterStatus, PackageDetail, Status};
 use crate::engine::state::ResourceState;
 use crate::engine::view::{PackageView, ResourceView};
@@ -30,7 +31,7 @@ pub async fn status(client: &Client, out: &Out, package: Option<&PackageName>) -
 
 async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
-    out.value(&status);
+    out.value(&StatusJson::from(status.clone()));
     let Some(cluster) = &status.cluster else {
         out.say(&outside(&status));
         return Ok(());
@@ -72,12 +73,12 @@ fn headline(cluster: &ClusterStatus, status: &Status) -> String {
     let leader = cluster.leader.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
     let scheduling = status.local.scheduling.as_deref().unwrap_or("unknown (no keeper)");
     let survives = match cluster.survives {
-        0 => "0 failures".to_owned(),
-        1 => "1 failure".to_owned(),
-        n => format!("{n} failures"),
+        _ if cluster.is_failover_off() => "FAILOVER IS OFF".to_owned(),
+        1 => "survives 1 failure".to_owned(),
+        n => format!("survives {n} failures"),
     };
     format!(
-        "cluster {} ({}): {voters}{witnesses}, leader {leader}, survives {survives}, profile {}, scheduling {scheduling}",
+        "cluster {} ({}): {voters}{witnesses}, leader {leader}, {survives}, profile {}, scheduling {scheduling}",
         cluster.name,
         cluster.id,
         cluster.profile.word()

@@ -342,6 +342,16 @@ pub enum Command {
         /// Until when, by the leader's wall clock.
         until: WallMillis,
     },
+    /// Starts maintenance of every package, during which owners keep their packages running without quorum.
+    BeginKeepRunning {
+        /// When the leader ends it, by its wall clock.
+        until: WallMillis,
+    },
+    /// An owner reports its progress into or out of that mode.
+    ReportKeepRunning {
+        /// The report.
+        report: super::lease::coverage::Report,
+    },
     /// It is looked after again.
     EndMaintenance {
         /// What.

@@ -143,6 +143,7 @@ impl Command {
     /// that it can read it, and so needs none.
     pub fn level(&self) -> Level {
         match self {
+            Command::BeginKeepRunning { .. } | Command::ReportKeepRunning { .. } => Level::THIRD,
             Command::SayInterfaces { .. }
             | Command::SayCondition { .. }
             | Command::SayEnding { .. }

@@ -1,12 +1,12 @@
 //! What pkgctl keeps its hands off while somebody works on it: it watches and reports, and starts, stops, restarts and moves nothing.
-//! Leases go on, and what the kernel ends with a lease still ends.
+//! Leases still apply, unless `--keep-running` lets owners extend them (`lease::coverage`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{NodeId, State, WallMillis};
+use super::{NodeId, SessionId, State, WallMillis};
 use crate::package::{NodeName, PackageName};
 
 /// An operator's word that lasts for a while.
@@ -99,6 +99,26 @@ impl Maintenance {
 }
 
 impl State {
+    /// Whether the session owns any package.
+    pub(crate) fn owns_packages(&self, session: SessionId) -> bool {
+        self.packages.values().any(|entry| entry.owner.as_ref().is_some_and(|owner| owner.session == session))
+    }
+
+    /// Whether the session may be running packages without a lease from the voters, and so must not expire (rule 24).
+    pub(crate) fn keeps_running(&self, session: SessionId) -> bool {
+        self.coverage.covers(session) && self.owns_packages(session)
+    }
+
+    /// The names of the owners that have not confirmed the latest start or end of `--keep-running`.
+    pub(crate) fn keep_running_waits_for(&self) -> BTreeSet<String> {
+        let is_awaited = |session: SessionId| match self.coverage.is_on() {
+            true => !self.coverage.is_extending(session),
+            false => self.coverage.covers(session),
+        };
+        let owners = self.packages.values().filter_map(|entry| entry.owner.as_ref());
+        owners.filter(|owner| is_awaited(owner.session)).map(|owner| self.name_of(owner.node)).collect()
+    }
+
     /// Everything that is worked on, with the word that said so.
     pub fn worked_on(&self) -> Vec<(Scope, &Directive)> {
         let Maintenance { everything, nodes, packages } = &self.maintenance;

@@ -11,6 +11,7 @@ use super::fence::{Awaiting, FenceDevice, Fencing};
 use super::interfaces::{ContestedAddresses, DeadInterfaces};
 use super::keys::Rotation;
 use super::kv::Tree;
+use super::lease::coverage::Coverage;
 use super::ledger::Ledger;
 use super::maintenance::{Directive, Maintenance};
 use super::notice::Told;
@@ -96,6 +97,9 @@ pub struct State {
     /// What pkgctl keeps its hands off.
     #[serde(default, skip_serializing_if = "Maintenance::is_empty")]
     pub maintenance: Maintenance,
+    /// Sessions that `--keep-running` protects from expiry, from level 3 on.
+    #[serde(default, skip_serializing_if = "Coverage::is_unused")]
+    pub coverage: Coverage,
     /// What nodes have for the `needs` of packages, by name; what is not named is unlimited.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub capacities: BTreeMap<NodeId, BTreeMap<String, u32>>,

@@ -237,6 +237,7 @@ async fn read(mut reader: OwnedReadHalf, events: Sender<KeeperEvent>) -> io::Res
                 | FromKeeper::Heard { .. }
                 | FromKeeper::Agreed { .. }
                 | FromKeeper::WantsVoterUp
+                | FromKeeper::KeepRunning(_)
                 | FromKeeper::Exited { .. }
                 | FromKeeper::Lapsed { .. }
                 | FromKeeper::Done { .. }

@@ -12,19 +12,22 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::lease::Learn;
+use crate::engine::lease::coverage::{Order, Report};
 use crate::engine::state::{DatagramKey, Watchdog};
 use crate::engine::{ClusterId, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token};
 use crate::package::{IpResource, Millis, PackageName};
 pub use crate::resource::{Credentials, Place, ProgramSpec, Storage};
 
 /// Version of this protocol.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 /// Oldest version that is served.
 pub const OLDEST_VERSION: u32 = 1;
 /// The version from which on a keeper runs commands beside programs.
 pub const RUNS_COMMANDS: u32 = 2;
 /// The version from which on a keeper can become another program.
 pub const UPGRADES: u32 = 3;
+/// The first version in which a keeper can extend its lease during maintenance.
+pub(crate) const EXTENDS_LEASES: u32 = 4;
 /// Largest frame accepted, in bytes.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
 
@@ -43,6 +46,8 @@ pub enum ToKeeper {
     Configure(Configuration),
     /// The next step of the log's prefix (rule 7).
     Learn(Learn),
+    /// Whether to extend the lease without the voters (rule 25). Known from version 4 on.
+    KeepRunning(Order),
     /// The agent is fit: its store is open and it has applied up to a known leader's commit index, or waits for an
     /// election, within the last 5 s. Without it for `agent_grace` the keeper stops renewing.
     Alive,
@@ -235,6 +240,8 @@ pub enum FromKeeper {
     },
     /// This keeper has fenced a session that goes on renewing: commit a new `VoterUp` (rule 11).
     WantsVoterUp,
+    /// The response to the newest [`ToKeeper::KeepRunning`], once it has taken effect.
+    KeepRunning(Report),
     /// A program's main process ended by itself.
     Exited {
         /// Which resource.

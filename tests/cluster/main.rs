@@ -23,6 +23,7 @@ mod history;
 mod hostile;
 mod imports;
 mod introduction;
+mod keep_running;
 mod keys;
 mod kv;
 mod kv_verbs;

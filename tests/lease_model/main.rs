@@ -1,5 +1,6 @@
 //! The lease protocol: an exhaustive model check, and seeded runs of the simulator in `sim`.
 
 mod exhaustive;
+mod keep_running;
 mod seeded;
 mod sim;

@@ -8,6 +8,7 @@ use super::nodes::{TermRequest, end_of_term};
 use super::packages::change;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
+use crate::api::types::keep_running::KeepRunning;
 use crate::api::types::{Changed, WorkedOn};
 use crate::engine::maintenance::Scope;
 use crate::engine::{Command, WallMillis};
@@ -21,9 +22,12 @@ pub async fn list<D: Backend>(State(backend): State<D>) -> Json<Vec<WorkedOn>> {
     Json(backend.read(|state| state.worked_on().into_iter().map(of).collect()))
 }
 
+fn end_time<D: Backend>(backend: &D, request: &TermRequest) -> Result<WallMillis, ApiError> {
+    Ok(end_of_term(backend, request)?.unwrap_or_else(|| WallMillis(backend.wall().0.saturating_add(LASTS_MS))))
+}
+
 async fn begin<D: Backend>(backend: D, scope: Scope, by: By, request: &TermRequest) -> Result<Json<Changed>, ApiError> {
-    let until =
-        end_of_term(&backend, request)?.unwrap_or_else(|| WallMillis(backend.wall().0.saturating_add(LASTS_MS)));
+    let until = end_time(&backend, request)?;
     change(&backend, Command::BeginMaintenance { scope, until }, by).await
 }
 
@@ -34,6 +38,20 @@ pub async fn begin_all<D: Backend>(
     Body(request): Body<TermRequest>,
 ) -> Result<Json<Changed>, ApiError> {
     begin(backend, Scope::Everything, by, &request).await
+}
+
+/// `POST /v1/maintenance/keep-running`: of every package, which keeps running without quorum.
+pub(super) async fn begin_keep_running<D: Backend>(
+    State(backend): State<D>,
+    by: By,
+    Body(request): Body<TermRequest>,
+) -> Result<Json<Changed>, ApiError> {
+    change(&backend, Command::BeginKeepRunning { until: end_time(&backend, &request)? }, by).await
+}
+
+/// `GET /v1/maintenance/keep-running`: from this node's copy of the state, so that it works without a leader.
+pub(super) async fn keep_running<D: Backend>(State(backend): State<D>) -> Json<KeepRunning> {
+    Json(backend.read(KeepRunning::of))
 }
 
 /// `POST /v1/packages/P/maintenance`.

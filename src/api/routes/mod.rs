@@ -103,6 +103,10 @@ pub fn routes<D: Backend>(backend: D) -> Router {
             "/v1/maintenance",
             get(maintenance::list::<D>).post(maintenance::begin_all::<D>).delete(maintenance::end_all::<D>),
         )
+        .route(
+            "/v1/maintenance/keep-running",
+            get(maintenance::keep_running::<D>).post(maintenance::begin_keep_running::<D>),
+        )
         .route("/v1/node/leave", post(cluster::leave::<D>))
         .merge(kv::routes())
         .merge(kv::raft_stores())

@@ -33,6 +33,7 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/raft"
         | "/v1/fences"
         | "/v1/maintenance"
+        | "/v1/maintenance/keep-running"
         | "/v1/packages/{name}"
         | "/v1/packages/{name}/view"
         | "/v1/packages/{name}/owner"
@@ -141,6 +142,7 @@ mod tests {
         ("get", "/v1/raft", Role::Viewer),
         ("get", "/v1/fences", Role::Viewer),
         ("get", "/v1/maintenance", Role::Viewer),
+        ("get", "/v1/maintenance/keep-running", Role::Viewer),
         ("get", "/v1/packages/{name}", Role::Viewer),
         ("get", "/v1/packages/{name}/view", Role::Viewer),
         ("get", "/v1/packages/{name}/owner", Role::Viewer),

@@ -11,6 +11,7 @@ use super::body::QueryParams;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
+use crate::api::types::keep_running::{KeepRunning, StatusJson};
 use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Status};
 use crate::engine::dependencies::lack;
 use crate::engine::lease::majority;
@@ -28,7 +29,7 @@ use crate::raft::RaftStatus;
 const WAIT_MAX_MS: u64 = 60_000;
 
 /// `GET /v1/status`: linearizable when a leader can be asked, this node's copy, and marked so, when not.
-pub async fn status<D: Backend>(State(backend): State<D>) -> Json<Status> {
+pub(super) async fn status<D: Backend>(State(backend): State<D>) -> Json<StatusJson> {
     let stale = backend.linearize().await.is_err();
     let (local, raft, notes, waits) = (backend.local(), backend.raft(), backend.notes(), backend.change_waits().await);
     // Who votes is no use whose agent has stopped, and whose keeper alone is not heard is no machine that is down.
@@ -45,7 +46,7 @@ pub async fn status<D: Backend>(State(backend): State<D>) -> Json<Status> {
         stale,
         packages: state.packages.keys().filter_map(|name| view(state, name, &notes)).map(PackageView::masked).collect(),
     });
-    Json(answer)
+    Json(answer.into())
 }
 
 /// After so long without a word an agent has stopped: one that is only started again is back before.
@@ -228,11 +229,16 @@ fn losses(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> 
     let told = absent.iter().map(name).collect::<Vec<_>>().join(", ");
     let spare = left.saturating_sub(majority(voters));
     all.push(match (left >= majority(voters), spare) {
+        (false, _) if state.coverage.is_on() => {
+            format!("voters down: {told}. Quorum is lost ({left} of {voters} up): no changes are possible")
+        }
         (false, _) => format!(
             "voters down: {told}. Quorum is lost ({left} of {voters} up): no changes are possible, and packages stop \
              when their leases expire"
         ),
-        (true, 0) => format!("voters down: {told}. One more failure will stop the cluster and its packages"),
+        (true, 0) if !state.coverage.is_on() => {
+            format!("voters down: {told}. One more failure will stop the cluster and its packages")
+        }
         (true, _) => format!("voters down: {told}"),
     });
     let waiting = state.nodes.keys().any(|id| !state.raft_voters.contains(id) && !state.leaving.contains(id));
@@ -294,7 +300,8 @@ fn standalone_warning(state: &ClusterState) -> Option<String> {
 }
 
 fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
-    let mut all: Vec<String> = standalone_warning(state).into_iter().chain(losses(state, local, answering)).collect();
+    let mut all: Vec<String> = KeepRunning::of(state).warning().into_iter().collect();
+    all.extend(standalone_warning(state).into_iter().chain(losses(state, local, answering)));
     all.extend(watchdog_warnings(state, local));
     all.extend(state.told.iter().filter_map(|(target, told)| {
         let Lost { count, why, .. } = told.lost.as_ref()?;
@@ -321,7 +328,7 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
     if state.lease_sets.len() > 1 {
         all.push("the voters are changing: the previous set of voters is being retired".to_owned());
     }
-    if raft.leader.is_none() {
+    if raft.leader.is_none() && !state.coverage.is_on() {
         all.push(
             "no leader is known to this node: changes are blocked, but packages keep running while a majority of \
              keepers is reachable"

@@ -85,7 +85,8 @@ const NAMED_MAX: usize = 3;
 impl Headline {
     /// What matters most first: who is not served, then what would not survive a failure, then what else is to be done.
     pub fn of(cluster: Option<&ClusterStatus>, packages: &[PackageSummary], stale: bool) -> Self {
-        let say = |health, sentence: String| Self { health, sentence };
+        let prefix = if cluster.is_some_and(ClusterStatus::is_failover_off) { "Failover is off. " } else { "" };
+        let say = |health, sentence: String| Self { health, sentence: format!("{prefix}{sentence}") };
         let Some(cluster) = cluster else {
             return say(Health::Down, "This node has not received the cluster state yet".to_owned());
         };
@@ -166,6 +167,14 @@ mod tests {
             reason: "n1 is silent".to_owned(),
             nodes: Vec::new(),
             out: BTreeMap::new(),
+        }
+    }
+
+    #[test]
+    fn disabled_failover_is_reported_first_with_or_without_a_leader() {
+        for stale in [false, true] {
+            let headline = Headline::of(Some(&cluster(1, &["failover is off: ..."])), &[], stale);
+            assert!(headline.sentence.starts_with("Failover is off. ") && headline.health != Health::Well);
         }
     }
 

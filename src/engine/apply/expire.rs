@@ -20,6 +20,7 @@ pub(super) fn expire(
     timeline: Timeline,
 ) -> Result<Reply, Rejected> {
     let node = step.live(session)?;
+    super::keep_running::check_may_expire(step, session, node)?;
     let voters = majority::current(step.state, agreed, &step.rules);
     majority::of_every_set(step.state, &voters, &step.rules).map_err(|missing| match missing.set {
         Some(set) => Rejected::NoMajority { set, have: missing.have, needed: missing.needed },

@@ -103,6 +103,7 @@ pub(super) fn end(step: &mut Step, node: NodeId, begun: LogIndex, outcome: &Fenc
             let why = format!("{name} was fenced ({}) by {}", action.word(), step.state.name_of(*by));
             step.record(Line::new("fenced", why.clone()).node(Some(name)));
             super::standalone::fenced(step, node, *action, &why);
+            super::keep_running::node_was_off(step, node, SessionId(begun.0));
             end_waits(step, node, SessionId(begun.0), &why);
         }
     }
@@ -115,7 +116,8 @@ pub(super) fn confirm(step: &mut Step, node: &NodeName) -> Result<Reply, Rejecte
     if super::standalone::confirm(step, node) {
         return Ok(Reply::Done);
     }
-    if step.state.waiting_for(id).is_empty() {
+    let was_covered = super::keep_running::node_was_off(step, id, SessionId::from(step.index));
+    if !was_covered && step.state.waiting_for(id).is_empty() {
         return Err(Rejected::NobodyWaits { node: node.clone() });
     }
     let why = format!("{} has confirmed that {node} is off", step.by);

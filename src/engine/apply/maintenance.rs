@@ -35,7 +35,10 @@ pub(super) fn begin(step: &mut Step, scope: &Scope, until: WallMillis) -> Result
 /// It is looked after again.
 pub(super) fn end(step: &mut Step, scope: &Scope) -> Result<Reply, Rejected> {
     let was = match scope {
-        Scope::Everything => step.state.maintenance.everything.take().is_some(),
+        Scope::Everything => {
+            super::keep_running::end(step);
+            step.state.maintenance.everything.take().is_some()
+        }
         Scope::Package(package) => {
             step.package(package)?;
             step.state.maintenance.packages.remove(package).is_some()

@@ -8,6 +8,7 @@
 //! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: wishes that cannot all be. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
 //! - `containment`: inspection reports and exemptions.
 //! - `outage`: the beginning and end of outages.
+//! - `keep_running`: maintenance during which sessions do not expire.
 //! - `standalone`: what is known of the others by a node that went on alone.
 //! - `keys`: the key of the datagrams. `kv`: the key/value tree. `operator`: who may come in from elsewhere. `fence`: external fencing. `node`: what a node says of its machine. `notice`: how far people have been told. `set`: lease sets. `package`: definitions and what operators want. `owner`: who owns what.
 
@@ -17,6 +18,7 @@ mod contradiction;
 mod everywhere;
 mod expire;
 mod fence;
+mod keep_running;
 mod keys;
 mod kv;
 mod maintenance;
@@ -140,6 +142,8 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::DrainNode { node, until } => node::drain(step, node, *until),
         Command::UndrainNode { node } => node::undrain(step, node),
         Command::BeginMaintenance { scope, until } => maintenance::begin(step, scope, *until),
+        Command::BeginKeepRunning { until } => keep_running::begin(step, *until),
+        Command::ReportKeepRunning { report } => keep_running::report(step, *report),
         Command::EndMaintenance { scope } => maintenance::end(step, scope),
         Command::SetCapacities { node, capacities } => node::set_capacities(step, node, capacities),
         Command::GiveWay { package, token, why } => owner::give_way(step, package, *token, why),

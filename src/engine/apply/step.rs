@@ -196,6 +196,7 @@ impl<'a> Step<'a> {
         let cause = self.cause(why);
         self.state.ending.remove(&session);
         self.state.retimed.remove(&session);
+        self.state.coverage.remove(session);
         let node = self.state.sessions.remove(&session).map(|ended| ended.node);
         node.map(|node| self.state.down.insert(node, self.wall));
         node.map(|node| self.state.well_since.remove(&node));

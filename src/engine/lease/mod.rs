@@ -6,9 +6,12 @@
 //! - `knowledge`: the prefix of the log that a keeper knows (rule 7).
 //! - `holder`: who holds a lease. `promiser`: a voter. `collector`: who collects agreements to an expiry.
 //! - `reach`: what must be so before a lease set is added (rule 14). `sets`: the wait before one is retired (rule 17).
+//! - `coverage`, `extension`: leases that outlast the loss of quorum during maintenance (rules 24 to 27).
 //! - `majority`: what a majority is. `rules`: which rules are in force (all; tests drop one).
 
 pub mod collector;
+pub mod coverage;
+pub mod extension;
 pub mod holder;
 pub mod knowledge;
 pub mod majority;

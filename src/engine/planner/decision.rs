@@ -208,6 +208,8 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::DrainNode { .. }
         | Command::SetCapacities { .. }
         | Command::BeginMaintenance { .. }
+        | Command::BeginKeepRunning { .. }
+        | Command::ReportKeepRunning { .. }
         | Command::SayInterfaces { .. }
         | Command::SayCondition { .. }
         | Command::ReportContainment { .. }

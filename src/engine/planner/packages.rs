@@ -31,7 +31,8 @@ const BRAKED: &str = "more than half of all packages moved within a minute becau
 /// A session that is silent is asked about; once enough voters agreed it expires, and its packages move in that entry.
 pub(super) fn expire_silent(draft: &mut Draft<'_>, plan: &mut Plan) {
     let (state, seen) = (draft.state, draft.seen);
-    for (session, of) in state.sessions.iter().filter(|(id, _)| seen.silent.contains(*id)) {
+    for (session, of) in state.sessions.iter().filter(|(id, _)| seen.silent.contains(*id) && !state.keeps_running(**id))
+    {
         let silence = silence(state, seen, of.node);
         let Some(agreement) = seen.agreed.get(session) else {
             plan.decisions.push(Decision { step: Step::Collect(*session), why: silence });

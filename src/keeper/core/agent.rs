@@ -62,6 +62,11 @@ impl Core {
             _ if !self.out.is_attached() => self.disconnect("the first message was not a Hello"),
             ToKeeper::Configure(configuration) => self.configure(configuration, now),
             ToKeeper::Learn(step) => self.learn(step, now),
+            ToKeeper::KeepRunning(order) => {
+                if let Some(report) = self.tenure.receive_order(order) {
+                    self.out.tell(FromKeeper::KeepRunning(report));
+                }
+            }
             ToKeeper::Alive => self.agent.heard = now.holder,
             ToKeeper::Retire { why } => self.retire(why, now),
             ToKeeper::Upgrade => self.out.push(Effect::Upgrade),

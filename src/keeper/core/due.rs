@@ -142,6 +142,9 @@ impl Core {
         if !self.may_renew(now) {
             return;
         }
+        if let Some(report) = self.tenure.extend(now.holder) {
+            self.out.tell(FromKeeper::KeepRunning(report));
+        }
         for (to, message) in self.tenure.due(&self.knowledge, now.holder) {
             self.send(to, message);
         }

@@ -15,6 +15,7 @@ use super::tokens::Tokens;
 use super::voter::Voter;
 use super::{Core, Now, Settings};
 use crate::engine::lease::Knowledge;
+use crate::engine::lease::extension::Extension;
 use crate::engine::{HolderTime, Nonce, SessionId, Token};
 use crate::keeper::storage::Task;
 use crate::keeper_protocol::{Ceiling, Configuration, Place};
@@ -30,6 +31,9 @@ pub struct Snapshot {
     knowledge: Knowledge,
     /// The session held, if there is one.
     pub session: Option<HeldSession>,
+    /// The extension of its lease; none if the keeper has received no order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    extension: Option<Extension>,
     /// Sessions up to this one have ended.
     ended: SessionId,
     voter: Voter,
@@ -103,6 +107,7 @@ impl Core {
             configuration: self.configuration.clone()?,
             knowledge: self.knowledge.clone(),
             session: self.tenure.held_session(),
+            extension: Some(self.tenure.extension()).filter(|extension| extension.order.is_some()),
             ended: self.tenure.ended(),
             voter: self.voter.clone(),
             released: self.tokens.released().clone(),
@@ -114,12 +119,23 @@ impl Core {
 
     /// Goes on from there. `settings` are of this program, but for the life, which is the one before's.
     pub fn resume(settings: Settings, snapshot: Snapshot, now: Now) -> Self {
-        let Snapshot { nonce, configuration, knowledge, session, ended, voter, released, largest, last_run, up } =
-            snapshot;
+        let Snapshot {
+            nonce,
+            configuration,
+            knowledge,
+            session,
+            extension,
+            ended,
+            voter,
+            released,
+            largest,
+            last_run,
+            up,
+        } = snapshot;
         let renew_every = configuration.profile.renew_every();
         let (leased, unleased) = up.into_iter().partition(|item: &UpItem| item.place.is_leased());
         let mut core = Self {
-            tenure: Tenure::resume(session, ended, renew_every, now.holder),
+            tenure: Tenure::resume(session, extension.unwrap_or_default(), ended, renew_every, now.holder),
             tokens: Tokens::resume(released, largest),
             holdings: Holdings::resume(leased, unleased),
             runs: Runs::after(last_run),

@@ -7,6 +7,8 @@
 use std::time::Duration;
 
 use super::snapshot::HeldSession;
+use crate::engine::lease::coverage::{Order, Report};
+use crate::engine::lease::extension::Extension;
 use crate::engine::lease::knowledge::KnownSession;
 use crate::engine::lease::{Ending, Holder, Knowledge, Message, Rules};
 use crate::engine::{HolderTime, LogIndex, NodeId, Nonce, SessionId};
@@ -69,12 +71,19 @@ const ADVANCE_PARTS: u32 = 20;
 
 impl Tenure {
     /// A session that is held goes on with its lease; its next renewal is due at once, and so is all that follows from its end.
-    pub fn resume(held: Option<HeldSession>, ended: SessionId, renew_every: Duration, now: HolderTime) -> Self {
+    pub fn resume(
+        held: Option<HeldSession>,
+        extension: Extension,
+        ended: SessionId,
+        renew_every: Duration,
+        now: HolderTime,
+    ) -> Self {
         let stage = match held {
             Some(HeldSession { session, ttl, until, last_seq, ceiling }) => {
                 // What is held may rest on the longest that was allowed.
                 let longest = ceiling.map_or(ttl, |ceiling| ceiling.ttl);
-                let mut holder = Holder::new(session, longest, renew_every, now).resumed(until, last_seq);
+                let mut holder =
+                    Holder::new(session, longest, renew_every, now).resumed(until, last_seq).with_extension(extension);
                 holder.ask_for(ttl, renew_every, now);
                 let ceiling = ceiling.unwrap_or(Ceiling { ttl, timed: LogIndex(0) });
                 Stage::Held(Box::new(Held { holder, given: None, ceiling, was: None }))
@@ -89,8 +98,28 @@ impl Tenure {
     pub fn held_session(&self) -> Option<HeldSession> {
         let Stage::Held(held) = &self.stage else { return None };
         let holder = &held.holder;
-        let (session, ttl, until) = (holder.session(), holder.ttl(), holder.deadline());
+        let (session, ttl, until) = (holder.session(), holder.ttl(), holder.granted());
         Some(HeldSession { session, ttl, until, last_seq: holder.last_seq(), ceiling: Some(held.ceiling) })
+    }
+
+    /// The extension of the lease that is held.
+    pub fn extension(&self) -> Extension {
+        if let Stage::Held(held) = &self.stage { held.holder.extension() } else { Extension::default() }
+    }
+
+    /// Accepts an order about the extension. Returns the current report, which a restarted agent has not seen.
+    pub fn receive_order(&mut self, order: Order) -> Option<Report> {
+        let Stage::Held(held) = &mut self.stage else { return None };
+        held.holder.receive_order(order);
+        held.holder.extension().report()
+    }
+
+    /// Extends the lease or ends the extension (rules 25 and 26). Returns the report if it has changed.
+    pub fn extend(&mut self, now: HolderTime) -> Option<Report> {
+        let Stage::Held(held) = &mut self.stage else { return None };
+        let before = held.holder.extension().report();
+        held.holder.extend(now);
+        held.holder.extension().report().filter(|report| Some(*report) != before)
     }
 
     /// Sessions up to this one have ended.

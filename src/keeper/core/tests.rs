@@ -3,6 +3,7 @@
 mod any_order;
 mod crowds;
 mod ends;
+mod keep_running;
 mod lease;
 mod programs;
 mod storages;

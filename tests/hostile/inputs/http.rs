@@ -335,7 +335,7 @@ fn example(method: &str, template: &str) -> (&'static str, String) {
         ("POST", "/v1/maintenance" | "/v1/nodes/{name}/maintenance" | "/v1/packages/{name}/maintenance") => {
             ("", text(r#"{"for_ms":60000}"#))
         }
-        ("POST", "/v1/nodes/{name}/drain") => ("", text(r#"{"for_ms":60000}"#)),
+        ("POST", "/v1/nodes/{name}/drain" | "/v1/maintenance/keep-running") => ("", text(r#"{"for_ms":60000}"#)),
         ("PUT", "/v1/nodes/{name}/capacities") => ("", text(r#"{"memory":64,"cpu":null}"#)),
         ("GET", "/v1/incidents") => ("last_ms=0&package=p1&id=7", text("")),
         ("PUT", "/v1/packages/{name}") => ("", serde_json::json!({ "definition": scene::package() }).to_string()),

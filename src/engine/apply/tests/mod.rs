@@ -4,6 +4,7 @@ mod cluster;
 mod containment;
 mod everywhere;
 mod fence;
+mod keep_running;
 mod keys;
 mod kv;
 mod lease;

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::coverage::Order;
+use super::extension::Extension;
 use super::{Knowledge, Message, Refusal, Rule, Rules, majority};
 use crate::engine::profile::lease_length;
 use crate::engine::{HolderTime, NodeId, Nonce, SessionId, SetId};
@@ -48,7 +50,9 @@ pub struct Holder {
     answered: BTreeMap<NodeId, HolderTime>,
     /// The latest t0 that a majority answered at all, or the start (rule 8a).
     heard: HolderTime,
+    /// The end of the lease that the voters granted.
     deadline: Option<HolderTime>,
+    extension: Extension,
     ending: Option<Ending>,
 }
 
@@ -80,6 +84,7 @@ impl Holder {
             answered: BTreeMap::new(),
             heard: now,
             deadline: None,
+            extension: Extension::default(),
             ending: None,
         }
     }
@@ -87,6 +92,35 @@ impl Holder {
     /// The same session in a program that goes on where another one has stopped: its lease stands, and is renewed at once.
     pub fn resumed(self, deadline: Option<HolderTime>, last_seq: u64) -> Self {
         Self { deadline, last_seq, ..self }
+    }
+
+    /// Restores the extension after an upgrade in place.
+    pub(crate) fn with_extension(self, extension: Extension) -> Self {
+        Self { extension, ..self }
+    }
+
+    /// The local extension of the lease (rule 25).
+    pub(crate) fn extension(&self) -> Extension {
+        self.extension
+    }
+
+    /// Accepts an order if it is meant for this session.
+    pub(crate) fn receive_order(&mut self, order: Order) {
+        if order.session == self.session {
+            self.extension.receive(order);
+        }
+    }
+
+    /// Extends the lease or ends the extension, as the newest order requires.
+    pub(crate) fn extend(&mut self, now: HolderTime) {
+        if let Some(promised) = self.granted() {
+            self.extension.advance(now, promised, self.length());
+        }
+    }
+
+    /// [`Holder::deadline`] without the extension.
+    pub(crate) fn granted(&self) -> Option<HolderTime> {
+        self.deadline.filter(|_| self.ending.is_none())
     }
 
     /// Asks for leases of that length from the next renewal on. The one that is held stays as long as it is.
@@ -129,7 +163,7 @@ impl Holder {
     /// T: by then everything is down already. None before the first majority, and once the session is over. While
     /// the session lasts it never decreases.
     pub fn deadline(&self) -> Option<HolderTime> {
-        self.deadline.filter(|_| self.ending.is_none())
+        self.deadline.max(self.extension.until).filter(|_| self.ending.is_none())
     }
 
     /// Whether something may act under this session now.
@@ -207,13 +241,13 @@ impl Holder {
     /// When to call [`Holder::poll`] next; none once the session is over.
     pub fn next_wake(&self) -> Option<HolderTime> {
         let open = self.ending.is_none();
-        let lapse = self.deadline.filter(|_| self.rules.hold(Rule::QueryMode));
+        let lapse = self.deadline().filter(|_| self.rules.hold(Rule::QueryMode));
         open.then(|| lapse.map_or(self.next_send, |deadline| deadline.min(self.next_send)))
     }
 
     /// Rule 8a: once T has passed, nothing renews this session; a late ack must not carry it on either.
     fn lapse(&mut self, now: HolderTime) {
-        let passed = self.deadline.is_some_and(|deadline| now >= deadline);
+        let passed = self.deadline().is_some_and(|deadline| now >= deadline);
         if self.ending.is_none() && passed && self.rules.hold(Rule::QueryMode) {
             self.ending = Some(Ending::Lapsed);
         }

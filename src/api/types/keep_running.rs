@@ -1,0 +1,80 @@
+//! The state of `maintenance on --all --keep-running`, as the API and `status` show it.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterStatus, Status};
+use crate::engine::{LogIndex, State};
+
+/// The start of the warning that `status` shows while any package cannot fail over because of the mode.
+const FAILOVER_OFF: &str = "failover is off";
+
+/// `GET /v1/maintenance/keep-running`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeepRunning {
+    /// The last entry applied on the responding node.
+    pub applied: LogIndex,
+    /// Whether the mode is on.
+    pub on: bool,
+    /// While the mode is on, the owners that are not extending their leases yet. Afterwards, the owners whose packages
+    /// cannot fail over yet.
+    pub waiting_for: BTreeSet<String>,
+}
+
+impl KeepRunning {
+    pub(crate) fn of(state: &State) -> Self {
+        Self { applied: state.applied, on: state.coverage.is_on(), waiting_for: state.keep_running_waits_for() }
+    }
+
+    /// The awaited nodes, separated by commas.
+    pub(crate) fn names(&self) -> String {
+        self.waiting_for.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
+    }
+
+    /// What the operator needs to know and do; none when failover works normally.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let names = self.names();
+        let text = match (self.on, self.waiting_for.len()) {
+            (false, 0) => return None,
+            (true, 0) => ": packages keep running without quorum, and no node takes over from a failed owner (`pkgctl \
+                          maintenance off --all`)"
+                .to_owned(),
+            (true, _) => format!(
+                ", but the packages on {names} may still stop if quorum is lost: --keep-running is not confirmed there. \
+                 Run `pkgctl status` on {names} to check the connection and the keeper's version"
+            ),
+            (false, count) => {
+                let node = if count == 1 { names.as_str() } else { "NODE" };
+                format!(
+                    " for the packages on {names}: the end of --keep-running is not acknowledged, so they may still be \
+                     running there. Reconnect {node}, or verify that it is powered off and run `pkgctl fence confirm \
+                     {node}`"
+                )
+            }
+        };
+        Some(format!("{FAILOVER_OFF}{text}"))
+    }
+}
+
+impl ClusterStatus {
+    /// Whether `--keep-running` prevents any package from failing over.
+    pub(crate) fn is_failover_off(&self) -> bool {
+        self.warnings.iter().any(|warning| warning.starts_with(FAILOVER_OFF))
+    }
+}
+
+/// [`Status`] as it is written in JSON.
+#[derive(Debug, Serialize)]
+pub(crate) struct StatusJson {
+    #[serde(flatten)]
+    status: Status,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    failover_off: bool,
+}
+
+impl From<Status> for StatusJson {
+    fn from(status: Status) -> Self {
+        Self { failover_off: status.cluster.as_ref().is_some_and(ClusterStatus::is_failover_off), status }
+    }
+}
