@@ -12,6 +12,8 @@ const FAILOVER_MS: f64 = 200.0;
 const HANDLING_MS: f64 = 50.0;
 /// An address alone that moves as planned.
 const ADDRESS_MS: f64 = 15.0;
+/// From the return of the network to the first answer, after a loss of quorum.
+const RESTART_MS: f64 = 500.0;
 
 /// What a series has to keep.
 pub enum Bound {
@@ -33,6 +35,7 @@ pub fn bound(series: &Series) -> Bound {
         Fault::ProgramKill => Bound::Outage(HANDLING_MS + series.own.start),
         Fault::Move | Fault::Stop => Bound::Outage(HANDLING_MS + series.own.start + series.own.stop),
         Fault::MoveAddress => Bound::Outage(ADDRESS_MS),
+        Fault::QuorumLoss => Bound::Outage(RESTART_MS),
         Fault::LeaderKill | Fault::AgentKill => Bound::Undisturbed,
         Fault::Freeze => Bound::Healed,
     }

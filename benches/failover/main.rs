@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use pkgctl::engine::Profile;
 use pkgctl::lab::demo::DemoProfile;
 use pkgctl::lab::demo::cluster::DemoCluster;
@@ -71,7 +71,7 @@ fn main() -> ExitCode {
 fn measure(arguments: &Arguments) -> Result<bool> {
     let asked = !arguments.profile.is_empty();
     let profiles = if asked { arguments.profile.clone() } else { vec![DemoProfile::Default, DemoProfile::Fast] };
-    let faults = if arguments.fault.is_empty() { Fault::ALL.to_vec() } else { arguments.fault.clone() };
+    let faults = if arguments.fault.is_empty() { Fault::value_variants().to_vec() } else { arguments.fault.clone() };
     let mut all = Vec::new();
     for profile in profiles {
         match build(profile.into()) {

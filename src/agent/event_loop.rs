@@ -124,6 +124,8 @@ pub(super) enum AgentEvent {
     },
     /// Keepers say which lease set they know.
     Sets(BTreeMap<NodeId, Option<crate::engine::SetId>>),
+    /// The keeper of a new session has responded to a probe.
+    Responded(SessionId),
     /// A member says which program it runs.
     Program {
         /// Which member.
@@ -327,6 +329,7 @@ impl<P: Platform> EventLoop<P> {
             }
             AgentEvent::Reached { host, keepers, asked } => self.reached(host, keepers, asked),
             AgentEvent::Sets(sets) => self.sets_known(&sets),
+            AgentEvent::Responded(session) => self.tenures.responded(session),
             AgentEvent::Program { node, program } => self.programs.hear(node, program),
             AgentEvent::FenceEnded(node) => drop(self.fencing.remove(&node)),
         }

@@ -46,6 +46,8 @@ const SEEK_EVERY: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Leading {
     term: u64,
+    /// Since when a majority has followed without interruption.
+    followed_since: Option<VoterTime>,
     collectors: BTreeMap<SessionId, Collector>,
     retirement: Option<Retirement>,
     reach: Reach,
@@ -117,6 +119,7 @@ impl<P: Platform> EventLoop<P> {
         }
         self.hand_over_if_deaf(&status, now);
         self.drop_settled();
+        self.probe_new_sessions(now);
         self.ask_programs(now);
         self.look_for_unreached(&status, now);
         let seen = self.observe(&status, now);
@@ -184,15 +187,28 @@ impl<P: Platform> EventLoop<P> {
     /// or nothing would fail over (I4).
     fn hand_over_if_deaf(&mut self, status: &RaftStatus, now: VoterTime) {
         let deaf = now.since(self.keeper_heard) > KEEPER_SILENCE_MAX && status.voters.len() > 1;
+        let is_settled = self.has_settled(status, now);
         if deaf {
             self.hand_over("this node's keeper is unresponsive", now);
-        } else if self.is_cut_off(status, now) && self.deaf_at.is_none_or(|at| now.since(at) >= DEAF_AGAIN) {
+        } else if is_settled
+            && self.is_cut_off(status, now)
+            && self.deaf_at.is_none_or(|at| now.since(at) >= DEAF_AGAIN)
+        {
             self.deaf_at = Some(now);
             self.hand_over(
                 "this node's keeper cannot reach a majority of voters, whose agents responded recently",
                 now,
             );
         }
+    }
+
+    /// Whether a majority has followed for long enough that its keepers should be heard. Right after quorum returns, every
+    /// session is silent to every leader, and another election would only delay the restart of packages.
+    fn has_settled(&mut self, status: &RaftStatus, now: VoterTime) -> bool {
+        let (is_followed, needed) = (self.is_followed(status), self.ttl() / 3);
+        let Some(leading) = self.leading.as_mut() else { return false };
+        leading.followed_since = is_followed.then(|| leading.followed_since.unwrap_or(now));
+        leading.followed_since.is_some_and(|since| now.since(since) >= needed)
     }
 
     /// Whether this node's keeper alone is cut off from most voters, as far as their agents show: a firewall drops the

@@ -40,6 +40,7 @@ mod lifecycle;
 mod links;
 mod ops;
 mod parts;
+mod probes;
 mod programs;
 mod runner;
 mod secrets;

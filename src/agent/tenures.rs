@@ -10,6 +10,8 @@ use crate::keeper_protocol::LeaseView;
 
 /// Longer than a quarter of its ttl: by then its silence has been told, if it is silent, on a busy machine too.
 const TOLD_WITHIN: Duration = Duration::from_millis(250);
+/// Nodes register almost together when quorum returns. Waiting this long for the others preserves the preferred placement.
+const REGISTER_TOGETHER: Duration = Duration::from_millis(100);
 /// A session that gets a lease at all has it by then.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
 /// Pause before the next session, after one that never had a lease; it doubles with each.
@@ -21,6 +23,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Tenures {
     /// Until when each may be silent without anybody having said so. Those that were there first are known.
     new_until: BTreeMap<SessionId, VoterTime>,
+    /// When each new session appeared, until its keeper has responded to a probe.
+    unprobed: BTreeMap<SessionId, VoterTime>,
     /// Those that were looked at.
     seen: Option<BTreeSet<SessionId>>,
     /// The newest of them, living or not.
@@ -43,9 +47,11 @@ impl Tenures {
             for (id, _) in state.sessions.iter().filter(|(_, session)| session.node != me) {
                 if self.seen.as_ref().is_some_and(|seen| !seen.contains(id)) {
                     self.doubt(state, *id, now);
+                    self.unprobed.insert(*id, now);
                 }
             }
             self.new_until.retain(|id, _| live.contains(id));
+            self.unprobed.retain(|id, _| live.contains(id));
             self.newest = self.newest.max(Some(live.last().copied().unwrap_or(SessionId::NONE)));
             self.seen = Some(live);
         }
@@ -68,8 +74,21 @@ impl Tenures {
 
     /// Whether that session is silent has yet to be told.
     pub(super) fn doubt(&mut self, state: &State, session: SessionId, now: VoterTime) {
+        self.unprobed.remove(&session);
         if let Some(known) = state.sessions.get(&session) {
             self.new_until.insert(session, now + known.ttl.duration() / 4 + TOLD_WITHIN);
+        }
+    }
+
+    /// New sessions whose wait a successful probe would shorten.
+    pub(super) fn to_probe(&self, now: VoterTime) -> Vec<SessionId> {
+        self.unprobed.keys().filter(|id| self.new_until.get(id).is_some_and(|until| *until > now)).copied().collect()
+    }
+
+    /// Records that datagrams reach a new session's keeper and return, so there is no need to wait for its silence to show.
+    pub(super) fn responded(&mut self, session: SessionId) {
+        if let (Some(appeared), Some(until)) = (self.unprobed.remove(&session), self.new_until.get_mut(&session)) {
+            *until = (appeared + REGISTER_TOGETHER).min(*until);
         }
     }
 
@@ -156,6 +175,20 @@ mod tests {
         assert_eq!(tenures.arriving(at(724)), [second].into());
         assert_eq!(tenures.wake(at(100)), Some(at(725)));
         assert_eq!(tenures.arriving(at(725)), [].into());
+    }
+
+    #[test]
+    fn a_new_session_counts_earlier_if_its_keeper_responds() {
+        let (mut state, mut tenures, other) = (founded(), Tenures::default(), NodeId(9));
+        tenures.look(&state, other, None, at(0));
+        let session = register(&mut state, FOUNDER);
+        tenures.look(&state, other, None, at(0));
+        assert_eq!((tenures.to_probe(at(0)), tenures.to_probe(at(625))), (vec![session], vec![]));
+        tenures.responded(session);
+        assert_eq!((tenures.arriving(at(99)), tenures.arriving(at(100))), ([session].into(), [].into()));
+        tenures.doubt(&state, session, at(200));
+        tenures.responded(session);
+        assert_eq!(tenures.arriving(at(500)), [session].into(), "a response does not clear a session that was silent");
     }
 
     #[test]

@@ -238,6 +238,12 @@ impl DemoCluster {
         Ok(())
     }
 
+    /// The lease duration of the first node.
+    pub(super) fn lease(&self) -> Result<Duration> {
+        let lease = self.ask(&["status"])?["cluster"]["nodes"][0]["lease"].clone();
+        Ok(serde_json::from_value::<crate::package::Millis>(lease).context("the first node has no lease")?.duration())
+    }
+
     /// Waits until every node has a live session and is heard, then makes every node eligible again.
     pub fn whole(&self) -> Result<()> {
         let whole = wait_until(WHOLE_WITHIN, || {

@@ -44,10 +44,12 @@ pub enum Fault {
     MoveAddress,
     /// `pkgctl stop` on the owner
     Stop,
+    /// All nodes are disconnected until the package stops; times count from their reconnection
+    QuorumLoss,
 }
 
 impl Fault {
-    /// Every one.
+    /// The faults that affect a single node.
     pub const ALL: [Fault; 12] = [
         Fault::PowerOff,
         Fault::PowerOffLeader,
@@ -82,6 +84,7 @@ impl Fault {
             Fault::Move => "move",
             Fault::MoveAddress => "move-address",
             Fault::Stop => "stop",
+            Fault::QuorumLoss => "quorum-loss",
         }
     }
 
@@ -100,12 +103,13 @@ impl Fault {
             Fault::Move => "switchover with `pkgctl move testpkg1`".to_owned(),
             Fault::MoveAddress => "switchover of the address only (the program runs on every node)".to_owned(),
             Fault::Stop => format!("`pkgctl stop testpkg1` is run on {owner}"),
+            Fault::QuorumLoss => "all nodes are disconnected for two lease durations, then reconnected".to_owned(),
         }
     }
 
     /// The word in the ledger after which the cluster has done all that the fault asks of it.
     fn ends_with(self) -> Option<&'static str> {
-        if self.changes_owner() {
+        if self.changes_owner() || self == Fault::QuorumLoss {
             return Some("running");
         }
         (self == Fault::ProgramKill).then_some("report")
@@ -114,7 +118,7 @@ impl Fault {
     /// Whether another node must answer after it.
     fn changes_owner(self) -> bool {
         match self {
-            Fault::LeaderKill | Fault::ProgramKill | Fault::AgentKill => false,
+            Fault::LeaderKill | Fault::ProgramKill | Fault::AgentKill | Fault::QuorumLoss => false,
             Fault::PowerOff
             | Fault::PowerOffLeader
             | Fault::Freeze
@@ -161,6 +165,8 @@ pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<Fa
     let from = Moment::now();
     say(&format!("{}: testpkg1 runs on {owner}; {}", fault.word(), fault.sentence(&owner, &cluster.leader()?)));
     let done = inject(cluster, fault, &owner)?;
+    // The length of a network outage says nothing about the cluster.
+    let from = if fault == Fault::QuorumLoss { done.at } else { from };
     let ends = |node: &str| !fault.changes_owner() || node != owner;
     let healed_in_time = story::follow(&observer, done.at, WHOLE_WITHIN, ends, say).is_some();
     let other = cluster.nodes.iter().find(|node| **node != done.node).context("there is no other node to query")?;
@@ -169,7 +175,8 @@ pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<Fa
     cluster.whole()?;
     let (next, next_token, reason) = cluster.owner()?;
     let verdict = settle(cluster, observer, fault, done.at, from, &owner)?;
-    let moved = next != owner;
+    // After a loss of quorum, any eligible node may restart the package.
+    let moved = next != owner && fault != Fault::QuorumLoss;
     let good = healed_in_time && verdict.double_activity.is_zero() && moved == fault.changes_owner();
     let story = match next_token == token {
         true => format!("{owner} is still the owner (token {token})"),
@@ -212,7 +219,8 @@ fn prepare(cluster: &DemoCluster, fault: Fault) -> Result<()> {
         | Fault::LinkCutOut
         | Fault::Move
         | Fault::MoveAddress
-        | Fault::Stop => Ok(()),
+        | Fault::Stop
+        | Fault::QuorumLoss => Ok(()),
     }
 }
 
@@ -245,8 +253,20 @@ fn inject(cluster: &DemoCluster, fault: Fault, owner: &str) -> Result<Done> {
         Fault::LinkCutOut => lab.cut(owner, Direction::Out)?,
         Fault::Move | Fault::MoveAddress => ask(cluster, owner, "move")?,
         Fault::Stop => ask(cluster, owner, "stop")?,
+        Fault::QuorumLoss => interrupt_network(cluster)?,
     };
     Ok(Done { at, node, frozen })
+}
+
+/// Disconnects all nodes for two lease durations. Returns the moment at which a majority was connected again.
+fn interrupt_network(cluster: &DemoCluster) -> Result<Moment> {
+    let (lab, lease) = (&cluster.lab, cluster.lease()?);
+    for node in &cluster.nodes {
+        lab.cut(node, Direction::Both)?;
+    }
+    wait_until(2 * lease, || None::<()>);
+    let healed = cluster.nodes.iter().map(|node| lab.heal(node)).collect::<Result<Vec<_>, _>>()?;
+    healed.get(healed.len() / 2).copied().context("the cluster has no nodes")
 }
 
 fn ask(cluster: &DemoCluster, node: &str, verb: &str) -> Result<Moment> {
@@ -260,7 +280,7 @@ fn undo(cluster: &DemoCluster, fault: Fault, done: &Done, owner: &str) -> Result
         Fault::PowerOff | Fault::PowerOffLeader | Fault::LeaderKill => cluster.lab.power_on(&done.node).map(|_| ())?,
         Fault::Freeze => cluster.lab.thaw(&done.frozen).map(|_| ())?,
         Fault::LinkCut | Fault::LinkCutIn | Fault::LinkCutOut => cluster.lab.heal(owner).map(|_| ())?,
-        Fault::ProgramKill | Fault::AgentKill | Fault::Move | Fault::MoveAddress | Fault::Stop => {}
+        Fault::ProgramKill | Fault::AgentKill | Fault::Move | Fault::MoveAddress | Fault::Stop | Fault::QuorumLoss => {}
     }
     Ok(())
 }
