@@ -10,7 +10,7 @@ use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::level::ProgramVersion;
 use crate::engine::tuning::NodeMeasurement;
 use crate::engine::{LogIndex, NodeId};
-use crate::package::{Examination, Millis, Package, PackageName};
+use crate::package::{Examination, Millis, Package, PackageName, ResourceName};
 use crate::raft::RaftStatus;
 
 /// A question to one node's agent.
@@ -44,6 +44,15 @@ pub enum AgentRequest {
         package: PackageName,
         /// Which part.
         window: LogWindow,
+    },
+    /// Reload a resource on your node. From level 3 on.
+    Reload {
+        /// The package.
+        package: PackageName,
+        /// The resource.
+        resource: ResourceName,
+        /// The signal to send instead of the default action.
+        signal: Option<i32>,
     },
     /// What does your machine bear? It is measured for so long.
     Measure {
@@ -83,6 +92,8 @@ pub enum AgentResponse {
     Examined(Examination),
     /// A part of a log.
     Log(LogPart),
+    /// What a reload did.
+    Reloaded(String),
     /// What was measured.
     Measured(NodeMeasurement),
     /// It could not be found out.

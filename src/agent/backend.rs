@@ -10,6 +10,7 @@ use super::platform::Platform;
 use crate::api::backend::{Backend, BackendError, TokenOffer};
 use crate::api::figures::Figures;
 use crate::api::local::Local;
+use crate::api::types::operations::Namespace;
 use crate::api::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use crate::engine::command::Entry;
 use crate::engine::event::Event;
@@ -19,7 +20,7 @@ use crate::engine::planner::Note;
 use crate::engine::{Command, Level, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::net::identity::credentials::fingerprint_pem;
 use crate::net::token::JoinToken;
-use crate::package::{Millis, NodeName, Package, PackageName};
+use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{ProposeError, RaftStatus, ReadError, Watch};
 
 /// How long a change may look for a leader before its asker is told.
@@ -47,6 +48,20 @@ impl<P: Platform> Backend for Agent<P> {
 
     async fn examine(&self, package: Package) -> Vec<Examined> {
         self.examined(package).await
+    }
+
+    async fn reload(
+        &self,
+        node: NodeId,
+        package: PackageName,
+        resource: ResourceName,
+        signal: Option<i32>,
+    ) -> Result<String, String> {
+        self.reload_on(node, package, resource, signal).await
+    }
+
+    fn namespace(&self, package: &PackageName, resource: &ResourceName) -> Option<Namespace> {
+        self.namespace_here(package, resource)
     }
 
     async fn linearize(&self) -> Result<LogIndex, BackendError> {
@@ -122,6 +137,7 @@ impl<P: Platform> Backend for Agent<P> {
                 | AgentResponse::Examined(_)
                 | AgentResponse::Fence(_)
                 | AgentResponse::Log(_)
+                | AgentResponse::Reloaded(_)
                 | AgentResponse::Measured(_)
                 | AgentResponse::No { .. } => None,
             },

@@ -445,6 +445,7 @@ impl<P: Platform> EventLoop<P> {
         }
         self.apart = Apart::new(&welcome.lease.apart, self.platform.now());
         let first = self.keeper.is_none();
+        self.hands.ops.adopt_pids(&welcome.running);
         if welcome.version >= UPGRADES && welcome.program != env!("CARGO_PKG_VERSION") {
             self.tell_keeper(ToKeeper::Upgrade);
         }

@@ -108,6 +108,7 @@ impl<P: Platform> Agent<P> {
             AgentResponse::HandedOver
             | AgentResponse::Fence(_)
             | AgentResponse::Log(_)
+            | AgentResponse::Reloaded(_)
             | AgentResponse::Measured(_) => Err(other()),
         }
     }

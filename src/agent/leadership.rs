@@ -52,6 +52,7 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Fence(_)
             | AgentResponse::Examined(_)
             | AgentResponse::Log(_)
+            | AgentResponse::Reloaded(_)
             | AgentResponse::Measured(_) => {
                 Err(BackendError::Unknown("unexpected response from the leader; check `pkgctl raft status`".to_owned()))
             }

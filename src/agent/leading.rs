@@ -447,6 +447,7 @@ async fn ask_other<P: Platform>(
     let bytes = peers.call(host, address, PeerCall::Ask, body, ASK_WITHIN).await.ok()?;
     match codec::decode(&bytes).ok()? {
         AgentResponse::Reached(reached) => Some(reached),
+        AgentResponse::Reloaded(_) => None,
         AgentResponse::Fence(_) | AgentResponse::Waits(_) | AgentResponse::Raft(_) | AgentResponse::Program(_) => None,
         AgentResponse::HandedOver | AgentResponse::Examined(_) | AgentResponse::Log(_) | AgentResponse::Measured(_) => {
             None

@@ -15,6 +15,7 @@
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
 //! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
 //! - `secrets`: values from files in the environment of commands.
+//! - `rollout`: reports the stages of updates and restarts. `processes`: `reload` and `exec`.
 //! - `fencing`: runs fence agents on this node or on other members.
 //! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
 
@@ -41,7 +42,9 @@ mod links;
 mod ops;
 mod parts;
 mod probes;
+mod processes;
 mod programs;
+mod rollout;
 mod runner;
 mod secrets;
 mod self_report;
@@ -201,6 +204,10 @@ impl<P: Platform> Agent<P> {
                 let path = self.platform.log_file(&package);
                 let part = read_log(std::path::Path::new(&path), window).await;
                 part.map_or_else(|e| AgentResponse::No { why: e.to_string() }, AgentResponse::Log)
+            }
+            Ok(AgentRequest::Reload { package, resource, signal }) => {
+                let result = self.reload_here(&package, &resource, signal).await;
+                result.map_or_else(|why| AgentResponse::No { why }, AgentResponse::Reloaded)
             }
             Ok(AgentRequest::Measure { over }) => {
                 self.measure_here(over).await.map_or_else(|why| AgentResponse::No { why }, AgentResponse::Measured)

@@ -9,7 +9,7 @@ use super::platform::Platform;
 use super::secrets::Secrets;
 use crate::engine::VoterTime;
 use crate::engine::output::quoted;
-use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper, killed_resource};
+use crate::keeper_protocol::{Op, OperationOutcome, Running, RunningKind, ToKeeper, killed_resource};
 use crate::package::{IpResource, Millis, PackageName, Question};
 use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Trouble};
 
@@ -25,6 +25,8 @@ struct Waiting {
     answers: BTreeMap<u64, oneshot::Sender<OperationOutcome>>,
     /// Resources whose stop has timed out, until its outcome arrives.
     killed: BTreeSet<(PackageName, String)>,
+    /// The main process of each open leash.
+    pids: BTreeMap<Place, i32>,
 }
 
 impl Ops {
@@ -62,6 +64,26 @@ impl Ops {
         self.with(|w| w.killed.extend(killed_resource(text).map(|resource| (package.clone(), resource.to_owned()))));
     }
 
+    pub(super) fn pid(&self, place: &Place) -> Option<i32> {
+        self.with(|w| w.pids.get(place).copied())
+    }
+
+    pub(super) fn set_pid(&self, place: &Place, pid: Option<i32>) {
+        self.with(|w| match pid {
+            Some(pid) => w.pids.insert(place.clone(), pid),
+            None => w.pids.remove(place),
+        });
+    }
+
+    /// Replaces the known processes with the keeper's inventory.
+    pub(super) fn adopt_pids(&self, running: &[Running]) {
+        let alive = running.iter().filter_map(|one| match one.what {
+            RunningKind::Program { pid, exited: None } => Some((one.place.clone(), pid)),
+            RunningKind::Program { .. } | RunningKind::Ip(_) | RunningKind::Storage(_) => None,
+        });
+        self.with(|w| w.pids = alive.collect());
+    }
+
     /// The link broke: everybody who waits is told.
     pub(super) fn all_lost(&self) {
         self.with(|w| w.answers.clear());
@@ -93,7 +115,7 @@ impl<P: Platform> Hands<P> {
         }
     }
 
-    fn with_instance_variables(&self, place: &Place, mut command: ProgramSpec) -> ProgramSpec {
+    pub(super) fn with_instance_variables(&self, place: &Place, mut command: ProgramSpec) -> ProgramSpec {
         let names = self.platform.inspector().and_then(|host| host.instances().update(place, |one| one.variables()));
         for name in names.into_iter().flatten() {
             command.environment.entry(name.to_owned()).or_insert_with(|| "1".to_owned());
@@ -129,6 +151,7 @@ impl<P: Platform> Host for Hands<P> {
         let mut program = self.with_instance_variables(&place, program);
         Secrets::resolve(&self.platform, &mut program, false).await?;
         let pid = self.settle(Op::StartProgram { place: place.clone(), program }).await?;
+        self.ops.set_pid(&place, pid);
         if let Some(inspector) = self.platform.inspector() {
             inspector.instances().update(&place, |instance| instance.leash = pid);
         }
@@ -136,6 +159,7 @@ impl<P: Platform> Host for Hands<P> {
     }
 
     async fn program_down(&self, place: Place, signal: i32, grace: Millis) -> Result<(), Trouble> {
+        self.ops.set_pid(&place, None);
         self.settle(Op::StopProgram { place, signal, grace }).await.map(|_| ())
     }
 

@@ -2,6 +2,7 @@
 //! duty each has, and what of it an earlier agent left running.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::event_loop::EventLoop;
 use super::platform::Platform;
@@ -98,6 +99,16 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
+    /// The duty with the definition that running resources came from: the node may have been down during an update.
+    fn adopted_duty(&self, state: &State, session: Option<SessionId>, entry: &PackageEntry, on: On) -> Duty {
+        let mut duty = self.duty(state, session, entry, on);
+        let missed = state.rollouts.get(&entry.definition.name).and_then(|rollout| rollout.missed.get(&self.me));
+        if let (Duty::Own { definition, .. }, Some(missed), On::EveryNode) = (&mut duty, missed, on) {
+            *definition = Arc::new(missed.part(on));
+        }
+        duty
+    }
+
     fn why_it_ends(&self, package: &PackageName, on: On, token: Token) -> Option<&'static str> {
         let is_to_end = self.leaving.then_some("this node's keeper is shutting down");
         match on {
@@ -113,13 +124,14 @@ impl<P: Platform> EventLoop<P> {
     /// What an earlier agent of this keeper life left running is found, not started again.
     pub(super) fn adopt_running(&mut self) {
         self.adopt_instances();
+        self.duties_of = None;
         let (now, session) = (self.platform.now(), self.session());
         let running = self.keeper.as_ref().map(|k| k.running.clone()).unwrap_or_default();
         let duties: Vec<(Part, Duty)> = self.consensus.read(|state| {
             let both = |(name, entry): (&PackageName, _)| {
                 let name = name.clone();
                 [On::Owner, On::EveryNode]
-                    .map(|on| (Part { package: name.clone(), on }, self.duty(state, session, entry, on)))
+                    .map(|on| (Part { package: name.clone(), on }, self.adopted_duty(state, session, entry, on)))
             };
             state.packages.iter().flat_map(both).collect()
         });

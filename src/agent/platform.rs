@@ -142,6 +142,19 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { None }
     }
 
+    /// Whether a process catches or blocks a signal.
+    fn handles_signal(&self, _pid: i32, _signal: i32) -> bool {
+        false
+    }
+
+    /// Sends a signal to a process.
+    ///
+    /// # Errors
+    /// The process is gone, or the platform has no real processes.
+    fn send_signal(&self, _pid: i32, _signal: i32) -> Result<(), String> {
+        Err("this platform cannot send signals".to_owned())
+    }
+
     /// What this node says to a package. A world without devices, users and programs lacks nothing.
     fn examine(&self, _package: Package) -> impl Future<Output = Examination> + Send {
         async { Examination::default() }

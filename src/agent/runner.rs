@@ -88,6 +88,10 @@ impl Runner {
         self.supervisor.reject_start(&place.resource, place.token, why)
     }
 
+    pub(super) fn has_undelivered_reports(&self) -> bool {
+        self.reporting || !self.reports.is_empty()
+    }
+
     /// Whether its supervisor may have something to do now.
     fn is_due(&self, now: VoterTime, may_start: bool) -> bool {
         self.stirred || self.wake().is_some_and(|at| at <= now) || (may_start && self.supervisor.is_held_back())
@@ -149,6 +153,7 @@ impl<P: Platform> EventLoop<P> {
             let runner = self.runners.entry(part).or_default();
             runner.learn(&duty, was_handed_over, now);
             runner.grounds = grounds;
+            runner.supervisor.set_stage(grounds.map(Grounds::stage).unwrap_or_default());
             runner.handle(Input::Duty(duty), now);
             self.conditions_of = None;
         }
@@ -163,6 +168,7 @@ impl<P: Platform> EventLoop<P> {
             (self.conditions_of, self.duties_of) = (None, None);
         }
         self.say_conditions();
+        self.advance_rollouts();
         if self.leaving && !self.left && self.runners.is_empty() {
             self.left = true;
             self.tell_keeper(ToKeeper::Retire { why: "all packages on this node are stopped and released".to_owned() });
@@ -403,6 +409,7 @@ impl<P: Platform> EventLoop<P> {
     /// what was up when it attached.
     pub(super) fn ended(&mut self, place: &Place, exit: Option<Exit>) {
         self.inspections.soon(self.platform.now());
+        self.hands.ops.set_pid(place, None);
         let Some(keeper) = self.keeper.as_mut() else { return };
         match exit {
             None => keeper.running.retain(|running| running.place != *place),

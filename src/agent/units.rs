@@ -63,7 +63,12 @@ impl<P: Platform> EventLoop<P> {
 /// The units of this node's packages. The inspector learns which of them are unfenced.
 fn units(state: &State, me: NodeId, inspector: Option<&dyn Inspector>) -> BTreeSet<String> {
     let mut units = BTreeSet::new();
-    for resource in packages_of(state, me).flat_map(|entry| &entry.definition.resources) {
+    // The units of a replaced definition stay bound until its update can no longer be undone.
+    let definitions = packages_of(state, me).flat_map(|entry| {
+        let replaced = state.rollout_progress(&entry.definition.name).map(|progress| &progress.from);
+        replaced.into_iter().chain([&entry.definition])
+    });
+    for resource in definitions.flat_map(|definition| &definition.resources) {
         let Some(unit) = resource.kind.hold().unit() else { continue };
         inspector.inspect(|inspector| inspector.set_unfenced(unit, resource.is_unfenced()));
         units.insert(unit.to_owned());

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use super::figures::Figures;
 use super::local::Local;
+use super::types::operations::Namespace;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use crate::engine::event::Event;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
 use crate::engine::planner::Note;
 use crate::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis};
-use crate::package::{Millis, NodeName, Package, PackageName};
+use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{RaftStatus, Watch};
 
 /// Why the backend could not answer. The text says what happened, what still holds, and what to do.
@@ -67,6 +68,22 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// Has every node of a package's list say what it lacks for it.
     fn examine(&self, package: Package) -> impl Future<Output = Vec<Examined>> + Send;
+
+    /// Reloads a resource on a node; returns what was done, or why it failed.
+    fn reload(
+        &self,
+        _node: NodeId,
+        _package: PackageName,
+        _resource: ResourceName,
+        _signal: Option<i32>,
+    ) -> impl Future<Output = Result<String, String>> + Send {
+        async { Err("this node cannot reload resources".to_owned()) }
+    }
+
+    /// Where a resource's processes run; none if they do not run on this node.
+    fn namespace(&self, _package: &PackageName, _resource: &ResourceName) -> Option<Namespace> {
+        None
+    }
 
     /// Waits until this node has applied everything committed before the call; a cut-off node answers an error.
     fn linearize(&self) -> impl Future<Output = Result<LogIndex, BackendError>> + Send;

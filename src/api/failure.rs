@@ -79,6 +79,7 @@ impl From<Rejected> for ApiError {
             | Rejected::OperatorRevoked { .. }
             | Rejected::AwaitsFormers { .. }
             | Rejected::NotAlone
+            | Rejected::RolloutInProgress { .. }
             | Rejected::FormersLeft { .. }
             | Rejected::FormerNode { .. }
             | Rejected::TokenUnknown

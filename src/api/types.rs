@@ -2,6 +2,7 @@
 
 pub(crate) mod keep_running;
 pub mod kv;
+pub mod operations;
 pub mod overview;
 pub mod raft;
 

@@ -11,9 +11,10 @@ pub use super::agent::AgentArgs;
 pub use super::check::CheckArgs;
 pub use super::cluster::{ClusterArgs, ClusterInit, ClusterJoin, ClusterRemove};
 pub use super::confirm::Typed;
+pub use super::exec::Exec;
 pub use super::fence::{FenceActionArg, FenceArgs, FenceConfirm, FenceEnd, FenceNode, FenceSetArgs};
 pub use super::first_boot::FirstBoot;
-pub use super::init::{Delete, Init};
+pub use super::init::{Delete, Init, InitOptions};
 pub use super::introduction::ClusterSecret;
 pub use super::leave::ClusterLeave;
 pub use super::logs::Logs;
@@ -22,6 +23,8 @@ pub use super::members::RaftAdd;
 pub use super::node::{Leave, NodeArgs};
 pub use super::profile::ProfileArg;
 pub use super::raft::{Raft, StepDown};
+pub use super::reload::Reload;
+pub use super::rollout::Restart;
 pub use super::run::{Clear, RunArgs};
 pub use super::serve::{Like, Serve};
 pub use super::setup::SetupArgs;
@@ -76,6 +79,10 @@ pub enum VerbArgs {
     /// Create or update a package from its file
     ///
     /// A new package is halted until `pkgctl run`.
+    #[command(name = "init")]
+    InitWithOptions(InitOptions),
+    /// `init` without `--force`, for programs that construct their arguments
+    #[command(skip)]
     Init(Init),
     /// Check that a package's nodes meet its requirements (read-only)
     Check(CheckArgs),
@@ -89,6 +96,18 @@ pub enum VerbArgs {
     Halt(Halt),
     /// Move a package to another node gracefully (switchover)
     Move(Move),
+    /// Restart a package on its current node
+    ///
+    /// Every-node resources restart one node at a time. Dependent packages stop first and start again afterwards.
+    Restart(Restart),
+    /// Reload a package's services without stopping them
+    ///
+    /// A program receives SIGHUP, a script or OCF agent runs its `reload` action, and a unit is reloaded by systemd.
+    Reload(Reload),
+    /// Run a command inside a package's namespace
+    ///
+    /// Run it as root on the package's node. The command has the resource's environment, and its exit code is returned.
+    Exec(Exec),
     /// Clear a package's failure on a node, so that it can run there
     Clear(Clear),
     /// Delete a halted package

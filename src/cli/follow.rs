@@ -111,7 +111,7 @@ fn reason(view: &PackageView) -> String {
 }
 
 /// Starts and stops of every resource, twice (here and on a standby), and some slack.
-fn patience(package: &Package) -> Duration {
+pub(super) fn patience(package: &Package) -> Duration {
     let each = package.resources.iter().map(|r| r.start_timeout.duration() + r.stop_timeout.duration());
     each.sum::<Duration>() * 2 + SLACK
 }

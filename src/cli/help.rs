@@ -9,7 +9,10 @@ use super::args::Args;
 
 /// Headings and their subcommands, everyday ones first.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Everyday operation", &["status", "run", "move", "stop", "halt", "clear", "logs", "maintenance"]),
+    (
+        "Everyday operation",
+        &["status", "run", "move", "restart", "reload", "exec", "stop", "halt", "clear", "logs", "maintenance"],
+    ),
     ("Monitoring and diagnosis", &["top", "ui", "history", "why", "plan"]),
     ("Package definitions", &["init", "check", "delete", "import"]),
     ("Cluster administration", &["cluster", "node", "fence", "raft", "kv"]),

@@ -13,13 +13,17 @@ use super::check::{CheckOutcome, ask_nodes, with_those_of_nodes};
 use super::client::Client;
 use super::exit::Failed;
 use super::follow::{GoalStatus, follow};
-use super::print::Out;
+use super::forced::ForcedStops;
+use super::print::{Out, when};
+use super::rollout;
 use super::run::running;
+use crate::api::types::operations::RolloutStatus;
 use crate::api::types::{Changed, DefineRequest, Examined, NodeRequest, PackageDetail};
 use crate::bounded::{self, Limit};
 use crate::config::FILE_LIMIT;
 use crate::engine::state::Desired;
 use crate::engine::view::{PackageView, StateWord};
+use crate::package::text::changes_resources;
 use crate::package::{Package, PackageName, diff, parse, pasted, restart_needed};
 
 /// `pkgctl init`.
@@ -36,9 +40,20 @@ pub struct Init {
     /// Allow the update to restart running resources
     #[arg(long, requires = "update")]
     pub restart: bool,
-    /// Do not wait for the restart to finish
-    #[arg(long, requires = "restart")]
+    /// Do not wait for the update to finish
+    #[arg(long, requires = "update")]
     pub no_wait: bool,
+}
+
+/// All arguments of `pkgctl init`. [`Init`] cannot gain fields without breaking programs that construct it.
+#[derive(Debug, Parser)]
+pub struct InitOptions {
+    /// The package and its file.
+    #[command(flatten)]
+    pub init: Init,
+    /// Update a running package even if its node could not start the new definition
+    #[arg(long, requires = "update")]
+    pub force: bool,
 }
 
 /// `pkgctl delete`.
@@ -50,6 +65,11 @@ pub struct Delete {
 
 /// Stores a definition, shows a difference, or finds that there is none.
 pub async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed> {
+    init_with(client, out, verb, false).await
+}
+
+/// [`init`]; `force` skips the preflight of an update.
+pub(super) async fn init_with(client: &Client, out: &Out, verb: &Init, force: bool) -> Result<(), Failed> {
     let Loaded { shown, text, mut definition, .. } = load(client, &verb.package, verb.file.as_deref()).await?;
     pasted_words(&definition).iter().for_each(|warning| out.warn(warning));
     let name = &verb.package;
@@ -61,7 +81,7 @@ pub async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed>
     };
     let Some(stored) = stored else {
         let lacking = checked.allowed()?;
-        let changed = define(client, &definition, None).await.map_err(|refusal| checked.placed(refusal))?;
+        let changed = define(client, &definition, None, false).await.map_err(|refusal| checked.placed(refusal))?;
         out.say(&format!("package '{name}' is stored and halted; `pkgctl run {name}` starts it"));
         out.value(&Defined::new(changed, lacking));
         return Ok(());
@@ -72,21 +92,54 @@ pub async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed>
         return Ok(());
     }
     out.say(&diff(&stored.definition, &definition));
-    let restarts = check_update(verb, &stored, &definition)?;
+    let before = rollout::status(client, name).await?;
+    let restarts = check_update(verb, &stored, &definition, &before)?;
     let lacking = checked.allowed()?;
-    let changed = define(client, &definition, Some(&stored)).await.map_err(|refusal| checked.placed(refusal))?;
-    out.say(&format!("package '{name}' is updated"));
-    let newly_listed = definition.nodes.iter().filter(|node| !stored.definition.nodes.contains(node));
+    let changed = define(client, &definition, Some(&stored), force).await.map_err(|refusal| checked.placed(refusal))?;
+    let (index, mut forced) = (changed.index, ForcedStops::default());
+    let after = rollout::status(&client.after_change(), name).await?;
+    let is_rolled_out = after.began == Some(index);
+    let is_pending = if after.supported { is_rolled_out && after.step.is_some() } else { restarts };
+    let maintenance = after.maintenance.filter(|_| is_pending);
+    let waits = !verb.no_wait && maintenance.is_none() && stored.view.owner.is_some();
+    if waits && is_rolled_out {
+        rollout::wait(client, out, ("update", name, index), &mut forced).await?;
+    } else if waits && !after.supported && restarts {
+        follow(client, out, name, |view| runs_again(view, &stored.view)).await?;
+    }
+    out.say(&match &maintenance {
+        Some(maintenance) => format!(
+            "the new definition of package '{name}' is stored; it takes effect when maintenance ends, with `pkgctl \
+             maintenance off` or at {}",
+            when(maintenance.until)
+        ),
+        None if is_pending && !waits => format!("package '{name}' is being updated; see `pkgctl status {name}`"),
+        None => format!("package '{name}' is updated"),
+    });
+    enable_new_nodes(client, out, &stored, &definition, before.maintenance.is_some()).await?;
+    out.value(&forced.added_to(Defined { deferred: maintenance.is_some(), ..Defined::new(changed, lacking) }));
+    Ok(())
+}
+
+/// A running package may run on every node of its list that has not been disabled.
+async fn enable_new_nodes(
+    client: &Client,
+    out: &Out,
+    stored: &PackageDetail,
+    new: &Package,
+    in_maintenance: bool,
+) -> Result<(), Failed> {
+    let name = &new.name;
+    let newly_listed = new.nodes.iter().filter(|node| !stored.definition.nodes.contains(node));
     for node in newly_listed.filter(|_| stored.view.desired == Desired::Running) {
-        // It is to run on every node of its list that nobody has taken it from.
+        if in_maintenance {
+            out.say(&format!("after maintenance, enable {node} with `pkgctl run {name} --node {node}`"));
+            continue;
+        }
         let request = NodeRequest { node: Some(node.clone()) };
         let _: Changed = client.call("POST", &format!("/v1/packages/{name}/run"), &request).await?;
         out.say(&format!("{node} is now enabled for the package"));
     }
-    if restarts && !verb.no_wait {
-        follow(client, out, name, |view| runs_again(view, &stored.view)).await?;
-    }
-    out.value(&Defined::new(changed, lacking));
     Ok(())
 }
 
@@ -100,13 +153,16 @@ struct Defined {
     lacking: Vec<Examined>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The update takes effect when maintenance ends.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    deferred: bool,
 }
 
 impl Defined {
     fn new(changed: Changed, mut lacking: Vec<Examined>) -> Self {
         let warnings = super::check::warnings(&lacking);
         lacking.retain(|node| super::check::defects(node).next().is_some());
-        Self { changed, lacking, warnings }
+        Self { changed, lacking, warnings, deferred: false }
     }
 }
 
@@ -142,14 +198,25 @@ pub async fn delete(client: &Client, out: &Out, verb: &Delete) -> Result<(), Fai
     Ok(())
 }
 
-async fn define(client: &Client, definition: &Package, stored: Option<&PackageDetail>) -> Result<Changed, Failed> {
+async fn define(
+    client: &Client,
+    definition: &Package,
+    stored: Option<&PackageDetail>,
+    force: bool,
+) -> Result<Changed, Failed> {
     let replaces = stored.map(|s| s.view.revision);
     let request = DefineRequest { definition: definition.clone(), replaces };
-    client.call("PUT", &format!("/v1/packages/{}", definition.name), &request).await
+    let query = if force { "?force=true" } else { "" };
+    client.call("PUT", &format!("/v1/packages/{}{query}", definition.name), &request).await
 }
 
 /// Whether what runs will be restarted by it.
-fn check_update(verb: &Init, stored: &PackageDetail, definition: &Package) -> Result<bool, Failed> {
+fn check_update(
+    verb: &Init,
+    stored: &PackageDetail,
+    definition: &Package,
+    rollout: &RolloutStatus,
+) -> Result<bool, Failed> {
     let name = &definition.name;
     if !verb.update {
         return Err(Failed::rejected(format!(
@@ -157,7 +224,10 @@ fn check_update(verb: &Init, stored: &PackageDetail, definition: &Package) -> Re
              --update to replace it"
         )));
     }
-    let restarts = restart_needed(&stored.definition, definition);
+    let mut restarts = restart_needed(&stored.definition, definition);
+    if restarts.is_empty() && !rollout.supported && changes_resources(&stored.definition, definition) {
+        restarts.push("a resource is added, and not all members have been upgraded".to_owned());
+    }
     let will_restart = stored.view.owner.is_some() && !restarts.is_empty();
     if will_restart && !verb.restart {
         return Err(Failed::rejected(format!(

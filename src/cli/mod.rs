@@ -18,6 +18,7 @@ mod client;
 mod cluster;
 mod confirm;
 mod drill;
+mod exec;
 mod fence;
 mod first_boot;
 mod follow;
@@ -39,6 +40,8 @@ pub mod print;
 mod prober;
 mod profile;
 mod raft;
+mod reload;
+mod rollout;
 mod run;
 mod serve;
 mod setup;
@@ -107,11 +110,15 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         VerbArgs::Node(NodeArgs::Start) => "node start",
         VerbArgs::Node(NodeArgs::Stop) => "node stop",
         VerbArgs::Init(_)
+        | VerbArgs::InitWithOptions(_)
         | VerbArgs::Check(_)
         | VerbArgs::Run(_)
         | VerbArgs::Stop(_)
         | VerbArgs::Halt(_)
         | VerbArgs::Move(_)
+        | VerbArgs::Restart(_)
+        | VerbArgs::Reload(_)
+        | VerbArgs::Exec(_)
         | VerbArgs::Clear(_)
         | VerbArgs::Delete(_)
         | VerbArgs::Status(_)
@@ -201,11 +208,15 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
     let client = Client::find(args)?;
     match &args.verb {
         VerbArgs::Init(verb) => init::init(&client, out, verb).await,
+        VerbArgs::InitWithOptions(verb) => init::init_with(&client, out, &verb.init, verb.force).await,
         VerbArgs::Check(verb) => check::check(&client, out, verb).await,
         VerbArgs::Run(verb) => run::run(&client, out, verb).await,
         VerbArgs::Stop(verb) => stop::stop(&client, out, verb).await,
         VerbArgs::Halt(verb) => stop::stop(&client, out, &verb.everywhere()).await,
         VerbArgs::Move(verb) => switch::switch(&client, out, verb).await,
+        VerbArgs::Restart(verb) => rollout::restart(&client, out, verb).await,
+        VerbArgs::Reload(verb) => reload::reload(&client, out, verb).await,
+        VerbArgs::Exec(verb) => exec::exec(&client, verb).await,
         VerbArgs::Clear(verb) => run::clear(&client, out, verb).await,
         VerbArgs::Delete(verb) => init::delete(&client, out, verb).await,
         VerbArgs::Status(verb) => status::status(&client, out, verb.package.as_ref()).await,

@@ -31,6 +31,7 @@ use crate::host::fence_agent::{self, Keep};
 use crate::host::needs;
 use crate::host::pressure;
 use crate::host::secrets::SecretCache;
+use crate::host::process::{Process, handles_signal};
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
 use crate::net::peers::TlsPeers;
@@ -187,6 +188,15 @@ impl Platform for HostPlatform {
             FenceSaid::Absent => Err(Trouble::Failed("no such file".to_owned())),
             FenceSaid::Failed { why } => Err(Trouble::Failed(why)),
         })
+    }
+
+    fn handles_signal(&self, pid: i32, signal: i32) -> bool {
+        handles_signal(pid, signal)
+    }
+
+    fn send_signal(&self, pid: i32, signal: i32) -> Result<(), String> {
+        let sent = Process::open(nix::unistd::Pid::from_raw(pid)).and_then(|process| process.signal(signal));
+        sent.map_err(|errno| format!("cannot signal pid {pid}: {}", errno.desc()))
     }
 
     async fn examine(&self, package: Package) -> Examination {

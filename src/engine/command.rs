@@ -194,6 +194,20 @@ pub enum Command {
         /// Revision it replaces; none when it must be new.
         replaces: Option<LogIndex>,
     },
+    /// Stops and starts a package's resources where they run.
+    RestartPackage {
+        /// The package; it must have an owner.
+        package: PackageName,
+    },
+    /// A node has ended its stage of an update or restart.
+    AdvanceRollout {
+        /// The package.
+        package: PackageName,
+        /// The entry that began the stage; must be current.
+        stage: LogIndex,
+        /// Why the resources did not start.
+        failure: Option<String>,
+    },
     /// Forgets a halted package.
     DeletePackage {
         /// Which one.

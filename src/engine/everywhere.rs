@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::clip;
 use super::command::RESOURCES_MAX;
+use super::rollout::RESTARTING;
 use super::state::{PackageEntry, ResourceReport, ResourceState};
 use super::{NodeId, WallMillis};
 use crate::package::{Millis, On};
@@ -79,7 +80,7 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
                 return Some("the every-node resources have not reported their status yet".to_owned());
             };
             let is_up = report.resources.iter().all(|resource| resource.state == ResourceState::Up);
-            Some(match is_up && !report.resources.is_empty() {
+            Some(match is_up && !report.resources.is_empty() && report.note != RESTARTING {
                 true => "the every-node resources have only just started".to_owned(),
                 false => report.note.clone(),
             })

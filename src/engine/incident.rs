@@ -337,6 +337,11 @@ impl PackageCourse {
                     return self.end(event, IncidentOutcome::Running);
                 }
             }
+            // The resource that failed may not exist in the restored definition.
+            "restored" if self.is_up => {
+                self.down.clear();
+                return self.end(event, IncidentOutcome::Running);
+            }
             "held" => {
                 self.tell(event);
                 if let Some(open) = &mut self.open {

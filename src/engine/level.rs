@@ -157,6 +157,7 @@ impl Command {
             | Command::SetProfile { .. }
             | Command::Retime { .. } => Level::SECOND,
             Command::ReportContainment { .. } => Level::THIRD,
+            Command::RestartPackage { .. } | Command::AdvanceRollout { .. } => Level::THIRD,
             Command::DefinePackage { definition, .. } => definition_level(definition),
             Command::Assign { why, .. } | Command::MovePackage { why, .. } => reason_level(why),
             Command::ExpireSession { moves, .. } => {

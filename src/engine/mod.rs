@@ -9,6 +9,7 @@
 //! - [`fence`]: external fencing. [`standalone`]: forcing a node without quorum to run alone.
 //! - [`dependencies`]: dependencies between packages. [`everywhere`]: resources that run on every listed node.
 //! - [`retry`]: backoff after failures. [`maintenance`]: maintenance mode.
+//! - `rollout`: updates and restarts of running packages.
 //! - [`interfaces`]: failed network interfaces and address conflicts.
 //! - `containment`: inspection reports, and the guarantee that follows from them.
 //! - [`kv`]: the key/value store. [`operator`]: remote API users and their roles.
@@ -51,6 +52,7 @@ pub mod profile;
 pub mod reason;
 pub mod rejected;
 pub mod retry;
+pub(crate) mod rollout;
 pub mod standalone;
 pub mod state;
 pub mod supervisor;

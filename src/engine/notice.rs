@@ -69,6 +69,7 @@ pub const EVENTS: &[(&str, Severity)] = &[
     ("taken_over", Severity::Warning),
     ("failed", Severity::Warning),
     ("forced", Severity::Warning),
+    ("update_failed", Severity::Warning),
     ("fenced", Severity::Warning),
     ("watchdog", Severity::Warning),
     ("interfaces", Severity::Warning),

@@ -110,6 +110,12 @@ pub enum Rejected {
         /// Where it was expected; 0 when it should be new.
         expected: LogIndex,
     },
+    /// An update or restart has not ended yet.
+    #[error("an update or restart of package '{package}' is in progress; wait for it, or run `pkgctl halt {package}`")]
+    RolloutInProgress {
+        /// The package.
+        package: PackageName,
+    },
     /// The node is not in the package's list.
     #[error("node '{node}' is not in the node list of package '{package}'")]
     NodeNotListed {

@@ -19,6 +19,7 @@ use super::operator::{ClientName, Operator};
 use super::outage::Outage;
 use super::reason::Reason;
 use super::retry::Failures;
+use super::rollout::Rollout;
 use super::standalone::Standalone;
 use super::{
     ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis, wording,
@@ -113,6 +114,9 @@ pub struct State {
     pub retimed: BTreeMap<SessionId, LogIndex>,
     /// Packages by name.
     pub packages: BTreeMap<PackageName, PackageEntry>,
+    /// Each package's latest update or restart, from level 3 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rollouts: BTreeMap<PackageName, Rollout>,
     /// That this cluster went on from a minority of another one, until it is whole.
     #[serde(default, rename = "fallback")]
     pub standalone: Option<Standalone>,

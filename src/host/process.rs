@@ -86,6 +86,13 @@ pub enum ProcessExit {
     Signal(i32),
 }
 
+/// Whether a process catches a signal, or blocks it in order to read it from a signalfd.
+pub(crate) fn handles_signal(pid: i32, signal: i32) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let masks = status.lines().filter_map(|line| line.strip_prefix("SigCgt:").or(line.strip_prefix("SigBlk:")));
+    masks.filter_map(|mask| u128::from_str_radix(mask.trim(), 16).ok()).any(|mask| (mask >> (signal - 1)) & 1 == 1)
+}
+
 /// A child of this process that has ended and whose status is still to be taken, with [`reap_child`].
 pub fn ended_child() -> Option<Pid> {
     wait(libc::P_ALL, 0, libc::WEXITED | libc::WNOHANG | libc::WNOWAIT).map(|(pid, _)| pid)

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use toml::Value;
 
 use super::parse::{ALL_NODES, parse_definition};
-use super::{Package, Resource};
+use super::{On, Package, Resource};
 
 /// The definition as a file, with every default written out. [`parse`] reads the same definition back.
 pub fn to_toml(package: &Package) -> String {
@@ -60,31 +60,40 @@ pub fn diff(old: &Package, new: &Package) -> String {
     diffy::PatchFormatter::new().suppress_blank_empty(false).fmt_patch(&patch).to_string()
 }
 
-/// Why an update would restart resources that run, a sentence each; empty when it would not.
+/// Why an update would stop running resources, a sentence each; empty if it would at most start new ones.
 pub fn restart_needed(old: &Package, new: &Package) -> Vec<String> {
-    if old.resources == new.resources {
-        return Vec::new();
-    }
     let mut reasons = Vec::new();
-    for was in &old.resources {
-        match new.resources.iter().find(|r| r.name == was.name) {
-            None => reasons.push(format!("resource '{}' is removed", was.name)),
-            Some(is) if was.on != is.on || !was.kind.runs_alike(&is.kind) => {
-                reasons.push(format!("resource '{}' is changed", was.name))
-            }
-            Some(_) => {}
+    for on in [On::Owner, On::EveryNode] {
+        let before = old.part(on).resources;
+        for was in &before[unchanged_prefix(&before, &new.part(on).resources)..] {
+            let why = match new.resources.iter().find(|is| is.name == was.name) {
+                None => "is removed",
+                Some(is) if !runs_unchanged(was, is) => "is changed",
+                Some(_) => "comes after a change in the start order",
+            };
+            reasons.push(format!("resource '{}' {why}", was.name));
         }
-    }
-    let added = new.resources.iter().filter(|r| !old.resources.iter().any(|o| o.name == r.name));
-    reasons.extend(added.map(|r| format!("resource '{}' is added", r.name)));
-    if reasons.is_empty() && !same_order(old, new) {
-        reasons.push("the order of the resources is changed".to_owned());
     }
     reasons
 }
 
-fn same_order(old: &Package, new: &Package) -> bool {
-    old.resources.iter().map(|r| &r.name).eq(new.resources.iter().map(|r| &r.name))
+fn runs_unchanged(was: &Resource, is: &Resource) -> bool {
+    was == is || (was.name == is.name && was.on == is.on && was.kind.runs_alike(&is.kind))
+}
+
+/// The number of leading resources that an update leaves running. Each resource may rely on all before it.
+pub(crate) fn unchanged_prefix(old: &[Resource], new: &[Resource]) -> usize {
+    old.iter().zip(new).take_while(|(was, is)| runs_unchanged(was, is)).count()
+}
+
+/// Whether the lists differ at most in settings that apply to running resources.
+pub(crate) fn same_resources(old: &[Resource], new: &[Resource]) -> bool {
+    old.len() == new.len() && unchanged_prefix(old, new) == old.len()
+}
+
+/// Whether an update would start or stop any resource.
+pub(crate) fn changes_resources(old: &Package, new: &Package) -> bool {
+    [On::Owner, On::EveryNode].into_iter().any(|on| !same_resources(&old.part(on).resources, &new.part(on).resources))
 }
 
 #[doc(hidden)]
@@ -145,6 +154,16 @@ stop_timeout = "1500ms"
         assert_eq!(restart_needed(&package(), &new), ["resource 'program' is changed"]);
         new.resources.swap(0, 1);
         assert!(!restart_needed(&package(), &new).is_empty());
+    }
+
+    #[test]
+    fn an_appended_resource_restarts_nothing_and_an_inserted_one_restarts_those_after_it() {
+        let (mut new, mut added) = (package(), package().resources.remove(0));
+        added.name = "second".parse().unwrap();
+        new.resources.push(added);
+        assert!(restart_needed(&package(), &new).is_empty() && changes_resources(&package(), &new));
+        new.resources.swap(1, 2);
+        assert_eq!(restart_needed(&package(), &new), ["resource 'program' comes after a change in the start order"]);
     }
 
     #[test]

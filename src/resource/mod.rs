@@ -3,7 +3,7 @@
 //!
 //! - [`port`]: the host interface.
 //! - `ip`, `program`, `verbs`, `unit`, `storage`: start and stop for each type of hold.
-//! - [`check`]: health checks.
+//! - [`check`]: health checks. `reload`: reload commands.
 //! - `instance`, `launch`, `inspector`: detection of processes that would survive lease expiry.
 //! - [`reservation`]: the persistent reservation protocol that takes over a LUN from its previous owner.
 
@@ -15,6 +15,7 @@ pub mod ip;
 pub(crate) mod launch;
 pub mod port;
 pub mod program;
+pub(crate) mod reload;
 pub mod reservation;
 pub mod storage;
 pub mod unit;

@@ -76,7 +76,7 @@ pub(super) async fn terminate<H: Host>(
     Ok(format!("{FORCED}processes were still running after stop_timeout ({})", target.resource.stop_timeout))
 }
 
-fn environment(target: &Target, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+pub(super) fn environment(target: &Target, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     // In a process namespace of its own systemctl finds systemd by its bus alone.
     let defaults = [("PATH", DEFAULT_PATH), ("SYSTEMCTL_FORCE_BUS", "1")];
     let mut all = BTreeMap::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));

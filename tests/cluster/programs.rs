@@ -125,7 +125,9 @@ fn everything_that_a_program_writes_is_in_its_log_until_its_last_word_and_whoeve
     assert_eq!(pid(), before);
 
     // A signal that ends the whole namespace at once.
-    assert_eq!(bench.store(&program(&["n1"], &["/bin/sh", "-c", "seq 1 5000; kill -9 $$"]), &restart).0, 1);
+    bench.ctl("n1", &["halt", "testpkg1"]);
+    assert_eq!(bench.store(&program(&["n1"], &["/bin/sh", "-c", "seq 1 5000; kill -9 $$"]), &restart).0, 0);
+    assert_eq!(bench.try_ctl("n1", &["run", "testpkg1"]).0, 1);
     let words = written(&bench);
     let at = words.iter().rposition(|line| line == "1").unwrap();
     bench.until("its last word", || written(&bench).last().is_some_and(|line| line == "5000"));

@@ -19,7 +19,9 @@ mod permits;
 mod plain;
 mod plan;
 mod preflight;
+mod processes;
 mod raft;
+mod rollout;
 mod standby;
 mod status;
 mod still_answers;
@@ -66,6 +68,10 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/packages/{name}/stop", post(packages::stop::<D>))
         .route("/v1/packages/{name}/move", post(packages::switch::<D>))
         .route("/v1/packages/{name}/clear", post(packages::clear::<D>))
+        .route("/v1/packages/{name}/restart", post(rollout::restart::<D>))
+        .route("/v1/packages/{name}/rollout", get(rollout::status::<D>))
+        .route("/v1/packages/{name}/reload", post(processes::reload::<D>))
+        .route("/v1/packages/{name}/namespace", get(processes::namespace::<D>))
         .route("/v1/packages/{name}/why", get(plan::why::<D>))
         .route("/v1/packages/{name}/log", get(log::log::<D>))
         .route("/v1/cluster/init", post(cluster::member_already))

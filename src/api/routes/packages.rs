@@ -32,15 +32,26 @@ pub(super) async fn change<D: Backend>(backend: &D, command: Command, by: By) ->
     Ok(Json(Changed { index, reply: reply.accepted()? }))
 }
 
+/// The query of `PUT /v1/packages/P`.
+#[derive(Deserialize)]
+pub struct DefineOptions {
+    #[serde(default)]
+    force: bool,
+}
+
 /// `PUT /v1/packages/P`.
 pub async fn define<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
+    QueryParams(options): QueryParams<DefineOptions>,
     by: By,
     Body(request): Body<DefineRequest>,
 ) -> Answer<Changed> {
     let package = name(&given)?;
     let definition = checked(&package, request.definition)?;
+    if let Some(replaces) = request.replaces.filter(|_| !options.force) {
+        super::rollout::check_update(&backend, &definition, replaces).await?;
+    }
     let command = Command::DefinePackage { definition, replaces: request.replaces };
     change(&backend, command, by).await
 }

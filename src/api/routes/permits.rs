@@ -37,6 +37,7 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/packages/{name}"
         | "/v1/packages/{name}/view"
         | "/v1/packages/{name}/owner"
+        | "/v1/packages/{name}/rollout"
         | "/v1/packages/{name}/why"
             if looks =>
         {
@@ -47,6 +48,8 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/packages/{name}/stop"
         | "/v1/packages/{name}/move"
         | "/v1/packages/{name}/clear"
+        | "/v1/packages/{name}/restart"
+        | "/v1/packages/{name}/reload"
         | "/v1/packages/{name}/check"
             if acts =>
         {
@@ -146,12 +149,15 @@ mod tests {
         ("get", "/v1/packages/{name}", Role::Viewer),
         ("get", "/v1/packages/{name}/view", Role::Viewer),
         ("get", "/v1/packages/{name}/owner", Role::Viewer),
+        ("get", "/v1/packages/{name}/rollout", Role::Viewer),
         ("get", "/v1/packages/{name}/why", Role::Viewer),
         ("get", "/v1/packages/{name}/log", Role::Operator),
         ("post", "/v1/packages/{name}/run", Role::Operator),
         ("post", "/v1/packages/{name}/stop", Role::Operator),
         ("post", "/v1/packages/{name}/move", Role::Operator),
         ("post", "/v1/packages/{name}/clear", Role::Operator),
+        ("post", "/v1/packages/{name}/restart", Role::Operator),
+        ("post", "/v1/packages/{name}/reload", Role::Operator),
         ("post", "/v1/packages/{name}/check", Role::Operator),
         ("post", "/v1/packages/{name}/maintenance", Role::Operator),
         ("delete", "/v1/packages/{name}/maintenance", Role::Operator),

@@ -6,7 +6,7 @@
 //!
 //! - `step`: one entry being applied: its stamps, its facts for the keepers, its lines in the ledger.
 //! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: wishes that cannot all be. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
-//! - `containment`: inspection reports and exemptions.
+//! - `containment`: inspection reports and exemptions. `rollout`: updates and restarts.
 //! - `outage`: the beginning and end of outages.
 //! - `keep_running`: maintenance during which sessions do not expire.
 //! - `standalone`: what is known of the others by a node that went on alone.
@@ -28,6 +28,7 @@ mod operator;
 mod outage;
 mod owner;
 mod package;
+mod rollout;
 mod session;
 mod set;
 mod standalone;
@@ -82,7 +83,10 @@ pub fn apply_under(rules: &Rules, state: &mut State, index: LogIndex, entry: &En
     state.applied = index;
     let mut step = Step::new(state, index, entry, *rules);
     match dispatch(&mut step, &entry.command) {
-        Ok(reply) => step.applied(reply),
+        Ok(reply) => {
+            rollout::settle(&mut step);
+            step.applied(reply)
+        }
         Err(rejected) => Applied::rejected(rejected),
     }
 }
@@ -152,6 +156,10 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::AddLeaseSet { members, after } => set::add(step, members, *after),
         Command::RetireLeaseSet { set } => set::retire(step, *set),
         Command::DefinePackage { definition, replaces } => package::define(step, definition, *replaces),
+        Command::RestartPackage { package } => rollout::restart(step, package),
+        Command::AdvanceRollout { package, stage, failure: why } => {
+            rollout::advance(step, package, *stage, why.as_deref())
+        }
         Command::DeletePackage { package, revision } => package::delete(step, package, *revision),
         Command::RunPackage { package, node } => package::run(step, package, node.as_ref()),
         Command::StopPackage { package, scope } => package::stop(step, package, scope),

@@ -22,8 +22,19 @@ pub(super) fn define(step: &mut Step, definition: &Package, replaces: Option<Log
     if current != expected {
         return Err(Rejected::RevisionMoved { package: name.clone(), current, expected });
     }
-    let before = old.map(|entry| entry.revision);
     check_definition(step, definition)?;
+    let origin = super::rollout::origin(step.state, name)?;
+    store(step, definition);
+    if let Some(origin) = origin {
+        super::rollout::begin(step, origin, false);
+    }
+    Ok(Reply::Revision(step.index))
+}
+
+/// Stores a definition that has passed [`check_definition`].
+pub(super) fn store(step: &mut Step, definition: &Package) {
+    let name = &definition.name;
+    let before = step.state.packages.get(name).map(|entry| entry.revision);
     remember_unenforced(step, definition);
     super::containment::redefine(step.state, definition);
     let revision = step.index;
@@ -60,7 +71,6 @@ pub(super) fn define(step: &mut Step, definition: &Package, replaces: Option<Log
         }
     }
     step.record(Line::new("defined", why).package(name));
-    Ok(Reply::Revision(revision))
 }
 
 /// An owner that is cut off goes on with the definition it knows: one that becomes enforced is not so there.
@@ -93,7 +103,7 @@ fn redefined(step: &Step, mut entry: PackageEntry, definition: &Package, revisio
 }
 
 /// Everything that is wrong with a definition in this cluster, each problem on a line of its own.
-fn check_definition(step: &Step, definition: &Package) -> Result<(), Rejected> {
+pub(super) fn check_definition(step: &Step, definition: &Package) -> Result<(), Rejected> {
     let name = &definition.name;
     let mut problems = Vec::new();
     if !step.state.packages.contains_key(name) && step.state.packages.len() >= PACKAGES_MAX {
@@ -198,6 +208,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     });
     step.state.was_unenforced.remove(package);
     step.state.containment.remove(package);
+    step.state.rollouts.remove(package);
     step.record(Line::new("deleted", wording::package_deleted(step.state.level)).package(package));
     Ok(Reply::Done)
 }

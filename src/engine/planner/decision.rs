@@ -182,6 +182,8 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::VoterUp { .. }
         | Command::Register { .. }
         | Command::DefinePackage { .. }
+        | Command::RestartPackage { .. }
+        | Command::AdvanceRollout { .. }
         | Command::DeletePackage { .. }
         | Command::AdmitOperator { .. }
         | Command::RevokeOperator { .. }

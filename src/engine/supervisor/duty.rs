@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::engine::dependencies::{lack, parted, stops_first};
 use crate::engine::placement::{Barred, eligible, place};
+use crate::engine::rollout::{self, Stage, Target};
 use crate::engine::state::{Desired, Eligibility, PackageEntry, State};
 use crate::engine::{LogIndex, NodeId, SessionId, Token};
 use crate::package::{NodeName, On, Package};
@@ -51,6 +52,7 @@ pub struct Grounds {
     yields: bool,
     /// Somebody works on it.
     hands_off: bool,
+    stage: Stage,
 }
 
 impl Grounds {
@@ -59,7 +61,8 @@ impl Grounds {
         let owner = entry.owner.as_ref().filter(|o| o.session == session)?;
         let yields = reason_to_yield(state, node, entry).is_some();
         let hands_off = is_worked_on(state, entry);
-        Some(Self { token: owner.token, session, revision: entry.revision, yields, hands_off })
+        let stage = rollout::stage(state, entry, Target::Owner);
+        Some(Self { token: owner.token, session, revision: entry.revision, yields, hands_off, stage })
     }
 
     /// The same for what runs on every node of the package's list; none where it has nothing of the kind there.
@@ -69,7 +72,13 @@ impl Grounds {
         entry.eligibility.get(name)?;
         let yields = why_not_here(state, node, entry, name).is_some();
         let hands_off = is_worked_on(state, entry);
-        Some(Self { token: Token::NONE, session: SessionId::NONE, revision: entry.revision, yields, hands_off })
+        let stage = rollout::stage(state, entry, Target::Node(node));
+        Some(Self { token: Token::NONE, session: SessionId::NONE, revision: entry.revision, yields, hands_off, stage })
+    }
+
+    /// What an update or restart requires of the supervisor.
+    pub(crate) fn stage(self) -> Stage {
+        self.stage
     }
 
     /// Whether it is to be taken down.
@@ -86,7 +95,7 @@ impl Grounds {
 /// The duty of `node` whose keeper holds `session`, for one package.
 pub fn duty(state: &State, node: NodeId, session: SessionId, entry: &PackageEntry) -> Duty {
     let Some(owner) = entry.owner.as_ref().filter(|o| o.session == session) else { return Duty::None };
-    let definition = Arc::new(entry.definition.part(On::Owner));
+    let definition = Arc::new(rollout::definition(state, entry, Target::Owner).part(On::Owner));
     match reason_to_yield(state, node, entry) {
         None => Duty::Own { token: owner.token, session, definition, hands_off: is_worked_on(state, entry) },
         Some(why) => Duty::Yield { token: owner.token, session, definition, why },
@@ -99,7 +108,7 @@ pub fn duty_everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Dut
         return Duty::None;
     };
     let (token, session) = (Token::NONE, SessionId::NONE);
-    let definition = Arc::new(entry.definition.part(On::EveryNode));
+    let definition = Arc::new(rollout::definition(state, entry, Target::Node(node)).part(On::EveryNode));
     match why_not_here(state, node, entry, &member.name) {
         None => Duty::Own { token, session, definition, hands_off: is_worked_on(state, entry) },
         Some(why) => Duty::Yield { token, session, definition, why },

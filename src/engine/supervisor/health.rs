@@ -54,12 +54,33 @@ pub(super) struct Health {
     pub(super) is_ill: bool,
     /// It is to go down for what checks have found since then.
     pub(super) ill_since: Option<VoterTime>,
+    /// Checks that must still pass before a changed check is known to work.
+    unverified: u8,
 }
 
 impl Health {
     /// Its start is done but for the first check.
     pub(super) fn begin_trial(&mut self, until: VoterTime) {
         *self = Self { trial_ends: Some(until), ..Self::default() };
+    }
+
+    /// It is being stopped, so its first check is no longer awaited.
+    pub(super) fn end_trial(&mut self) {
+        self.trial_ends = None;
+    }
+
+    /// The definition has another check, or none.
+    pub(super) fn replace_check(&mut self, has_check: bool, now: VoterTime) {
+        if has_check {
+            // An answer that is on its way belongs to the previous check.
+            (self.unverified, self.failed, self.next_at) = (1 + u8::from(self.is_asked), 0, Some(now));
+        } else {
+            *self = Self { is_ill: self.is_ill, ..Self::default() };
+        }
+    }
+
+    pub(super) fn is_verified(&self) -> bool {
+        self.unverified == 0
     }
 
     /// Whether its first check is waited for.
@@ -124,7 +145,7 @@ impl Supervisor {
     pub(super) fn asked(&self) -> Option<&Work> {
         let Duty::Own { token, .. } = &self.duty else { return None };
         let stays = |work: &&Work| work.giving_up.is_none() && matches!(work.phase, Phase::Starting | Phase::Running);
-        self.work.as_ref().filter(|work| work.token == *token).filter(stays)
+        self.work.as_ref().filter(|work| work.token == *token && work.update.failure.is_none()).filter(stays)
     }
 
     /// The next question that is due.
@@ -145,6 +166,7 @@ impl Supervisor {
             Finding::Ill { why } | Finding::Gone { why } => Some(why.clone()),
             Finding::Unknown => slot.health.seen.take(),
         };
+        slot.health.unverified = slot.health.unverified.saturating_sub(u8::from(finding == Finding::Well));
         let is_gone = matches!(finding, Finding::Gone { .. });
         match (finding, slot.health.is_on_trial()) {
             (Finding::Unknown, _) => slot.health.next_at = Some(now + AGAIN_SOON.min(check.every.duration())),
@@ -191,6 +213,9 @@ impl Supervisor {
             1 => format!("{name} is unhealthy: {why}"),
             _ => format!("{name} is unhealthy: {failed} consecutive checks failed: {why}"),
         };
+        if work.update.is_starting() || work.update.failure.is_some() {
+            return work.give_up(said, &mut self.reports);
+        }
         // What others lie on cannot be taken from under them.
         let may_restart = matches!(slot.resource.kind.hold(), Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_));
         match slot.may_restart(now).filter(|_| may_restart) {

@@ -22,6 +22,7 @@ mod health;
 mod manual;
 mod progress;
 mod restarts;
+mod update;
 
 pub use course::{Course, Turn};
 pub use duty::{Duty, Grounds, duty, duty_everywhere, reason_to_leave, reason_to_stop};
@@ -33,7 +34,9 @@ use std::time::Duration;
 
 use self::health::Health;
 use self::restarts::Restarts;
+use self::update::Update;
 use super::command::ReleaseOutcome;
+use super::rollout::Stage;
 use super::state::{Phase, ResourceReport, ResourceState};
 use super::{SessionId, Token, VoterTime};
 use crate::package::kind::Hold;
@@ -224,6 +227,7 @@ const COUNTED_WITHIN: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug, Default)]
 pub struct Supervisor {
     duty: Duty,
+    stage: Stage,
     /// The ownership being worked on; none when nothing of the package is here.
     work: Option<Work>,
     /// An action is under way.
@@ -273,6 +277,7 @@ struct Work {
     released: bool,
     /// Somebody works on it: it is watched, and nothing of it is started, nor stopped for what it has come to.
     hands_off: bool,
+    update: Update,
 }
 
 #[derive(Clone, Debug)]
@@ -367,6 +372,7 @@ impl Supervisor {
         loop {
             self.take_up_duty(now);
             let work = self.work.as_mut()?;
+            work.enter(self.stage, &mut self.reports);
             if !may_start && work.starts_next(&self.duty, now) {
                 self.held_back = true;
                 return None;
@@ -463,6 +469,7 @@ impl Work {
             refused_since: None,
             released: false,
             hands_off: false,
+            update: Update::default(),
         }
     }
 

@@ -12,7 +12,8 @@ use crate::engine::command::ReleaseOutcome;
 use crate::engine::state::{Phase, ResourceState};
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::kind::Hold;
-use crate::package::{Millis, Package, ResourceName, restart_needed};
+use crate::package::text::same_resources;
+use crate::package::{Millis, Package, ResourceName};
 
 /// What is said of what goes wrong while somebody works on the package.
 pub(super) const HANDS_OFF: &str = "no action is taken because the package is in maintenance";
@@ -180,6 +181,7 @@ impl Supervisor {
     pub(super) fn end_pauses(&mut self, now: VoterTime) {
         let slots = self.work.iter_mut().flat_map(|work| &mut work.slots);
         slots.for_each(|slot| slot.restarts.end_pause(now));
+        self.work.iter_mut().for_each(|work| work.update.wake = work.update.wake.filter(|at| now < *at));
     }
 
     /// Whether this resource is being started, so that what is heard of its end is ahead of the start's own word.
@@ -211,8 +213,8 @@ impl Supervisor {
         if work.hands_off {
             return self.reports.push(work.report(format!("{name} terminated with {ended}; {HANDS_OFF}")));
         }
-        // Another start would end in the same way.
-        if work.phase == Phase::Starting && ended.is_in_background() {
+        // Another start would end in the same way. An update is undone at the first exit.
+        if (work.phase == Phase::Starting && ended.is_in_background()) || work.update.is_starting() {
             return work.give_up(format!("{name} terminated with {ended}{remedy}"), &mut self.reports);
         }
         if let Some(pause) = slot.may_restart(now) {
@@ -356,7 +358,8 @@ impl Work {
     pub(super) fn tell_if_again(&self, name: &ResourceName, reports: &mut Vec<Report>) {
         let up = self.slots.iter().any(|s| s.resource.name == *name && s.is_up());
         if up && self.phase == Phase::Running {
-            reports.push(self.report(format!("{name} is running again")));
+            let what = if self.update.is_starting() { "has started" } else { "is running again" };
+            reports.push(self.report(format!("{name} {what}")));
         }
     }
 
@@ -365,12 +368,15 @@ impl Work {
         let slots = self.slots.iter().flat_map(|s| s.opening_until().into_iter().chain(s.restarts.pause_ends()));
         let waits = self.is_up_told && self.phase == Phase::Starting && self.slots.iter().all(Slot::is_up);
         let stays = self.stays_at().filter(|_| waits);
-        self.retry_at.into_iter().chain(stays).chain(slots)
+        self.retry_at.into_iter().chain(stays).chain(self.update.wake).chain(slots)
     }
 
     pub(super) fn give_up(&mut self, reason: String, reports: &mut Vec<Report>) {
         if self.hands_off {
             return reports.push(self.report(format!("{reason}; {HANDS_OFF}")));
+        }
+        if self.fail_update(&reason) {
+            return reports.push(self.report(reason));
         }
         self.phase = Phase::Stopping;
         self.giving_up = Some(ReleaseOutcome::Failed { reason: reason.clone() });
@@ -411,16 +417,19 @@ impl Work {
         let due = |slot: &Slot| slot.is_to_be_started() && slot.restarts.pause_ends().is_none();
         let opens = self.slots.iter().any(|slot| slot.opening == Some(Opening::Due) || slot.health.is_ill);
         let is_due = self.retry_at.is_none_or(|at| at <= now) && self.slots.iter().any(due);
-        goes_up && !opens && is_due && restart_needed(&self.definition, definition).is_empty()
+        let is_updated =
+            || self.update.is_active() || !same_resources(&self.definition.resources, &definition.resources);
+        goes_up && !opens && is_due && !is_updated()
     }
 
     fn go_up(&mut self, definition: &Package, now: VoterTime, reports: &mut Vec<Report>) -> Option<Action> {
-        if !self.hands_off && !restart_needed(&self.definition, definition).is_empty() {
-            return self.replace(definition, now, reports);
-        }
         if !self.hands_off {
-            self.take_settings(definition);
+            let stop = self.redefine(definition, now, reports).or_else(|| self.stop_for_update(now, reports));
+            if stop.is_some() || self.update.failure.is_some() {
+                return stop;
+            }
         }
+        let limit = self.update.limit().filter(|_| !self.hands_off);
         self.update_manual_control();
         if let Some(slot) = self.slots.iter_mut().find(|s| s.opening == Some(Opening::Due)) {
             slot.opening = Some(Opening::UnderWay { until: now + slot.open_timeout() });
@@ -433,12 +442,13 @@ impl Work {
         if let Some(stop) = self.stop_ill() {
             return Some(stop);
         }
-        if let Some(index) = self.slots.iter().position(Slot::is_to_be_started) {
+        if let Some(index) = self.slots.iter().take(limit.unwrap_or(usize::MAX)).position(Slot::is_to_be_started) {
             // What comes next relies on all before it.
             if self.slots[..index].iter().any(|slot| slot.health.is_on_trial()) {
                 return None;
             }
             if !self.take_up_loss(index, now, reports) {
+                self.giving_up.as_ref()?;
                 return self.go_down(&Duty::None, reports);
             }
             let slot = &mut self.slots[index];
@@ -450,7 +460,8 @@ impl Work {
             self.turn_back(reports);
             return Some(Action::Start { resource, token: self.token, session: self.session });
         }
-        if self.phase != Phase::Running && self.slots.iter().all(Slot::is_up) {
+        self.verify_update(now, reports);
+        if self.phase != Phase::Running && limit.is_none() && self.slots.iter().all(Slot::is_up) {
             if self.stays_at().is_none_or(|at| at <= now) {
                 self.phase = Phase::Running;
                 reports.push(self.report("running".to_owned()));
@@ -478,30 +489,8 @@ impl Work {
     }
 
     /// When every program will be known to stay; none if nothing is to be waited for.
-    fn stays_at(&self) -> Option<VoterTime> {
+    pub(super) fn stays_at(&self) -> Option<VoterTime> {
         self.slots.iter().filter_map(|slot| slot.restarts.is_good_at()).max()
-    }
-
-    /// Timeouts, signals and limits of a new definition count from now on.
-    fn take_settings(&mut self, definition: &Package) {
-        for (slot, resource) in self.slots.iter_mut().zip(&definition.resources) {
-            slot.resource = resource.clone();
-            if resource.check.is_none() && slot.health.is_on_trial() {
-                slot.health = Health::default();
-                slot.state = ResourceState::Up;
-            }
-        }
-        self.definition = definition.clone();
-    }
-
-    /// The definition's resources changed: what is up stops in reverse, then the new ones start, under one ownership.
-    fn replace(&mut self, definition: &Package, now: VoterTime, reports: &mut Vec<Report>) -> Option<Action> {
-        if let Some(stop) = self.stop_last() {
-            return Some(stop);
-        }
-        *self = Work::new(self.token, self.session, definition.clone(), Phase::Starting);
-        reports.push(self.report("its definition changed".to_owned()));
-        self.go_up(definition, now, reports)
     }
 
     fn go_down(&mut self, duty: &Duty, reports: &mut Vec<Report>) -> Option<Action> {
@@ -513,7 +502,7 @@ impl Work {
             };
             reports.push(self.report(note));
         }
-        if let Some(stop) = self.stop_last() {
+        if let Some(stop) = self.stop_after(0) {
             return Some(stop);
         }
         if self.is_everywhere() {
@@ -525,8 +514,10 @@ impl Work {
         Some(Action::Release { token: self.token, session: self.session, outcome })
     }
 
-    fn stop_last(&mut self) -> Option<Action> {
-        let slot = self.slots.iter_mut().rev().find(|s| s.may_be_up())?;
+    /// The next stop in reverse order, sparing the first `keep` resources.
+    pub(super) fn stop_after(&mut self, keep: usize) -> Option<Action> {
+        let slot = self.slots.iter_mut().skip(keep).rev().find(|s| s.may_be_up())?;
+        slot.health.end_trial();
         slot.state = ResourceState::Stopping;
         slot.opening = None;
         Some(Action::Stop { resource: slot.resource.clone(), token: self.token, session: self.session })

@@ -171,6 +171,7 @@ mod everywhere;
 mod health;
 mod maintenance;
 mod turns;
+mod updates;
 
 #[test]
 fn resources_start_in_order_and_then_it_runs() {

@@ -29,6 +29,14 @@ pub trait Verbs: Debug + Send + Sync {
     /// The command for a verb.
     fn command(&self, verb: Verb) -> Vec<String>;
 
+    /// The command that reloads the service: the start command with the action `reload`.
+    fn reload_command(&self) -> Vec<String> {
+        let mut command = self.command(Verb::Start);
+        command.pop();
+        command.push("reload".to_owned());
+        command
+    }
+
     /// What it needs in its environment, beside what every program has. `within`: the time that it has.
     fn environment(&self, resource: &str, verb: Verb, within: Millis) -> BTreeMap<String, String>;
 

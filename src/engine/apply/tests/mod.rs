@@ -12,6 +12,7 @@ mod node;
 mod outage;
 mod owner;
 mod package;
+mod rollout;
 mod standalone;
 mod total;
 mod view;

@@ -1,0 +1,92 @@
+//! Reloads a running resource, and tells `exec` where its processes are.
+
+use std::time::Duration;
+
+use super::Agent;
+use super::ask::{AgentRequest, AgentResponse};
+use super::platform::Platform;
+use crate::api::types::operations::Namespace;
+use crate::engine::rollout::{self, definition};
+use crate::engine::{NodeId, SessionId, Token};
+use crate::package::kind::Hold;
+use crate::package::parse::signal::word;
+use crate::package::{On, PackageName, ResourceName};
+use crate::resource::instance::CHECK_VARIABLE;
+use crate::resource::{Target, reload};
+
+/// Added to a reload's own timeout when another node is asked.
+const ANSWER_SLACK: Duration = Duration::from_secs(5);
+
+impl<P: Platform> Agent<P> {
+    pub(super) async fn reload_on(
+        &self,
+        node: NodeId,
+        package: PackageName,
+        resource: ResourceName,
+        signal: Option<i32>,
+    ) -> Result<String, String> {
+        if node == self.me {
+            return self.reload_here(&package, &resource, signal).await;
+        }
+        let timeout = self.consensus.read(|state| {
+            let resources = &state.packages.get(&package)?.definition.resources;
+            resources.iter().find(|one| one.name == resource).map(|one| one.start_timeout.duration())
+        });
+        let request = AgentRequest::Reload { package, resource, signal };
+        match self.fencer.ask(node, &request, timeout.unwrap_or_default() + ANSWER_SLACK).await? {
+            AgentResponse::Reloaded(detail) => Ok(detail),
+            AgentResponse::No { why } => Err(why),
+            _ => Err("unexpected response from the node".to_owned()),
+        }
+    }
+
+    pub(super) async fn reload_here(
+        &self,
+        package: &PackageName,
+        resource: &ResourceName,
+        signal: Option<i32>,
+    ) -> Result<String, String> {
+        let (target, pid) = self.running(package, resource).ok_or("the resource is not running")?;
+        let result = match target.resource.kind.hold() {
+            Hold::Program(_) => self.signal_program(pid, signal),
+            _ => reload::run(&self.hands, &target, signal).await,
+        };
+        let line = result.clone().unwrap_or_else(|why| format!("failed: {why}"));
+        self.platform.log_line(package, &format!("{resource}: reload: {line}"));
+        result
+    }
+
+    /// The default action of SIGHUP is to terminate, so it is sent to a program without a handler only on request.
+    fn signal_program(&self, pid: i32, signal: Option<i32>) -> Result<String, String> {
+        if signal.is_none() && !self.platform.handles_signal(pid, libc::SIGHUP) {
+            return Err("the program does not handle SIGHUP, so no signal was sent; choose one with --signal, or use \
+                        `pkgctl restart`"
+                .to_owned());
+        }
+        let signal = signal.unwrap_or(libc::SIGHUP);
+        self.platform.send_signal(pid, signal).map(|()| format!("sent {} to pid {pid}", word(signal)))
+    }
+
+    pub(super) fn namespace_here(&self, package: &PackageName, resource: &ResourceName) -> Option<Namespace> {
+        let (target, pid) = self.running(package, resource)?;
+        let mut spec = self.hands.with_instance_variables(&target.place(), reload::context(&self.hands, &target));
+        spec.environment.remove(CHECK_VARIABLE);
+        let pid = target.resource.kind.hold().unit().is_none().then_some(pid);
+        Some(Namespace { pid, directory: spec.working_directory, environment: spec.environment })
+    }
+
+    /// A resource that has processes on this node, and the main process of its leash.
+    fn running(&self, package: &PackageName, name: &ResourceName) -> Option<(Target, i32)> {
+        self.consensus.read(|state| {
+            let entry = state.packages.get(package)?;
+            let owned = entry.owner.as_ref().map(|owner| (On::Owner, owner.token, owner.session));
+            owned.into_iter().chain([(On::EveryNode, Token::NONE, SessionId::NONE)]).find_map(|(on, token, session)| {
+                let mut resources = definition(state, entry, rollout::Target::of(self.me, on)).on(on);
+                let resource = resources.find(|resource| resource.name == *name)?.clone();
+                let (package, node) = (package.clone(), self.name.clone());
+                let target = Target { package, resource, token, session, node, vacated: false };
+                self.hands.ops.pid(&target.place()).map(|pid| (target, pid))
+            })
+        })
+    }
+}

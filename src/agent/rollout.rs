@@ -1,0 +1,39 @@
+//! Reports to the cluster when a supervisor has completed its stage of an update or restart.
+
+use super::event_loop::EventLoop;
+use super::parts::Part;
+use super::platform::Platform;
+use super::runner::Runner;
+use crate::engine::Command;
+use crate::engine::everywhere::{LocalHealth, condition};
+use crate::engine::rollout::Stage;
+use crate::package::On;
+
+impl<P: Platform> EventLoop<P> {
+    pub(super) fn advance_rollouts(&mut self) {
+        let due = self.runners.iter().filter_map(|(part, runner)| Some((part.clone(), self.advance_of(part, runner)?)));
+        for (part, command) in due.collect::<Vec<_>>() {
+            self.propose(format!("rollout {}", part.package), command);
+        }
+    }
+
+    /// The next stage depends on this node's status, so that status must be in the log first.
+    fn advance_of(&self, part: &Part, runner: &Runner) -> Option<Command> {
+        let (stage, failure) = runner.supervisor.stage_outcome().filter(|_| !runner.has_undelivered_reports())?;
+        let (stage, is_ready) = match (stage, part.on) {
+            (Stage::Idle | Stage::Queued, _) => return None,
+            // Removed every-node resources may hold ports that the owner's new resources need.
+            (Stage::Stop { id, .. }, On::Owner) => {
+                let copies = self.runners.get(&Part { on: On::EveryNode, ..part.clone() });
+                (id, copies.is_none_or(|copies| copies.grounds.is_some()))
+            }
+            (Stage::Start { id }, On::EveryNode) if failure.is_none() => {
+                let health = self.consensus.read(|state| condition(state.packages.get(&part.package)?, self.me));
+                (id, health == Some(LocalHealth::Well))
+            }
+            (Stage::Stop { id, .. } | Stage::Start { id }, _) => (id, true),
+        };
+        let (package, failure) = (part.package.clone(), failure.map(str::to_owned));
+        is_ready.then_some(Command::AdvanceRollout { package, stage, failure })
+    }
+}

@@ -1,0 +1,143 @@
+//! Access to a running package's processes: `reload`, and the namespace that `exec` enters.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use serde::Deserialize;
+
+use super::body::{Body, Called, QueryParams, Root, name};
+use crate::api::backend::Backend;
+use crate::api::failure::ApiError;
+use crate::api::types::operations::{Namespace, ReloadRequest, Reloaded};
+use crate::engine::state::{PackageEntry, ResourceReport, ResourceState, State as ClusterState};
+use crate::engine::{Level, NodeId, Rejected};
+use crate::package::parse::signal;
+use crate::package::{NodeName, On, PackageName, Resource, ResourceName};
+
+fn conflict(text: String) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "rejected", text)
+}
+
+/// `POST /v1/packages/P/reload`.
+pub async fn reload<D: Backend>(
+    State(backend): State<D>,
+    Called(given): Called,
+    Body(request): Body<ReloadRequest>,
+) -> Result<Json<Vec<Reloaded>>, ApiError> {
+    let (package, me) = (name(&given)?, backend.node_name());
+    let parse = |word: &str| {
+        let unknown = || ApiError::bad_request(format!("invalid signal '{word}': {}", signal::REMEDY));
+        signal::by_name(word).ok_or_else(unknown)
+    };
+    let signal = request.signal.as_deref().map(parse).transpose()?;
+    // Log rotation must work without quorum.
+    if !request.local {
+        backend.linearize().await?;
+    }
+    let targets = backend.read(|state| reload_targets(state, &package, &request, &me))?;
+    let (mut results, mut failed) = (Vec::new(), BTreeSet::new());
+    for (resource, id, node) in targets {
+        // What has failed on one node is not tried on the next.
+        if failed.contains(&resource) {
+            continue;
+        }
+        let result = backend.reload(id, package.clone(), resource.clone(), signal).await;
+        let ok = result.is_ok();
+        failed.extend((!ok).then(|| resource.clone()));
+        results.push(Reloaded { resource, node, ok, detail: result.unwrap_or_else(|why| why) });
+    }
+    Ok(Json(results))
+}
+
+fn reload_targets(
+    state: &ClusterState,
+    package: &PackageName,
+    request: &ReloadRequest,
+    me: &NodeName,
+) -> Result<Vec<(ResourceName, NodeId, NodeName)>, ApiError> {
+    let (entry, resources) = select(state, package, request.resource.as_ref())?;
+    let mut targets = Vec::new();
+    for resource in resources {
+        let nodes = running_on(entry, resource).into_iter().filter_map(|id| Some((id, &state.nodes.get(&id)?.name)));
+        let nodes = nodes.filter(|(_, node)| !request.local || *node == me);
+        targets.extend(nodes.map(|(id, node)| (resource.name.clone(), id, node.clone())));
+    }
+    if targets.is_empty() && !request.local {
+        return Err(conflict(format!(
+            "cannot reload package '{package}': it is not running; see `pkgctl status {package}`"
+        )));
+    }
+    match targets.iter().find(|(_, _, node)| node != me && state.level < Level::THIRD) {
+        Some((_, _, node)) => Err(conflict(format!(
+            "cannot reload on {node} from this node until all members run {}; use --local on {node}",
+            Level::THIRD.release()
+        ))),
+        None => Ok(targets),
+    }
+}
+
+/// The named resource, or all that have processes; never none.
+fn select<'s>(
+    state: &'s ClusterState,
+    package: &PackageName,
+    wanted: Option<&ResourceName>,
+) -> Result<(&'s PackageEntry, Vec<&'s Resource>), ApiError> {
+    let entry = state.packages.get(package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
+    let all = entry.definition.resources.iter().filter(|resource| resource.kind.schema().has_processes);
+    let selected: Vec<&Resource> = all.clone().filter(|one| wanted.is_none_or(|name| one.name == *name)).collect();
+    if !selected.is_empty() {
+        return Ok((entry, selected));
+    }
+    let names: Vec<&str> = all.map(|resource| resource.name.as_str()).collect();
+    let named = wanted.map(|name| format!(" named '{name}'")).unwrap_or_default();
+    let choices = if names.is_empty() { String::new() } else { format!("; choose from: {}", names.join(", ")) };
+    Err(conflict(format!("package '{package}' has no program, script, OCF agent or unit{named}{choices}")))
+}
+
+/// The nodes that report a resource as up, standbys first.
+fn running_on(entry: &PackageEntry, resource: &Resource) -> Vec<NodeId> {
+    let is_up =
+        |all: &[ResourceReport]| all.iter().any(|one| one.name == resource.name && one.state == ResourceState::Up);
+    let owner = entry.owner.as_ref().map(|owner| owner.node);
+    let mut nodes: Vec<NodeId> = match resource.on {
+        On::Owner => owner.filter(|_| entry.report.iter().any(|report| is_up(&report.resources))).into_iter().collect(),
+        On::EveryNode => {
+            entry.every_node.iter().filter(|(_, report)| is_up(&report.resources)).map(|(node, _)| *node).collect()
+        }
+    };
+    nodes.sort_by_key(|node| Some(*node) == owner);
+    nodes
+}
+
+/// The query of `GET /v1/packages/P/namespace`.
+#[derive(Deserialize)]
+pub struct Selection {
+    resource: Option<ResourceName>,
+}
+
+/// `GET /v1/packages/P/namespace`: of the named resource, or of the first that has processes.
+pub async fn namespace<D: Backend>(
+    State(backend): State<D>,
+    Called(given): Called,
+    _: Root,
+    QueryParams(selection): QueryParams<Selection>,
+) -> Result<Json<Namespace>, ApiError> {
+    let (package, me) = (name(&given)?, backend.node_name());
+    let (resource, nodes) = backend.read(|state| {
+        let (entry, resources) = select(state, &package, selection.resource.as_ref())?;
+        let nodes = running_on(entry, resources[0]).into_iter().map(|node| state.name_of(node));
+        let others: Vec<String> = nodes.filter(|node| node != me.as_str()).collect();
+        Ok::<_, ApiError>((resources[0].name.clone(), others))
+    })?;
+    backend.namespace(&package, &resource).map(Json).ok_or_else(|| {
+        conflict(match nodes.is_empty() {
+            true => format!("resource '{resource}' of '{package}' is not running; see `pkgctl status {package}`"),
+            false => format!(
+                "resource '{resource}' of '{package}' runs on {}, not on {me}; run the command there",
+                nodes.join(" and ")
+            ),
+        })
+    })
+}

@@ -1,0 +1,73 @@
+//! Requests and responses of updates, `restart`, `reload` and `exec`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::engine::LogIndex;
+use crate::engine::maintenance::Directive;
+use crate::package::{NodeName, PackageName, ResourceName};
+
+/// The body of `POST /v1/packages/P/restart`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RestartRequest {
+    /// Restart even if the package could not start again.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// `GET /v1/packages/P/rollout`: the latest update or restart of the running package.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RolloutStatus {
+    /// False while the cluster is below level 3: updates are then neither ordered nor undone.
+    pub supported: bool,
+    /// The log entry that requested it.
+    pub began: Option<LogIndex>,
+    /// The current step, in words; none once it has ended.
+    pub step: Option<String>,
+    /// What did not start, and where.
+    pub failure: Option<String>,
+    /// The previous definition was stored again after the failure.
+    pub restored: bool,
+    /// Dependent packages that were running when it began.
+    pub dependents: BTreeSet<PackageName>,
+    /// The maintenance that suspends it.
+    pub maintenance: Option<Directive>,
+}
+
+/// The body of `POST /v1/packages/P/reload`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ReloadRequest {
+    /// By default, all resources that have processes.
+    pub resource: Option<ResourceName>,
+    /// A signal's name or number, to send instead of the default action.
+    pub signal: Option<String>,
+    /// Only what runs on the responding node, which may be nothing.
+    pub local: bool,
+}
+
+/// The result of reloading one resource on one node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Reloaded {
+    /// The resource.
+    pub resource: ResourceName,
+    /// The node.
+    pub node: NodeName,
+    /// Whether it succeeded.
+    pub ok: bool,
+    /// What was done, or why it failed.
+    pub detail: String,
+}
+
+/// `GET /v1/packages/P/namespace`: where a resource's processes run on the responding node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Namespace {
+    /// A process in its PID and mount namespaces; none for a systemd unit, which runs in the host's.
+    pub pid: Option<i32>,
+    /// Its working directory.
+    pub directory: String,
+    /// Its environment.
+    pub environment: BTreeMap<String, String>,
+}

@@ -1,0 +1,188 @@
+//! Begins and advances updates and restarts, and restores the previous definition after a failure. From level 3 on.
+
+use super::package::{check_definition, check_maintenance, store};
+use super::step::{Line, Step, clip};
+use crate::engine::dependencies::bases;
+use crate::engine::everywhere::LocalHealth;
+use crate::engine::rollout::{Progress, Rollout, Target, Undo};
+use crate::engine::state::{PackageEntry, Phase};
+use crate::engine::supervisor::Grounds;
+use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, State};
+use crate::package::text::same_resources;
+use crate::package::{On, Package, PackageName};
+
+/// What a package runs before an update.
+pub(super) struct Origin {
+    from: Package,
+    undo: Option<Undo>,
+}
+
+/// Called before a definition is replaced. An update that has not begun to take effect can be superseded.
+pub(super) fn origin(state: &State, package: &PackageName) -> Result<Option<Origin>, Rejected> {
+    let Some(entry) = state.packages.get(package).filter(|_| state.level >= Level::THIRD) else { return Ok(None) };
+    let runs_nowhere = |progress: &&Progress| entry.owner.is_none() && progress.pending == [Target::Owner];
+    let Some(progress) = state.rollout_progress(package).filter(|progress| !runs_nowhere(progress)) else {
+        let exempt = state.containment.get(package).map(|known| known.exempt.clone()).unwrap_or_default();
+        let undo = is_healthy(entry).then(|| Undo { eligibility: entry.eligibility.clone(), exempt });
+        return Ok(Some(Origin { from: entry.definition.clone(), undo }));
+    };
+    if state.maintenance.of(package).is_none() || progress.is_stopped || !progress.done.is_empty() {
+        return Err(Rejected::RolloutInProgress { package: package.clone() });
+    }
+    Ok(Some(Origin { from: progress.from.clone(), undo: progress.undo.clone() }))
+}
+
+fn is_running(entry: &PackageEntry) -> bool {
+    entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running)
+}
+
+/// A definition that does not work is not worth restoring.
+fn is_healthy(entry: &PackageEntry) -> bool {
+    let has_copy = entry.every_node.values().any(|report| report.condition == LocalHealth::Well);
+    is_running(entry) && (has_copy || entry.definition.on(On::EveryNode).next().is_none())
+}
+
+pub(super) fn restart(step: &mut Step, package: &PackageName) -> Result<Reply, Rejected> {
+    check_maintenance(step, package)?;
+    let entry = step.package(package)?;
+    let owner = entry.owner.as_ref().ok_or_else(|| Rejected::Unowned { package: package.clone() })?;
+    if step.state.rollout_progress(package).is_some() {
+        return Err(Rejected::RolloutInProgress { package: package.clone() });
+    }
+    let (node, origin) = (step.name(owner.node), Origin { from: entry.definition.clone(), undo: None });
+    begin(step, origin, true);
+    step.record(Line::new("restart", format!("restart requested by {}", step.by)).package(package).node(node));
+    Ok(Reply::Done)
+}
+
+/// Called once the new definition is stored.
+pub(super) fn begin(step: &mut Step, Origin { from, undo }: Origin, is_restart: bool) {
+    let (state, package) = (&mut *step.state, from.name.clone());
+    let missed = state.rollouts.remove(&package).map(|last| last.missed).unwrap_or_default();
+    let Some(entry) = state.packages.get(&package) else { return };
+    let pending = targets(state, entry, &from, is_restart);
+    if pending.is_empty() && missed.is_empty() {
+        return;
+    }
+    let depends = |other: &&PackageEntry| bases(state, other).iter().any(|base| base.definition.name == package);
+    let dependents = state.packages.values().filter(|other| is_running(other)).filter(depends);
+    let dependents = dependents.map(|other| other.definition.name.clone()).collect();
+    let progress = Progress { from, is_restart, undo, pending, done: Vec::new(), is_stopped: false, stage: step.index };
+    let rollout = Rollout { began: step.index, progress: Some(progress), dependents, missed, ..Rollout::default() };
+    state.rollouts.insert(package, rollout);
+}
+
+/// The supervisors that have something to start, stop or verify.
+fn targets(state: &State, entry: &PackageEntry, from: &Package, is_restart: bool) -> Vec<Target> {
+    let new = &entry.definition;
+    let is_affected = |on: On| {
+        let same_checks = from.on(on).map(|resource| &resource.check).eq(new.on(on).map(|resource| &resource.check));
+        let same = same_checks && same_resources(&from.part(on).resources, &new.part(on).resources);
+        !same || (is_restart && new.on(on).next().is_some())
+    };
+    let nodes = new.nodes.iter().filter_map(|name| state.node_named(name));
+    let nodes = nodes.filter(|node| runs_copy(state, entry, *node) && is_affected(On::EveryNode));
+    let mut targets: Vec<Target> = nodes.map(Target::Node).collect();
+    if entry.owner.is_some() && is_affected(On::Owner) {
+        // A service that becomes an every-node resource has to release its ports first.
+        let is_converted = from.on(On::Owner).any(|was| new.on(On::EveryNode).any(|is| is.name == was.name));
+        targets.insert(if is_converted { 0 } else { targets.len() }, Target::Owner);
+    }
+    standbys_first(entry, &mut targets);
+    targets
+}
+
+fn runs_copy(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
+    Grounds::everywhere(state, node, entry).is_some_and(|grounds| !grounds.yields())
+}
+
+/// Repeated before each turn, because the owner can change.
+fn standbys_first(entry: &PackageEntry, pending: &mut [Target]) {
+    for nodes in pending.split_mut(|target| *target == Target::Owner) {
+        nodes.sort_by_key(|target| target.node(entry) == Target::Owner.node(entry));
+    }
+}
+
+/// The current target has completed its stage, or has failed to start.
+pub(super) fn advance(
+    step: &mut Step,
+    package: &PackageName,
+    stage: LogIndex,
+    failure: Option<&str>,
+) -> Result<Reply, Rejected> {
+    let progress = step.state.rollout_progress(package).filter(|progress| progress.stage == stage);
+    let mut progress = progress.cloned().ok_or_else(|| Rejected::Invalid(format!("stage {stage} has ended")))?;
+    let entry = step.package(package)?;
+    let node = progress.pending.first().and_then(|target| step.name(target.node(entry)?));
+    let is_restoring = step.state.rollouts.get(package).is_some_and(|rollout| rollout.restored);
+    if progress.is_stopped && !progress.pending.is_empty() {
+        progress.done.push(progress.pending.remove(0));
+        standbys_first(entry, &mut progress.pending);
+    }
+    (progress.is_stopped, progress.stage) = (!progress.is_stopped, step.index);
+    let failure = failure.map(|why| node.as_ref().map_or_else(|| why.to_owned(), |node| format!("on {node}, {why}")));
+    if let Some(why) = &failure {
+        let what = if progress.is_restart { "restart_failed" } else { "update_failed" };
+        step.record(Line::new(what, why.as_str()).package(package).node(node));
+    }
+    // The other targets return to the previous definition even if one of them cannot.
+    let failure = failure.filter(|_| !is_restoring);
+    let restored = is_restoring || (failure.is_some() && restore(step, &mut progress));
+    if let Some(rollout) = step.state.rollouts.get_mut(package) {
+        rollout.progress = (failure.is_none() || restored).then_some(progress);
+        rollout.failure = failure.map(|why| clip(&why)).or(rollout.failure.take());
+        rollout.restored = restored;
+    }
+    Ok(Reply::Done)
+}
+
+/// Stores the previous definition again and reverses the rollout, beginning with the target that failed.
+fn restore(step: &mut Step, progress: &mut Progress) -> bool {
+    let previous = step.state.with_members(&progress.from);
+    let Some(undo) = progress.undo.take().filter(|_| check_definition(step, &previous).is_ok()) else { return false };
+    let Ok(failed) = step.package(&previous.name).map(|entry| entry.definition.clone()) else { return false };
+    store(step, &previous);
+    if let Ok(entry) = step.package_mut(&previous.name) {
+        let is_back = |node: &_| previous.nodes.contains(node) && !failed.nodes.contains(node);
+        entry.eligibility.extend(undo.eligibility.into_iter().filter(|(node, _)| is_back(node)));
+    }
+    if let Some(containment) = step.state.containment.get_mut(&previous.name) {
+        containment.exempt = undo.exempt;
+    }
+    progress.pending = progress.done.drain(..).rev().collect();
+    progress.from = failed;
+    true
+}
+
+/// Called after every entry: skips targets that are gone, and ends rollouts that have none left.
+pub(super) fn settle(step: &mut Step) {
+    let is_open = |rollout: &Rollout| rollout.progress.is_some() || !rollout.missed.is_empty();
+    let open = step.state.rollouts.iter().filter(|(_, rollout)| is_open(rollout));
+    for package in open.map(|(package, _)| package.clone()).collect::<Vec<_>>() {
+        let Some(mut rollout) = step.state.rollouts.remove(&package) else { continue };
+        let (state, index) = (&*step.state, step.index);
+        let Some(entry) = state.packages.get(&package) else { continue };
+        // A node reports only after it has adopted its resources.
+        rollout.missed.retain(|node, _| state.nodes.contains_key(node) && !entry.every_node.contains_key(node));
+        if let Some(progress) = &mut rollout.progress {
+            let current = progress.pending.first().copied();
+            progress.pending.retain(|target| match *target {
+                Target::Owner => entry.owner.is_some() || entry.halted.is_none(),
+                Target::Node(node) if state.session_of(node).is_none() => {
+                    rollout.missed.entry(node).or_insert_with(|| progress.from.clone());
+                    false
+                }
+                Target::Node(node) => runs_copy(state, entry, node),
+            });
+            if progress.pending.first().copied() != current {
+                (progress.is_stopped, progress.stage) = (false, index);
+                standbys_first(entry, &mut progress.pending);
+            }
+        }
+        let ended = rollout.progress.take_if(|progress| progress.pending.is_empty());
+        if ended.is_some() && rollout.restored {
+            step.record(Line::new("restored", "the previous definition is restored").package(&package));
+        }
+        step.state.rollouts.insert(package, rollout);
+    }
+}
