@@ -1,6 +1,7 @@
 //! What travels through the backend, as JSON. Names are stable; fields are only added.
 
 pub(crate) mod keep_running;
+pub(crate) mod backup;
 pub mod kv;
 pub mod operations;
 pub mod overview;

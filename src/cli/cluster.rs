@@ -1,4 +1,4 @@
-//! `pkgctl cluster init|join|token|secret|rotate-key|status`.
+//! `pkgctl cluster init|join|token|secret|rotate-key|backup|restore|status`.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::client::Client;
 use super::exit::Failed;
 use super::introduction::{self, ClusterSecret};
+use super::kv::cluster_backup::{self, ClusterBackup, ClusterRestore};
 use super::leave::{self, ClusterLeave};
 use super::operators;
 use super::print::{Out, when};
@@ -59,6 +60,10 @@ pub enum ClusterArgs {
     Revoke(operators::ClusterRevoke),
     /// Rotate the key that authenticates heartbeat datagrams, without interrupting service
     RotateKey,
+    /// Save packages, keys, fence devices and node settings to a file
+    Backup(ClusterBackup),
+    /// Restore a backup; packages are restored halted, and nothing is overwritten
+    Restore(ClusterRestore),
     /// Show the cluster and its members
     Status,
 }
@@ -122,6 +127,8 @@ pub async fn cluster(client: &Client, out: &Out, verb: &ClusterArgs) -> Result<(
         ClusterArgs::Clients => operators::list(client, out).await,
         ClusterArgs::Revoke(revoke) => operators::revoke(client, out, revoke).await,
         ClusterArgs::RotateKey => rotate_key(client, out).await,
+        ClusterArgs::Backup(backup) => cluster_backup::backup(client, out, backup).await,
+        ClusterArgs::Restore(restore) => cluster_backup::restore(client, out, restore).await,
         ClusterArgs::Status => members(client, out).await,
     }
 }

@@ -8,9 +8,9 @@ use super::client::Client;
 use super::exit::Failed;
 use super::print::Out;
 use crate::api::types::{PackageDetail, Progress};
+use crate::engine::LogIndex;
 use crate::engine::event::Event;
 use crate::engine::view::PackageView;
-use crate::engine::{LogIndex, Token};
 use crate::package::{Package, PackageName};
 
 /// Added to a package's own start and stop times when an outcome is waited for.
@@ -28,9 +28,9 @@ pub enum GoalStatus {
     Missed(String),
 }
 
-/// Whether the package was given to its owner by a later entry than this one: fencing tokens are the log's indexes.
+/// Whether the package was given to its owner by a later entry than this one.
 pub fn is_owned_since(view: &PackageView, index: LogIndex) -> bool {
-    view.token.is_some_and(|token| token > Token::from(index))
+    view.token.is_some_and(|token| token.is_issued_after(index))
 }
 
 /// The owner's name; nothing when there is none.

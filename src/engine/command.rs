@@ -392,6 +392,11 @@ pub enum Command {
         /// Higher than the cluster's.
         to: Level,
     },
+    /// Makes every later fencing token larger than those of a cluster that is being restored.
+    RaiseTokens {
+        /// The largest token that the old cluster can have issued.
+        above: Token,
+    },
     /// Stores or replaces the device by which a node is switched off from outside.
     SetFence {
         /// Which node.

@@ -6,7 +6,7 @@ use super::occupancy::Occupancy;
 use super::placement::{eligible, unreached};
 use super::state::{Desired, PackageEntry, Phase, State};
 use super::supervisor::{reason_to_leave, reason_to_stop};
-use super::{NodeId, SessionId, Token};
+use super::{NodeId, SessionId};
 use crate::package::PackageName;
 
 /// What a package needs, and what that needs, each once, the nearest first.
@@ -55,7 +55,7 @@ pub fn lack(state: &State, entry: &PackageEntry) -> Option<String> {
 /// other was back. What came to be needed later by its definition was there already.
 fn started_anew<'s>(state: &State, entry: &'s PackageEntry) -> Option<&'s PackageName> {
     let owner = entry.owner.as_ref().filter(|_| state.maintenance.of(&entry.definition.name).is_none())?;
-    let since = owner.token.max(Token::from(entry.revision));
+    let since = owner.token.max(state.token_at(entry.revision));
     let is_newer = |base: &&PackageName| {
         let base = state.packages.get(*base).and_then(|base| base.owner.as_ref());
         base.is_some_and(|base| base.token > since)

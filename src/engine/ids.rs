@@ -32,7 +32,8 @@ id!(
     SessionId
 );
 id!(
-    /// Fencing token: the index of the entry that gave the ownership; strictly increasing per package (I2).
+    /// Fencing token: the index of the entry that gave the ownership, plus an offset in a restored cluster; strictly
+    /// increasing per package (I2). Compare it with an index only through `State::token_at` or `is_issued_after`.
     Token
 );
 id!(

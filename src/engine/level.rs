@@ -158,6 +158,7 @@ impl Command {
             | Command::Retime { .. } => Level::SECOND,
             Command::ReportContainment { .. } => Level::THIRD,
             Command::RestartPackage { .. } | Command::AdvanceRollout { .. } => Level::THIRD,
+            Command::RaiseTokens { .. } => Level::THIRD,
             Command::DefinePackage { definition, .. } => definition_level(definition),
             Command::Assign { why, .. } | Command::MovePackage { why, .. } => reason_level(why),
             Command::ExpireSession { moves, .. } => {

@@ -13,6 +13,7 @@
 //! - [`interfaces`]: failed network interfaces and address conflicts.
 //! - `containment`: inspection reports, and the guarantee that follows from them.
 //! - [`kv`]: the key/value store. [`operator`]: remote API users and their roles.
+//! - `backup`: the contents of a cluster backup, and the commands that restore them.
 //! - [`level`]: the feature level that all members support. `wording`: stored text that depends on it.
 //! - [`view`]: package status. [`notice`]: notifications. [`tuning`]: profile recommendations.
 //! - [`event`], [`reason`] and [`ledger`]: the event log. [`incident`]: failovers, switchovers and restarts derived from it.
@@ -20,6 +21,7 @@
 //! - [`check`]: invariant checks, independent of the code that maintains the invariants.
 
 pub mod apply;
+pub(crate) mod backup;
 pub mod check;
 pub mod codec;
 pub mod command;

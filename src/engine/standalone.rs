@@ -200,6 +200,7 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         interfaces: state.interfaces.get(&me).map(|own| (me, own.clone())).into_iter().collect(),
         contested: state.contested.get(&me).map(|own| (me, own.clone())).into_iter().collect(),
         level: state.level,
+        token_offset: state.token_offset,
         http: state.http.get(&me).map(|own| (me, *own)).into_iter().collect(),
         fence_devices: state.fence_devices.clone(),
         down: [(me, wall)].into(),

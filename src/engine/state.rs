@@ -120,6 +120,9 @@ pub struct State {
     /// That this cluster went on from a minority of another one, until it is whole.
     #[serde(default, rename = "fallback")]
     pub standalone: Option<Standalone>,
+    /// Added to a log index to form a fencing token; set by `cluster restore`, from level 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_offset: Option<u64>,
     /// Who was ever given a certificate to use the API from elsewhere.
     #[serde(default)]
     pub operators: BTreeMap<ClientName, Operator>,

@@ -9,6 +9,7 @@ extern crate lab_test;
 
 mod addresses;
 mod agents;
+mod backup;
 mod bench;
 mod blocking;
 mod checks;

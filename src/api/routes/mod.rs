@@ -1,5 +1,6 @@
 //! The routes of a member node, a file per subject. Every change is a command through the backend.
 
+mod backup;
 mod body;
 mod clients;
 mod cluster;
@@ -28,6 +29,7 @@ mod still_answers;
 
 use std::sync::Arc;
 
+use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::middleware;
 use axum::routing::{get, post, put};
@@ -35,6 +37,7 @@ use axum::{Extension, Router};
 
 use super::backend::Backend;
 use super::failure::ApiError;
+use super::types::backup::SETTINGS_MAX_BYTES;
 
 pub use body::{Body, By};
 pub use cluster::Leaving;
@@ -77,6 +80,8 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/cluster/init", post(cluster::member_already))
         .route("/v1/cluster/join", post(cluster::member_already))
         .route("/v1/cluster/token", post(cluster::token::<D>))
+        .route("/v1/cluster/backup", get(backup::backup::<D>))
+        .route("/v1/cluster/restore", post(backup::restore::<D>).layer(DefaultBodyLimit::max(SETTINGS_MAX_BYTES)))
         .route("/v1/cluster/remove", post(cluster::remove::<D>))
         .route("/v1/cluster/keep", post(cluster::keep::<D>))
         .route("/v1/cluster/profile", put(cluster::set_profile::<D>))
@@ -131,7 +136,7 @@ fn closed<D: Backend>(routes: Router<D>) -> Router<D> {
     routes
         .fallback(async || ApiError::new(StatusCode::NOT_FOUND, "no_such_route", "there is no such route"))
         .method_not_allowed_fallback(no_such_method)
-        .layer(axum::extract::DefaultBodyLimit::max(BODY_MAX_BYTES))
+        .layer(DefaultBodyLimit::max(BODY_MAX_BYTES))
 }
 
 #[doc(hidden)]

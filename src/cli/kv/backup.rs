@@ -12,13 +12,17 @@ use std::io::{self, BufRead, BufReader, Write};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
+use crate::api::types::backup::SETTINGS_MAX_BYTES;
 use crate::api::types::kv::KvItem;
 use crate::bounded::encoding::{self, CONTROL_Z, Decoded};
 use crate::bounded::{self, Limit, in_units};
+use crate::engine::backup::Settings;
 use crate::engine::kv::{ITEM_COST_BYTES, KEY_MAX_BYTES, Key, Range, TREE_MAX_BYTES, VALUE_MAX_BYTES, Value};
 use crate::engine::{ClusterId, LogIndex};
 
 const FORMAT: &str = "pkgctl-kv";
+/// The same format with the cluster's settings in the head, written by `pkgctl cluster backup`.
+const CLUSTER_FORMAT: &str = "pkgctl-cluster";
 const VERSION: u32 = 1;
 /// A line: any byte is at most six as JSON, and beside key and value there are names and numbers.
 const LINE_LIMIT: Limit = Limit { of: "the line", bytes: 6 * (KEY_MAX_BYTES + VALUE_MAX_BYTES) + (1 << 10) };
@@ -39,12 +43,21 @@ pub struct Head {
     /// Where the log of a node that went on alone begins: what has a greater revision the old cluster never had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alone_after: Option<LogIndex>,
+    /// Only in a cluster backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) settings: Option<Settings>,
 }
 
 impl Head {
     /// The head of this version's files.
     pub fn new(cluster: ClusterId, dir: String, revision: LogIndex, keys: u64) -> Self {
-        Self { format: FORMAT.to_owned(), version: VERSION, cluster, dir, revision, keys, alone_after: None }
+        let format = FORMAT.to_owned();
+        Self { format, version: VERSION, cluster, dir, revision, keys, alone_after: None, settings: None }
+    }
+
+    /// The head of a cluster backup with the same keys.
+    pub(crate) fn with_settings(self, settings: Settings) -> Self {
+        Self { format: CLUSTER_FORMAT.to_owned(), settings: Some(settings), ..self }
     }
 }
 
@@ -142,14 +155,23 @@ pub fn read(from: impl BufRead) -> Result<Backup, String> {
     read_within(from, TREE_MAX_BYTES)
 }
 
-/// The same with another size of the tree, in bytes.
+/// Like [`read`], for a cluster backup.
+pub(crate) fn read_cluster(from: impl BufRead) -> Result<Backup, String> {
+    read_format(from, CLUSTER_FORMAT, Limit { bytes: SETTINGS_MAX_BYTES, ..LINE_LIMIT }, TREE_MAX_BYTES)
+}
+
+/// Like [`read`], with another size of the tree, in bytes.
 fn read_within(from: impl BufRead, tree_max_bytes: u64) -> Result<Backup, String> {
+    read_format(from, FORMAT, LINE_LIMIT, tree_max_bytes)
+}
+
+fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_bytes: u64) -> Result<Backup, String> {
     let mut from = BufReader::new(Decoded::new(from).map_err(|e| e.to_string())?);
     let mut at = 0;
     let mut next = || {
         loop {
             at += 1;
-            let Some(line) = bounded::line(&mut from, LINE_LIMIT).map_err(|e| format!("line {at}: {e}"))? else {
+            let Some(line) = bounded::line(&mut from, line_limit).map_err(|e| format!("line {at}: {e}"))? else {
                 return Ok(None);
             };
             // What an editor, a conversion or an old tool leaves between lines or behind the last.
@@ -165,10 +187,17 @@ fn read_within(from: impl BufRead, tree_max_bytes: u64) -> Result<Backup, String
     let mut sum = Context::new(&SHA256);
     let first = next()?.map(|(_, line)| line).unwrap_or_default();
     let head: Head = serde_json::from_slice(&first).map_err(|e| format!("line 1 is not a backup header: {e}"))?;
-    if head.format != FORMAT || head.version != VERSION {
+    match head.format.as_str() {
+        FORMAT if expected != FORMAT => return Err("this backup has only keys; use `pkgctl kv load`".to_owned()),
+        CLUSTER_FORMAT if expected != CLUSTER_FORMAT => {
+            return Err("this is a backup of a whole cluster; use `pkgctl cluster restore`".to_owned());
+        }
+        _ => {}
+    }
+    if head.format != expected || head.version != VERSION {
         let (format, version) = (&head.format, head.version);
         return Err(format!(
-            "line 1 specifies format {format} {version}; this version of pkgctl reads {FORMAT} {VERSION}"
+            "line 1 specifies format {format} {version}; this version of pkgctl reads {expected} {VERSION}"
         ));
     }
     let range = head.range()?;

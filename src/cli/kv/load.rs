@@ -44,13 +44,26 @@ impl Step {
 
 /// What a load comes to.
 #[derive(Default)]
-struct Plan {
+pub(super) struct Plan {
     new: Vec<Step>,
     changed: Vec<Step>,
     deleted: Vec<Step>,
     same: usize,
     /// Keys of the file that are not wanted, because they are too old.
     older: usize,
+}
+
+impl Plan {
+    /// Plans adding the keys that the store lacks. Also returns the keys that have another value, which the plan keeps.
+    pub(super) async fn of_missing(client: &Client, backup: Backup) -> Result<(Self, Vec<Key>), Failed> {
+        let mut plan = plan(client, backup, &Range::All, None, false).await?;
+        let different = plan.changed.drain(..).map(|step| step.key).collect();
+        Ok((plan, different))
+    }
+
+    pub(super) fn new_keys(&self) -> usize {
+        self.new.len()
+    }
 }
 
 /// `pkgctl kv load FILE`.
@@ -75,7 +88,7 @@ pub async fn load(client: &Client, out: &Out, verb: &Load) -> Result<(), Failed>
              was standalone"
         ));
     }
-    let plan = plan(client, verb, backup, &range).await?;
+    let plan = plan(client, backup, &range, verb.newer_than, verb.replace).await?;
     show(out, &plan);
     let counts = (plan.new.len(), plan.changed.len(), plan.deleted.len());
     let (same, older) = (plan.same, plan.older);
@@ -117,8 +130,14 @@ fn some_of(backup: &Backup, range: &Range, dir: &str) -> Result<(), String> {
 }
 
 /// Compares the file with what there is now, all of it at one moment.
-async fn plan(client: &Client, verb: &Load, backup: Backup, range: &Range) -> Result<Plan, Failed> {
-    let (mut wanted, older) = wanted(backup, range, verb.newer_than);
+async fn plan(
+    client: &Client,
+    backup: Backup,
+    range: &Range,
+    newer_than: Option<LogIndex>,
+    replace: bool,
+) -> Result<Plan, Failed> {
+    let (mut wanted, older) = wanted(backup, range, newer_than);
     let mut plan = Plan { older, ..Plan::default() };
     let mut now = Saved::ask(client, range, "consistent").await?;
     while let Some(item) = now.next().await? {
@@ -128,7 +147,7 @@ async fn plan(client: &Client, verb: &Load, backup: Backup, range: &Range) -> Re
             Some(Filed { value, revision }) => {
                 plan.changed.push(Step { key, was, value: Some(value), filed: Some(revision) });
             }
-            None if verb.replace => plan.deleted.push(Step { key, was, value: None, filed: None }),
+            None if replace => plan.deleted.push(Step { key, was, value: None, filed: None }),
             None => {}
         }
     }
@@ -178,7 +197,7 @@ fn agreed(out: &Out) -> Result<(), Failed> {
 }
 
 /// Carries the plan out, transaction by transaction; answers the last one's revision.
-async fn carry(client: &Client, out: &Out, plan: Plan) -> Result<LogIndex, Failed> {
+pub(super) async fn carry(client: &Client, out: &Out, plan: Plan) -> Result<LogIndex, Failed> {
     let steps: Vec<Step> = plan.deleted.into_iter().chain(plan.changed).chain(plan.new).collect();
     let (all, mut done, mut revision) = (steps.len(), 0, LogIndex(0));
     for (at, batch) in batches(steps).into_iter().enumerate() {

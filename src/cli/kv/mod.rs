@@ -3,11 +3,13 @@
 //! - `verbs`: the words and their options.
 //! - `read`: get, list. `write`: set, unset, if, txn.
 //! - `watch`: changes as they come. `backup`: the format of a file. `save` and `load`.
+//! - `cluster_backup`: `pkgctl cluster backup` and `restore`, which use the same format.
 //! - `shown`: values on a terminal and in lines.
 
 pub mod verbs;
 
 mod backup;
+pub(super) mod cluster_backup;
 mod load;
 mod read;
 pub(super) mod save;

@@ -29,18 +29,17 @@ impl Saved {
 
     /// Asks for those behind a path.
     async fn of(client: &Client, path: String) -> Result<Self, Failed> {
-        let (status, mut lines) = client.lines(&Call::new(Method::GET, path)).await?;
-        let first = lines.next().await.map_err(broke)?.unwrap_or_default();
-        if status != 200 {
-            let message = serde_json::from_str::<Failure>(&first).map_or(first, |failure| failure.message);
-            return Err(if status == 503 { Failed::unreachable(message) } else { Failed::rejected(message) });
-        }
-        let head: KvSaved = serde_json::from_str(&first).map_err(odd)?;
+        Self::from_lines(open(client, path).await?).await
+    }
+
+    /// Reads them from the rest of a response.
+    pub(super) async fn from_lines(mut lines: Lines) -> Result<Self, Failed> {
+        let head: KvSaved = next_value(&mut lines).await?;
         Ok(Self { left: head.keys, head, lines })
     }
 
     /// The head of its file.
-    fn file_head(&self, dir: String) -> Head {
+    pub(super) fn file_head(&self, dir: String) -> Head {
         Head::new(self.head.cluster, dir, self.head.revision, self.head.keys)
     }
 
@@ -60,6 +59,21 @@ impl Saved {
             (Some(_), 0) => Err(Failed::outcome("the agent sent more keys than it announced".to_owned())),
         }
     }
+}
+
+/// Requests a response in JSON Lines.
+pub(super) async fn open(client: &Client, path: String) -> Result<Lines, Failed> {
+    let (status, mut lines) = client.lines(&Call::new(Method::GET, path)).await?;
+    if status == 200 {
+        return Ok(lines);
+    }
+    let first = lines.next().await.map_err(broke)?.unwrap_or_default();
+    let message = serde_json::from_str::<Failure>(&first).map_or(first, |failure| failure.message);
+    Err(if status == 503 { Failed::unreachable(message) } else { Failed::rejected(message) })
+}
+
+pub(super) async fn next_value<T: serde::de::DeserializeOwned>(lines: &mut Lines) -> Result<T, Failed> {
+    serde_json::from_str(&lines.next().await.map_err(broke)?.unwrap_or_default()).map_err(odd)
 }
 
 fn broke(error: crate::net::http::HttpError) -> Failed {
@@ -135,13 +149,15 @@ pub async fn own_into_file(client: &Client, path: &Path, alone_after: Option<Log
 }
 
 /// The file is there whole and durable, or not at all.
-async fn into_file(saved: Saved, head: Head, path: &Path) -> Result<Head, Failed> {
+pub(super) async fn into_file(saved: Saved, head: Head, path: &Path) -> Result<Head, Failed> {
     let failed = |e: std::io::Error| Failed::outcome(format!("cannot write {}: {e}", path.display()));
     let place = path.parent().filter(|place| !place.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = tempfile::NamedTempFile::new_in(place).map_err(failed)?;
     write(saved, &head, &mut file).await?;
     file.as_file().sync_all().map_err(failed)?;
     file.persist(path).map_err(|e| failed(e.error))?;
+    // Best effort: some filesystems cannot sync a directory.
+    let _ = std::fs::File::open(place).and_then(|directory| directory.sync_all());
     Ok(head)
 }
 

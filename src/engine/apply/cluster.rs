@@ -5,11 +5,14 @@ use std::net::SocketAddr;
 
 use super::keys;
 use super::step::{Line, Step};
+use crate::engine::backup::offset_above;
 use crate::engine::command::{JOIN_TOKENS_MAX, NewNode};
 use crate::engine::lease::majority;
 use crate::engine::placement::{Barred, eligible, place};
 use crate::engine::state::{Cluster, Desired, Node, PackageEntry, REMOVED_MAX};
-use crate::engine::{FOUNDER, Level, NodeId, Nonce, Profile, Rejected, Reply, SessionId, State, WallMillis, wording};
+use crate::engine::{
+    FOUNDER, Level, NodeId, Nonce, Profile, Rejected, Reply, SessionId, State, Token, WallMillis, wording,
+};
 use crate::package::{NodeName, PackageName};
 
 /// Length of a SHA-256 digest in hex.
@@ -94,6 +97,16 @@ pub(super) fn raise_level(step: &mut Step, to: Level) -> Result<Reply, Rejected>
         "level",
         format!("every member runs {} or later: the cluster's level is {to}", to.release()),
     ));
+    Ok(Reply::Done)
+}
+
+/// Makes every later token larger than `above`. Current owners keep theirs.
+pub(super) fn raise_tokens(step: &mut Step, above: Token) -> Result<Reply, Rejected> {
+    if step.state.token_at(step.index) > above {
+        return Ok(Reply::Already);
+    }
+    step.state.token_offset = Some(offset_above(above).map_err(Rejected::Invalid)?);
+    step.record(Line::new("restored", format!("restoring a backup: fencing tokens continue above {above}")));
     Ok(Reply::Done)
 }
 

@@ -152,6 +152,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::SetCapacities { node, capacities } => node::set_capacities(step, node, capacities),
         Command::GiveWay { package, token, why } => owner::give_way(step, package, *token, why),
         Command::RaiseLevel { to } => cluster::raise_level(step, *to),
+        Command::RaiseTokens { above } => cluster::raise_tokens(step, *above),
         Command::SayHttp { node, address } => node::say_http(step, *node, *address),
         Command::AddLeaseSet { members, after } => set::add(step, members, *after),
         Command::RetireLeaseSet { set } => set::retire(step, *set),

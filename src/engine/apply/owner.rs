@@ -71,7 +71,7 @@ pub(super) fn assign(
     let name = step.may_own(package, node)?;
     step.give(package, session, node, why);
     step.record(Line::new("assigned", why.clone()).package(package).node(Some(name)));
-    Ok(Reply::Token(Token::from(step.index)))
+    Ok(Reply::Token(step.state.token_at(step.index)))
 }
 
 /// The holder ends its ownership (rules 20 and 21). A planned move is completed in the same entry, if its target can
@@ -96,7 +96,7 @@ pub(super) fn release(
     let Ok(name) = step.may_own(package, switch.to) else { return Ok(Reply::Done) };
     step.give(package, next, switch.to, &switch.why);
     step.record(Line::new("moved", switch.why).package(package).node(Some(name)));
-    Ok(Reply::Token(Token::from(step.index)))
+    Ok(Reply::Token(step.state.token_at(step.index)))
 }
 
 fn end_ownership(

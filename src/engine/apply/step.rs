@@ -12,7 +12,7 @@ use crate::engine::lease::{Fact, Rules};
 use crate::engine::placement::{eligible, stays};
 use crate::engine::reason::Reason;
 use crate::engine::state::{Cause, Desired, Ownership, PackageEntry};
-use crate::engine::{Applied, LogIndex, NodeId, Rejected, Reply, SessionId, State, Token, WallMillis, wording};
+use crate::engine::{Applied, LogIndex, NodeId, Rejected, Reply, SessionId, State, WallMillis, wording};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// An entry at its place in the log.
@@ -155,9 +155,9 @@ impl<'a> Step<'a> {
         Ok(name)
     }
 
-    /// Gives an unowned package to a live session; this entry's index is its token, larger than any before (I2).
+    /// Gives an unowned package to a live session; this entry's index yields its token, larger than any before (I2).
     pub fn give(&mut self, package: &PackageName, session: SessionId, node: NodeId, why: &Reason) {
-        let (token, since, why) = (Token::from(self.index), self.wall, why.clipped());
+        let (token, since, why) = (self.state.token_at(self.index), self.wall, why.clipped());
         if let Ok(entry) = self.package_mut(package) {
             entry.owner = Some(Ownership { token, session, node, since, why, moving_to: None, gives_way: None });
             entry.last_token = token;

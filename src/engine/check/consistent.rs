@@ -69,7 +69,7 @@ fn voters(state: &State) -> Check {
 
 fn package(state: &State, name: &PackageName, entry: &PackageEntry) -> Check {
     must(*name == entry.definition.name, || format!("'{name}' is stored under another name"))?;
-    must(entry.last_token.0 <= state.applied.0, || format!("'{name}' has a token from beyond the log"))?;
+    must(entry.last_token <= state.token_at(state.applied), || format!("'{name}' has a token from beyond the log"))?;
     let listed: BTreeSet<_> = entry.definition.nodes.iter().collect();
     let judged: BTreeSet<_> = entry.eligibility.keys().collect();
     must(listed == judged, || format!("the eligibility of '{name}' does not match its node list"))?;

@@ -15,7 +15,7 @@ pub fn tokens_rise(before: &State, after: &State) -> Result<(), Violation> {
             let same = held == Some((owner.token, owner.session));
             // Tokens are log indexes: a new one lies beyond every entry before it, also if the package was deleted and
             // defined again in between.
-            if !same && owner.token.0 <= before.applied.0 {
+            if !same && owner.token <= before.token_at(before.applied) {
                 let what = format!("'{name}' got token {} although the log was at {}", owner.token, before.applied);
                 return violated("I2", what);
             }
