@@ -6,7 +6,8 @@ groups:
     rules:
       - alert: PkgctlAgentGone
         expr: up{job="pkgctl"} == 0
-        for: 1m
+        # Shorter than `agent_grace`, after which the node's packages are killed.
+        for: 10s
         labels: {severity: warning}
         annotations:
           summary: "The agent on {{ $labels.instance }} is not responding"

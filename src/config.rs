@@ -4,8 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+pub(crate) mod http;
 pub mod notify;
 
+use self::http::HttpOptions;
 use self::notify::Target;
 use crate::bounded::Limit;
 use crate::package::file::sheet::FILE_MAX_BYTES;
@@ -45,6 +47,8 @@ pub const KEYS: &[&str] = &[
     "listen",
     "links",
     "http_listen",
+    "status_listen",
+    "http_hosts",
     "scheduling",
     "agent_grace",
     "watchdog",
@@ -142,13 +146,19 @@ impl Config {
     /// # Errors
     /// Everything that is wrong with the file.
     pub fn parse(file_name: &str, text: &str) -> Result<Self, Problems> {
+        Self::parse_with_http(file_name, text).map(|(config, _)| config)
+    }
+
+    /// Like [`Self::parse`], and also returns the options that only the agent's listeners use.
+    pub(crate) fn parse_with_http(file_name: &str, text: &str) -> Result<(Self, HttpOptions), Problems> {
         let sheet = Sheet::read(file_name, text)?;
         let table = sheet.table();
         let mut report = Diagnostics::default();
         let keys = Keys::new(table.get_ref(), 0..0, "the configuration");
         keys.check(KEYS, |_| None, &mut report);
         let config = read(&keys, &mut report);
-        report.finish(&sheet).map_or(Ok(config), Err)
+        let http = HttpOptions::read(&keys, &config, &mut report);
+        report.finish(&sheet).map_or(Ok((config, http)), Err)
     }
 }
 
@@ -159,7 +169,7 @@ fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Config {
         name: name.and_then(|given| crate::package::file::keys::name(&given, report)),
         listen,
         links: links(keys, listen, report),
-        http_listen: http_listen(keys, listen, report),
+        http_listen: http::address(keys, "http_listen", HTTP_LISTEN, &[("listen", listen)], report),
         scheduling: word(keys, "scheduling", SCHEDULING, report).map_or(Scheduling::Auto, |word| match word.as_str() {
             "fifo" => Scheduling::Fifo,
             "best-effort" => Scheduling::BestEffort,
@@ -205,28 +215,6 @@ fn links(keys: &Keys<'_>, listen: Option<SocketAddr>, report: &mut Diagnostics) 
         links.push(link);
     }
     links
-}
-
-/// Where plain HTTP is served: a port alone is one of this machine only.
-fn http_listen(keys: &Keys<'_>, listen: Option<SocketAddr>, report: &mut Diagnostics) -> Option<SocketAddr> {
-    let given = keys.text("http_listen", HTTP_LISTEN, report)?;
-    let text = *given.get_ref();
-    let local =
-        || text.strip_prefix(':').unwrap_or(text).parse::<u16>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    let Ok(address) = text.parse::<SocketAddr>().or_else(|_| local()) else {
-        let remedy = format!("write {HTTP_LISTEN}, or just a port to listen on localhost");
-        report.add(given.span(), "'http_listen' must be an address with a port", remedy);
-        return None;
-    };
-    let taken = listen.is_some_and(|listen| {
-        listen.port() == address.port() && (listen.ip() == address.ip() || address.ip().is_unspecified())
-    });
-    if address.port() == 0 || address.ip().is_multicast() || taken {
-        let what = if taken { "is already used by 'listen'" } else { "is not an address that a client can reach" };
-        report.add(given.span(), format!("{address} {what}"), format!("write {HTTP_LISTEN}"));
-        return None;
-    }
-    Some(address)
 }
 
 /// An address that others can reach, with a port or with the default one.

@@ -3,7 +3,7 @@
 use prometheus_client::metrics::family::{Family, MetricConstructor};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-use crate::engine::incident::Incident;
+use crate::engine::incident::{Incident, IncidentKind};
 
 /// Figures of one agent's life.
 #[derive(Clone, Debug)]
@@ -29,7 +29,12 @@ impl MetricConstructor<Histogram> for Outages {
 impl Default for Figures {
     fn default() -> Self {
         let syncs = Histogram::new(exponential_buckets(0.000_25, 2.0, 15));
-        Self { syncs, outages: Family::new_with_constructor(Outages), store_bytes: 0 }
+        let outages = Family::new_with_constructor(Outages);
+        // Prometheus's `increase()` misses the first outage of a series that did not exist before it.
+        for kind in [IncidentKind::Start, IncidentKind::Move, IncidentKind::Failover, IncidentKind::Restart] {
+            drop(outages.get_or_create(&vec![("kind", kind.word())]));
+        }
+        Self { syncs, outages, store_bytes: 0 }
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::admission::Admission;
@@ -19,16 +18,15 @@ use super::platform::HostPlatform;
 use super::shared_port;
 use super::standalone::{self, Local, Order};
 use super::timing::Timing;
-use super::{DiskFailed, Ended, Start, logs, notify, removal, timing, witness};
+use super::{DiskFailed, Ended, Start, logs, notify, plain, removal, timing, witness};
 use crate::agent::{Agent, Parts};
 use crate::api::figures::Figures;
-use crate::api::routes::{local_routes, plain_routes, routes};
+use crate::api::routes::{local_routes, routes};
 use crate::config::Config;
 use crate::config::notify::Target;
 use crate::engine::lease::Rules;
 use crate::engine::state::Node;
 use crate::host::keeper_link::{self, KeeperStart};
-use crate::net::http::serve_plain;
 use crate::net::identity::credentials::fingerprint;
 use crate::net::identity::{Credentials, Subject};
 use crate::net::listener::{Listener, PortServices, Standing};
@@ -124,7 +122,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: D
         router,
     };
     let serving = tokio::spawn(listener.serve(ServerTls::new(&credentials)?, services));
-    let plain = start.config.http_listen.map(|http| tokio::spawn(serve_plain(http, plain_routes(agent.clone()))));
+    let plain = plain::serve(&start, &agent);
     let log_dir = start.places.log_dir();
     let rotating = tokio::spawn(logs::rotate(vec![log_dir.join("packages"), log_dir]));
     let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
@@ -159,7 +157,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: D
     }
     agent.consensus.end_watches(WATCHES_END_WITHIN).await;
     serving.abort();
-    plain.inspect(JoinHandle::abort);
+    drop(plain);
     rotating.abort();
     remembering.abort();
     telling.abort();

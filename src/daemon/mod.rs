@@ -3,7 +3,7 @@
 //! - `passive`: waits for `cluster init` or `cluster join`. `member`: runs Raft, the agent and the listeners in a cluster.
 //! - `admission`, `removal`, `standalone`, `witness`: membership changes. `timing`: changes of the lease profile.
 //! - `platform`, `users`: the agent's access to the host. `calls`: requests from other members.
-//! - `doorway`: the local API socket. `shared_port`: a port that several witnesses share.
+//! - `doorway`: the local API socket. `plain`: the plain HTTP listeners. `shared_port`: a port that several witnesses share.
 //! - `logs`, `history`, `figures`, `notify`: log rotation, stored events, metrics and notifications.
 
 mod admission;
@@ -15,6 +15,7 @@ mod logs;
 mod member;
 mod notify;
 mod passive;
+mod plain;
 mod platform;
 pub(crate) mod removal;
 mod shared_port;
@@ -33,6 +34,7 @@ use anyhow::{Context, Result, bail};
 
 use self::doorway::Doorway;
 use crate::bounded;
+use crate::config::http::HttpOptions;
 use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
 use crate::host::own_files;
 use crate::host::systemd::Systemd;
@@ -63,6 +65,7 @@ struct DiskFailed(String);
 pub(crate) struct Start {
     places: Places,
     config: Config,
+    http: HttpOptions,
     name: NodeName,
     listen: std::net::SocketAddr,
     /// Start the keeper when none is there (no systemd).
@@ -139,7 +142,7 @@ fn end_with(parent: i32) -> Result<()> {
 fn prepare(options: &Options) -> Result<Start> {
     options.with_parent.map_or(Ok(()), end_with)?;
     let places = Places::under(options.root.as_deref());
-    let config =
+    let (config, http) =
         configuration(options.config.clone().unwrap_or_else(|| places.config_file()), options.config.is_some())?;
     log_to_stderr(&config.log);
     let name = match options.name.clone().or_else(|| config.name.clone()) {
@@ -157,6 +160,7 @@ fn prepare(options: &Options) -> Result<Start> {
     Ok(Start {
         places,
         config,
+        http,
         name,
         listen,
         start_keeper: !options.no_keeper,
@@ -176,11 +180,11 @@ fn own_directories(places: &Places) -> Result<()> {
     Ok(())
 }
 
-fn configuration(path: PathBuf, named: bool) -> Result<Config> {
+fn configuration(path: PathBuf, named: bool) -> Result<(Config, HttpOptions)> {
     let shown = path.display().to_string();
     match bounded::read_text(&path, FILE_LIMIT) {
-        Ok(text) => Config::parse(&shown, &text).map_err(|problems| anyhow::anyhow!("{problems}")),
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound && !named => Ok(Config::default()),
+        Ok(text) => Config::parse_with_http(&shown, &text).map_err(|problems| anyhow::anyhow!("{problems}")),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound && !named => Ok((Config::default(), HttpOptions::default())),
         Err(e) => Err(e).with_context(|| format!("cannot read {shown}")),
     }
 }

@@ -56,6 +56,7 @@ mod shutdowns;
 mod silence;
 mod standalone;
 mod status_codes;
+mod status_listener;
 mod stops;
 mod store;
 mod templates;

@@ -6,15 +6,16 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use pkgctl::lab::Moment;
 
-use super::bench::{Bench, plain};
+use super::bench::Bench;
 use super::prometheus::Prometheus;
+use super::status_listener::read_only;
 
 /// The lease of the profile is three times as long.
 const STALL: Duration = Duration::from_millis(1100);
 
 #[lab]
 fn prometheus_raises_each_alert_by_its_fault_and_none_while_everything_is_well() {
-    let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "default", plain) else { return };
+    let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "default", read_only) else { return };
     let bench = bench.grown();
     let curl = ["curl", "-s", "-g", "-m", "20"];
     let Some(prometheus) = Prometheus::start(&bench, &["n1", "n2", "n3"], "500ms", &curl) else {

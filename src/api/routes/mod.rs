@@ -6,6 +6,7 @@ mod clients;
 mod cluster;
 mod description;
 mod fence;
+mod hosts;
 mod incidents;
 mod kv;
 mod local;
@@ -42,12 +43,14 @@ use super::types::backup::SETTINGS_MAX_BYTES;
 pub use body::{Body, By};
 pub use cluster::Leaving;
 pub use description::describe;
+pub(crate) use hosts::KnownHosts;
 pub use kv::{APPLIED, CREATED, REVISION};
 pub use local::{LocalBackend, local_routes};
 pub use log::{NEXT_OFFSET, read_log};
 pub use nodes::TermRequest;
 pub use page::page_routes;
 pub use plain::plain_routes;
+pub(crate) use plain::status_routes;
 
 /// Longest body accepted, in bytes.
 const BODY_MAX_BYTES: usize = 1 << 20;

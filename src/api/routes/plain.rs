@@ -1,5 +1,5 @@
 //! What plain HTTP serves (`http_listen`): keys, watches, and the page for looking with what it reads. Never changes of packages
-//! or members, nor what packages write.
+//! or members, nor what packages write. `status_listen` serves the same without keys and watches.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,6 +21,16 @@ use crate::engine::state::State as ClusterState;
 /// The routes of the plain listener over a backend.
 pub fn plain_routes<D: Backend>(backend: D) -> Router {
     let raft_stores = kv::raft_stores().layer(middleware::from_fn_with_state(backend.clone(), to_leader::<D>));
+    finish(read_only().merge(kv::routes()).merge(raft_stores), backend)
+}
+
+/// The routes of the read-only listener.
+pub(crate) fn status_routes<D: Backend>(backend: D) -> Router {
+    finish(read_only(), backend)
+}
+
+/// Metrics, the status page and what it reads, as a viewer sees them.
+fn read_only<D: Backend>() -> Router<D> {
     let looks = Router::new()
         .route("/v1/status", get(status::status::<D>))
         .route("/v1/changes", get(status::changes::<D>))
@@ -31,13 +41,14 @@ pub fn plain_routes<D: Backend>(backend: D) -> Router {
         .route("/v1/incidents", get(incidents::list::<D>))
         .route("/v1/packages/{name}/view", get(packages::view::<D>))
         .layer(middleware::map_response(permits::without_output));
-    let routes = Router::new()
+    Router::new()
         .route("/v1/openapi.json", get(description::describe))
         .merge(looks)
         .merge(page_routes())
-        .merge(kv::routes())
-        .merge(raft_stores)
-        .layer(Extension(Arc::<overview::Board>::default()));
+        .layer(Extension(Arc::<overview::Board>::default()))
+}
+
+fn finish<D: Backend>(routes: Router<D>, backend: D) -> Router {
     super::closed(routes).layer(middleware::from_fn(no_browser)).with_state(backend)
 }
 

@@ -57,7 +57,9 @@ async fn bound(address: SocketAddr) -> TcpListener {
             }
             Err(e) => {
                 if !std::mem::replace(&mut told, true) {
-                    tracing::error!("cannot listen on http_listen = \"{address}\": {e}; retrying every 5 s");
+                    tracing::error!(
+                        "cannot listen on {address} (http_listen or status_listen): {e}; retrying every 5 s"
+                    );
                 }
                 sleep(BIND_PAUSE).await;
             }
