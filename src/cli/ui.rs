@@ -2,8 +2,9 @@
 //! its requests goes the way that a verb would go.
 //!
 //! Other users of the machine reach a loopback address too, and so do pages of other sites that a browser shows. So the
-//! address that is printed holds a token, good for one opening; the browser gets a cookie for it, and a request counts only
-//! with that cookie, under this host's own name, and from this page.
+//! address that is printed holds a token, good for one opening; the page exchanges it for a secret, and an API request counts
+//! only with that secret in a header, under this host's own name, and from this page. A cookie would not do: browsers send it to
+//! every port of the host.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,15 +16,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
-use axum::http::header::{
-    CONTENT_TYPE, COOKIE, DATE, ETAG, HOST, HeaderName, HeaderValue, IF_NONE_MATCH, LOCATION, ORIGIN, SET_COOKIE,
-};
+use axum::http::header::{CONTENT_TYPE, DATE, ETAG, HOST, HeaderName, HeaderValue, IF_NONE_MATCH, ORIGIN};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use clap::Parser;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use ring::digest::{SHA256, digest};
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -52,6 +52,8 @@ pub struct UiArgs {
 const BODY_MAX_BYTES: usize = 4 << 20;
 /// Requests that wait for their turn; a browser has six connections.
 const REQUESTS_MAX: usize = 64;
+/// Carries the one-time token to `POST /session`, and the secret with every API request.
+const SECRET: HeaderName = HeaderName::from_static("x-pkgctl-secret");
 /// Headers of an answer that the page needs.
 const PASSED_BACK: [HeaderName; 3] = [CONTENT_TYPE, DATE, ETAG];
 
@@ -147,29 +149,31 @@ async fn admit(State(backend): State<Backend>, request: Request, next: Next) -> 
             "unexpected Host header; use the URL that `pkgctl ui` printed",
         );
     }
-    let cookie = format!("pkgctl-{port}");
-    if request.uri().path() == "/" && request.uri().query() == Some(&format!("token={}", backend.token)) {
-        if backend.opened.swap(true, Ordering::Relaxed) && !has_cookie(headers, &cookie, &backend.secret) {
-            return refused(StatusCode::FORBIDDEN, "this one-time URL has already been used; run `pkgctl ui` again");
-        }
-        let given = format!("{cookie}={}; HttpOnly; SameSite=Lax; Path=/", backend.secret);
-        return (StatusCode::SEE_OTHER, [(LOCATION, "/".to_owned()), (SET_COOKIE, given)]).into_response();
-    }
     let origin = text(ORIGIN);
-    let is_ours = origin.is_empty() || origin == format!("http://{host}");
     let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
-    if !has_cookie(headers, &cookie, &backend.secret) || !is_ours || (changes && origin.is_empty()) {
+    let is_ours = origin == format!("http://{host}") || (origin.is_empty() && !changes);
+    // Comparing digests keeps the response time independent of how much of a guess is right.
+    let sum = |text: &str| digest(&SHA256, text.as_bytes());
+    let presents = |expected: &str| is_ours && sum(text(SECRET)).as_ref() == sum(expected).as_ref();
+    let used = || refused(StatusCode::FORBIDDEN, "this one-time URL has already been used; run `pkgctl ui` again");
+    let path = request.uri().path();
+    if path == "/session" && changes && presents(&backend.token) {
+        let is_used = backend.opened.swap(true, Ordering::Relaxed);
+        return if is_used { used() } else { backend.secret.to_string().into_response() };
+    }
+    let has_token = request.uri().query().is_some_and(|query| query.starts_with("token="));
+    if path == "/" && has_token && backend.opened.load(Ordering::Relaxed) {
+        return used();
+    }
+    // The page's own files are the same for everybody, and a browser cannot add a header when it loads them.
+    let is_public = path == "/" || path.starts_with("/page/");
+    if !is_public && !presents(&backend.secret) {
         return refused(
             StatusCode::FORBIDDEN,
             "access denied; open the URL that `pkgctl ui` printed, or run `pkgctl ui` again",
         );
     }
     next.run(request).await
-}
-
-fn has_cookie(headers: &HeaderMap, name: &str, secret: &str) -> bool {
-    let given = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok()).flat_map(|line| line.split(';'));
-    given.into_iter().any(|pair| pair.trim().split_once('=') == Some((name, secret)))
 }
 
 fn refused(status: StatusCode, why: &str) -> Response {

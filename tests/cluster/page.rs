@@ -3,8 +3,8 @@
 use pkgctl::lab::Moment;
 use serde_json::{Value, json};
 
-use super::bench::{Bench, PATIENCE, PKGCTL};
-use super::kv::{PLAIN, plain};
+use super::bench::{Bench, PATIENCE, PKGCTL, PLAIN};
+use super::status_listener::read_only;
 
 /// Where `pkgctl ui` and the browser's driver listen, on the node's own loopback.
 const PAGE: u16 = 9000;
@@ -105,7 +105,7 @@ fn served(bench: &Bench, node: &str) -> String {
 }
 
 #[lab]
-fn a_failover_is_watched_a_package_moved_an_act_refused_and_a_loss_foreseen_in_a_browser() {
+fn a_failover_is_watched_a_package_moved_and_a_loss_foreseen_in_a_browser() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let address = served(&bench, "n3");
     let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
@@ -138,15 +138,49 @@ fn a_failover_is_watched_a_package_moved_an_act_refused_and_a_loss_foreseen_in_a
     assert!(said.contains("Unavailable: testpkg1"), "{said}");
 
     browser.run("location.hash = '#package/testpkg1'");
-    browser.press("Move here");
-    browser.shows("#act", "Not possible now: package 'testpkg1' stays on n1: n2");
-    assert_eq!(
-        browser.run("return [...document.querySelectorAll('#act button')].map((one) => one.innerText).join()"),
-        "Close"
-    );
-    browser.press("Close");
+    browser.shows("#panel", "Stop on n1");
+    assert!(!browser.text("#panel").contains("Move here"), "n2 is down");
     browser.run("location.hash = '#history'");
     browser.shows("#panel", "testpkg1 failover");
+}
+
+#[lab]
+fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
+    let Some(bench) = Bench::unhurried(&["n1", "n2"]).map(Bench::grown) else { return };
+    let address = served(&bench, "n1");
+    let Some(browser) = Browser::open(&bench, "n1", &address) else { return };
+    browser.shows("#headline", "The only package is running");
+    let act = |button: &str, preview: &str, confirm: &str, result: &str| {
+        let before = bench.cluster()["cluster"]["warnings"].clone();
+        browser.press(button);
+        browser.shows("#act", preview);
+        assert_eq!(bench.cluster()["cluster"]["warnings"], before, "a preview changes nothing");
+        browser.press(confirm);
+        browser.shows("#act", result);
+        browser.press("Close");
+    };
+    let warns = |words: &str| bench.cluster()["cluster"]["warnings"].to_string().contains(words);
+
+    browser.run("location.hash = '#node/n1'");
+    act("Drain", "testpkg1 moves from n1 to n2", "Drain node", "done: n1 is drained and owns no packages");
+    assert!(bench.owner() == "n2" && warns("n1 was drained"));
+    browser.run("location.hash = '#package/testpkg1'");
+    browser.press("Move here");
+    browser.shows("#act", "Not possible now: package 'testpkg1' stays on n2: n1");
+    assert_eq!(browser.text("#act .acts"), "Close");
+    browser.press("Close");
+    browser.run("location.hash = '#node/n1'");
+    act("Undrain", "No packages are affected", "Undrain node", "done: n1 is no longer drained");
+    assert!(!warns("was drained"));
+
+    for (panel, name, warning) in [("node", "n2", "n2 is in"), ("package", "testpkg1", "'testpkg1' is in")] {
+        browser.run(&format!("location.hash = '#{panel}/{name}'"));
+        browser.shows("#panel h2", name);
+        act("Start maintenance", "testpkg1 will not be started, stopped", "Turn maintenance on", "done:");
+        assert!(warns(&format!("{warning} maintenance")));
+        act("End maintenance", "No packages are affected", "Turn maintenance off", "done:");
+        assert!(!warns("is in maintenance"));
+    }
 }
 
 #[lab]
@@ -166,10 +200,15 @@ fn the_page_is_for_whoever_opened_it_and_what_users_wrote_stays_text() {
     assert_eq!(status(&["host: evil.example"]), "421");
     let again = bench.lab.run_in("n1", &["curl", "-s", &address], PATIENCE).unwrap().stdout;
     assert!(again.contains("has already been used"), "{again}");
-    let cookie = browser.ask("GET", "/cookie", &Value::Null);
-    let cookie = format!("cookie: {}={}", cookie[0]["name"].as_str().unwrap(), cookie[0]["value"].as_str().unwrap());
-    assert_eq!(status(&[&cookie]), "200");
-    assert_eq!(status(&[&cookie, "origin: http://evil.example"]), "403");
+    assert_eq!(browser.ask("GET", "/cookie", &Value::Null), json!([]), "a cookie would be sent to every port");
+    let secret = browser.run("return localStorage.getItem('x-pkgctl-secret')");
+    let secret = secret.as_str().unwrap();
+    let header = format!("x-pkgctl-secret: {secret}");
+    assert_eq!(status(&[&header]), "200");
+    assert_eq!(status(&[&header, "origin: http://evil.example"]), "403");
+    assert_eq!(status(&[&format!("cookie: pkgctl-{PAGE}={secret}")]), "403");
+    browser.ask("POST", "/refresh", &json!({}));
+    browser.shows("#headline", "The only package is running");
 
     let markup = "<img src=x onerror='window.hacked=1'>";
     let file = bench.lab.scratch().join("p.toml");
@@ -215,7 +254,7 @@ fn a_viewer_sees_everything_that_is_for_viewers_and_can_do_nothing() {
 
 #[lab]
 fn the_page_for_looking_only_is_there_for_everybody_and_shows_no_secrets() {
-    let Some(bench) = Bench::founded_with(&["n1"], "default", plain) else { return };
+    let Some(bench) = Bench::founded_with(&["n1"], "default", read_only) else { return };
     let file = bench.lab.scratch().join("p.toml");
     let text = "name = \"p\"\nnodes = [\"n1\"]\n\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \"86399\"]\n\
                 environment = { PASSWORD = \"hunter2\" }\n";

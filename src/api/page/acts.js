@@ -12,14 +12,24 @@ import { count, duration, plain } from "./words.js";
 /**
  * An act before it is done.
  * @typedef {object} Act
- * @property {PackageView} view The package as it is.
+ * @property {PackageView} [view] The package that it may move.
  * @property {string} title The question.
  * @property {string} verb What the button says that does it.
- * @property {string} plan The query that foresees it.
+ * @property {string} [plan] The query that foresees it.
+ * @property {string} [note] What the preview says besides the forecast.
  * @property {string} path Where it is sent.
  * @property {unknown} body With what.
- * @property {(view: PackageView) => boolean} done Whether that is what was wanted.
- * @property {boolean} [starts] Whether it is over once every node has failed it.
+ * @property {string} [method] POST by default.
+ * @property {Finish} finish
+ */
+
+/**
+ * Waits for the outcome of an accepted request, and describes it. Null if it is still in progress; throws if it failed.
+ * @callback Finish
+ * @param {number} index The log entry of the request.
+ * @param {(words: string) => void} step Shows progress.
+ * @param {Forecast | null} forecast What the preview showed.
+ * @returns {Promise<string | null>}
  */
 
 /** How long an outcome is waited for. */
@@ -32,7 +42,7 @@ const NAMED_MAX = 12;
  * @param {Asker} asker
  * @param {string} name
  */
-function may(asker, name) {
+export function may(asker, name) {
   return asker.role === "admin" || (asker.role === "operator" && (asker.packages?.includes(name) ?? true));
 }
 
@@ -40,8 +50,9 @@ function may(asker, name) {
  * The acts that fit a package as it is.
  * @param {PackageView} view
  * @param {Asker} asker
+ * @param {import("./dom.js").Child[]} more Further buttons for the same row.
  */
-export function buttons(view, asker) {
+export function buttons(view, asker, more) {
   const { name, owner, state } = view;
   if (!may(asker, name)) return null;
   const runs = (/** @type {PackageView} */ now) => now.state === "running";
@@ -53,8 +64,7 @@ export function buttons(view, asker) {
     plan: `run=${name}`,
     path: packagePath(name, "/run"),
     body: {},
-    done: runs,
-    starts: true,
+    finish: until(name, runs, true),
   };
   /** @type {Act} */
   const halt = {
@@ -64,7 +74,7 @@ export function buttons(view, asker) {
     plan: `halt=${name}`,
     path: packagePath(name, "/stop"),
     body: { scope: "everywhere" },
-    done: (now) => now.state === "halted",
+    finish: until(name, (now) => now.state === "halted"),
   };
   const halted = view.desired === "halted" || state === "halted";
   const again = halted || view.nodes.some((node) => !node.permitted);
@@ -74,6 +84,7 @@ export function buttons(view, asker) {
     again && button(halted ? "Run" : "Retry on all nodes", run),
     !halted && button("Stop everywhere", halt),
     !halted && owner && leaveButton(view, owner),
+    more,
   );
 }
 
@@ -91,7 +102,7 @@ function leaveButton(view, owner) {
     plan: `stop=${name}`,
     path: packagePath(name, "/stop"),
     body: { scope: { node: owner } },
-    done: (now) => now.owner !== owner && now.state !== "failing_over" && now.state !== "starting",
+    finish: until(name, (now) => now.owner !== owner && now.state !== "failing_over" && now.state !== "starting"),
   };
   return button(`Stop on ${owner}`, stop);
 }
@@ -112,7 +123,7 @@ export function moveButton(view, node, asker) {
     plan: `move=${name}&node=${node.name}`,
     path: packagePath(name, "/move"),
     body: { to: node.name },
-    done: (now) => now.owner === node.name && now.state === "running",
+    finish: until(name, (now) => now.owner === node.name && now.state === "running"),
   };
   return button("Move here", move);
 }
@@ -121,7 +132,7 @@ export function moveButton(view, node, asker) {
  * @param {string} words
  * @param {Act} act
  */
-function button(words, act) {
+export function button(words, act) {
   return h("button", { type: "button", click: () => ask(act) }, words);
 }
 
@@ -175,10 +186,12 @@ async function ask(act) {
   fill(dialog, h("h2", { id: "act-title" }, act.title), body, choices);
   dialog.showModal();
   try {
-    const forecast = await get(`v1/plan?${act.plan}`);
-    const moves = forecast.packages.some((/** @type {{to: string | null}} */ one) => one.to);
-    fill(body, outcome(forecast), moves && (await usual(act)));
-    const go = h("button", { type: "button", class: "go", click: () => perform(act, body, choices, dialog) }, act.verb);
+    /** @type {Forecast | null} */
+    const forecast = act.plan ? await get(`v1/plan?${act.plan}`) : null;
+    const moves = forecast?.packages.some((one) => one.to);
+    fill(body, act.note && h("p", {}, act.note), forecast && outcome(forecast), moves && (await usual(act)));
+    const click = () => perform(act, forecast, body, choices, dialog);
+    const go = h("button", { type: "button", class: "go", click }, act.verb);
     choices.prepend(go);
     go.focus();
   } catch (error) {
@@ -192,7 +205,7 @@ async function ask(act) {
  * @param {Act} act
  */
 async function usual({ view }) {
-  if (!view.owner) return null;
+  if (!view?.owner) return null;
   const moved = (await pastOf(view)).find((incident) => incident.kind === "move" && incident.away !== undefined);
   return moved?.away === undefined
     ? null
@@ -210,11 +223,12 @@ function refusal(error, words) {
 /**
  * Does it, and shows each state that the package goes through, with the time that it took.
  * @param {Act} act
+ * @param {Forecast | null} forecast
  * @param {HTMLElement} body
  * @param {HTMLElement} choices
  * @param {HTMLDialogElement} dialog
  */
-async function perform(act, body, choices, dialog) {
+async function perform(act, forecast, body, choices, dialog) {
   const began = performance.now();
   const steps = h("ol", { class: "steps" });
   const close = h("button", { type: "button", click: () => dialog.close() }, "Close");
@@ -224,14 +238,10 @@ async function perform(act, body, choices, dialog) {
     steps.append(h("li", { class: kind }, h("small", {}, duration(performance.now() - began)), " ", words));
   step("requested");
   try {
-    const { index } = await tell(act.path, act.body);
-    const view = await reached(act.view.name, act, index, step);
-    step(
-      view
-        ? `done: ${view.name} is ${plain(view.state)}${view.owner ? ` on ${view.owner}` : ""}`
-        : "Still in progress. The operation continues in the background.",
-      view ? "done" : "",
-    );
+    const { index } = await tell(act.path, act.body, act.method);
+    const result = await act.finish(index, step, forecast);
+    if (result) step(`done: ${result}`, "done");
+    else step("Still in progress. The operation continues in the background.");
   } catch (error) {
     const unsure = error instanceof Refusal ? "Request refused" : "Could not confirm success";
     steps.append(h("li", {}, refusal(error, unsure)));
@@ -240,28 +250,30 @@ async function perform(act, body, choices, dialog) {
 }
 
 /**
+ * Follows a package until it is in the wanted state.
  * @param {string} name
- * @param {Act} act
- * @param {number} index The entry that did it.
- * @param {(words: string) => void} step
- * @returns {Promise<PackageView | null>}
+ * @param {(view: PackageView) => boolean} done
+ * @param {boolean} [starts] Whether it is over once every node has failed it.
+ * @returns {Finish}
  */
-async function reached(name, act, index, step) {
-  const until = performance.now() + PATIENCE_MS;
-  let [said, after] = ["", index - 1];
-  while (performance.now() < until) {
-    ({ applied: after } = await get(`v1/changes?after=${after}&within_ms=1000`));
-    /** @type {PackageView} */
-    const view = await get(packagePath(name, "/view"));
-    const words = `${plain(view.state)}${view.owner ? ` on ${view.owner}` : ""}`;
-    if (act.done(view)) return view;
-    if (view.state === "held") throw new Error(`${name} is held: ${view.reason}`);
-    const tried = view.nodes.filter((node) => node.permitted || node.failures);
-    if (act.starts && tried.length > 0 && tried.every((node) => node.failures)) {
-      throw new Error(`${name} has failed on every eligible node and will be retried: ${view.reason}`);
+export function until(name, done, starts = false) {
+  return async (index, step) => {
+    const deadline = performance.now() + PATIENCE_MS;
+    let [said, after] = ["", index - 1];
+    while (performance.now() < deadline) {
+      ({ applied: after } = await get(`v1/changes?after=${after}&within_ms=1000`));
+      /** @type {PackageView} */
+      const view = await get(packagePath(name, "/view"));
+      const words = `${name} is ${plain(view.state)}${view.owner ? ` on ${view.owner}` : ""}`;
+      if (done(view)) return words;
+      if (view.state === "held") throw new Error(`${name} is held: ${view.reason}`);
+      const tried = view.nodes.filter((node) => node.permitted || node.failures);
+      if (starts && tried.length > 0 && tried.every((node) => node.failures)) {
+        throw new Error(`${name} has failed on every eligible node and will be retried: ${view.reason}`);
+      }
+      if (words !== said) step(words);
+      said = words;
     }
-    if (words !== said) step(words);
-    said = words;
-  }
-  return null;
+    return null;
+  };
 }

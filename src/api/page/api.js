@@ -1,6 +1,6 @@
 // What is asked of the agent. Every answer is JSON; a refusal is an error with the agent's own sentence.
 
-/** @typedef {{name: string, address: string, voter: boolean, witness?: boolean, session: number | null, owns: string[], silent: boolean, leaving: boolean, ending: boolean}} ClusterNode */
+/** @typedef {{name: string, address: string, voter: boolean, witness?: boolean, session: number | null, owns: string[], silent: boolean, leaving: boolean, ending: boolean, drained?: object}} ClusterNode */
 /** @typedef {{name: string, profile: string, leader: string | null, survives: number, warnings: string[], nodes: ClusterNode[]}} Cluster */
 /** @typedef {{name: string, state: string, missed: boolean, owner: string | null, token: number | null, since: number | null, reason: string, nodes: string[], out: Record<string, string>}} PackageSummary */
 /** @typedef {{node: string, stale: boolean, headline: {health: string, sentence: string}, cluster: Cluster | null, packages: PackageSummary[]}} Overview */
@@ -19,12 +19,33 @@ const LATE_MS = 5_000;
 /** Pause after an agent that did not answer. */
 const PAUSE_MS = 1_000;
 
+/** The request header, and the storage key, of the secret that `pkgctl ui` requires. */
+const SECRET = "x-pkgctl-secret";
+
+/** The page's secret; none on the listeners without authentication. */
+let secret = "";
+
 /** How far this machine's clock is behind the agent's. */
 let clockAhead = 0;
 
 /** The agent's time now, in milliseconds since 1970. */
 export function now() {
   return Date.now() + clockAhead;
+}
+
+/** Exchanges the one-time token in the URL for the secret. Unlike a cookie, local storage is private to this port. */
+export async function signIn() {
+  const token = new URLSearchParams(location.search).get("token");
+  try {
+    if (token) {
+      history.replaceState(null, "", location.pathname + location.hash);
+      secret = await (await ask("session", { method: "POST", headers: { [SECRET]: token } })).text();
+      localStorage.setItem(SECRET, secret);
+    }
+    secret = localStorage.getItem(SECRET) ?? "";
+  } catch {
+    // Without storage the secret lasts until a reload. Without a secret, the next request shows why access is denied.
+  }
 }
 
 /** An answer that is no success. */
@@ -46,7 +67,9 @@ export class Refusal extends Error {
  * @returns {Promise<Response>}
  */
 async function ask(path, how = {}, within = QUIET_MS) {
-  const answer = await fetch(path, { ...how, signal: AbortSignal.timeout(within + LATE_MS), cache: "no-store" });
+  const headers = { ...(secret && { [SECRET]: secret }), ...how.headers };
+  const signal = AbortSignal.timeout(within + LATE_MS);
+  const answer = await fetch(path, { ...how, headers, signal, cache: "no-store" });
   const date = Date.parse(answer.headers.get("date") ?? "");
   // The header counts whole seconds.
   if (date && Math.abs(date - now()) > 2_000) clockAhead = date - Date.now();

@@ -1,6 +1,6 @@
 // The page: what the address names is shown beside the packages, and follows the cluster by itself.
 
-import { follow, get, Refusal } from "./api.js";
+import { follow, get, Refusal, signIn } from "./api.js";
 import { listen, show } from "./board.js";
 import { byId, fill, h } from "./dom.js";
 import { showAll } from "./history.js";
@@ -51,8 +51,8 @@ async function draw(opened) {
   if (kind === "" || !overview) return;
   const next = h("div");
   try {
-    if (kind === "package") await showPackage(next, name, asker);
-    else if (kind === "node") await showNode(next, name, overview);
+    if (kind === "package") await showPackage(next, name, overview, asker);
+    else if (kind === "node") await showNode(next, name, overview, asker);
     else await showAll(next, "Incidents in the last 7 days");
   } catch (error) {
     if (!opened && !(error instanceof Refusal)) return;
@@ -137,5 +137,6 @@ async function introduce() {
   }
 }
 
+await signIn();
 await introduce();
 follow(changed, lost);

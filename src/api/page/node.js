@@ -4,6 +4,7 @@ import { outcome } from "./acts.js";
 import { get } from "./api.js";
 import { nodeState } from "./board.js";
 import { fill, h } from "./dom.js";
+import { nodeButtons } from "./operations.js";
 import { count } from "./words.js";
 
 /** @typedef {import("./api.js").Overview} Overview */
@@ -12,8 +13,9 @@ import { count } from "./words.js";
  * @param {HTMLElement} panel
  * @param {string} name
  * @param {Overview} overview
+ * @param {import("./api.js").Asker} asker
  */
-export async function showNode(panel, name, overview) {
+export async function showNode(panel, name, overview, asker) {
   const node = overview.cluster?.nodes.find((one) => one.name === name);
   if (!node) {
     fill(panel, h("h2", { tabindex: "-1" }, name), h("p", {}, "The cluster has no such node."));
@@ -31,7 +33,8 @@ export async function showNode(panel, name, overview) {
   fill(
     panel,
     h("h2", { tabindex: "-1" }, name, " ", h("span", { class: `badge node-${state}` }, state)),
-    h("p", {}, node.address, roles && `, ${roles}`),
+    h("p", {}, node.address, roles && `, ${roles}`, node.drained && ", drained"),
+    await nodeButtons(node, asker),
     h(
       "section",
       {},

@@ -2,12 +2,15 @@
 
 import { buttons, moveButton } from "./acts.js";
 import { get, packagePath, text } from "./api.js";
+import { nodeState } from "./board.js";
 import { fill, h } from "./dom.js";
 import { list, pastOf } from "./history.js";
+import { packageButtons } from "./operations.js";
 import { ago, plain } from "./words.js";
 
 /** @typedef {import("./api.js").PackageView} PackageView */
 /** @typedef {import("./api.js").Asker} Asker */
+/** @typedef {import("./api.js").Overview} Overview */
 
 /** How many of the log's last bytes are shown. */
 const LOG_TAIL = 4096;
@@ -23,9 +26,10 @@ const GUARANTEES = {
 /**
  * @param {HTMLElement} panel
  * @param {string} name
+ * @param {Overview} overview
  * @param {Asker} asker
  */
-export async function showPackage(panel, name, asker) {
+export async function showPackage(panel, name, overview, asker) {
   /** @type {PackageView} */
   const view = await get(packagePath(name, "/view"));
   const past = await pastOf(view);
@@ -40,9 +44,9 @@ export async function showPackage(panel, name, asker) {
       ago(view.since),
       view.reason && `: ${view.reason}`,
     ),
-    buttons(view, asker),
+    buttons(view, asker, await packageButtons(view, asker)),
     section("Resources", resources(view)),
-    section("Nodes", nodes(view, asker)),
+    section("Nodes", nodes(view, overview, asker)),
     section(
       "History",
       past.length > 0 ? list(past.slice(0, 5), false) : h("p", {}, "No incidents in the last 30 days."),
@@ -72,9 +76,11 @@ function resources(view) {
 
 /**
  * @param {PackageView} view
+ * @param {Overview} overview
  * @param {Asker} asker
  */
-function nodes(view, asker) {
+function nodes(view, overview, asker) {
+  const up = overview.cluster?.nodes.filter((node) => nodeState(node) === "up").map((node) => node.name) ?? [];
   const row = (/** @type {import("./api.js").NodeView} */ node) => {
     const owns = node.name === view.owner;
     const why = owns ? `${plain(view.state)} here` : node.why;
@@ -88,7 +94,7 @@ function nodes(view, asker) {
       " ",
       h("span", {}, why),
       local,
-      !owns && moveButton(view, node, asker),
+      !owns && up.includes(node.name) && moveButton(view, node, asker),
     );
   };
   return h("ol", { class: "places" }, view.nodes.map(row));

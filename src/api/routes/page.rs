@@ -27,6 +27,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page/node.js", SCRIPT, include_str!("../page/node.js")),
     ("/page/history.js", SCRIPT, include_str!("../page/history.js")),
     ("/page/acts.js", SCRIPT, include_str!("../page/acts.js")),
+    ("/page/operations.js", SCRIPT, include_str!("../page/operations.js")),
 ];
 
 /// Nothing comes from elsewhere, nothing is run that is written into the page, and no other page may frame it.

@@ -15,6 +15,7 @@ use crate::api::local::Local;
 use crate::api::types::{NodeVerdict, PlanRequest, Verdict};
 use crate::engine::command::StopScope;
 use crate::engine::forecast::{Forecast, Supposition, forecast};
+use crate::engine::maintenance::Scope;
 use crate::engine::placement::{Candidate, Ruled, place};
 use crate::engine::planner::Observations;
 use crate::engine::state::State as ClusterState;
@@ -30,6 +31,11 @@ pub struct PlanQuery {
     #[serde(rename = "move")]
     moves: Option<String>,
     drain: Option<String>,
+    undrain: Option<String>,
+    /// End the maintenance of this package.
+    resume: Option<String>,
+    /// End the maintenance of this node.
+    resume_node: Option<String>,
     node: Option<String>,
 }
 
@@ -104,6 +110,9 @@ impl PlanQuery {
         let all = [
             ("lose", &self.lose),
             ("drain", &self.drain),
+            ("undrain", &self.undrain),
+            ("resume", &self.resume),
+            ("resume_node", &self.resume_node),
             ("run", &self.run),
             ("stop", &self.stop),
             ("halt", &self.halt),
@@ -113,6 +122,9 @@ impl PlanQuery {
         let command = match given[..] {
             [("lose", lost)] => return Ok(Supposition::NodeLost(node(lost)?)),
             [("drain", drained)] => Command::DrainNode { node: node(drained)?, until: None },
+            [("undrain", drained)] => Command::UndrainNode { node: node(drained)? },
+            [("resume", package)] => Command::EndMaintenance { scope: Scope::Package(name(package)?) },
+            [("resume_node", held)] => Command::EndMaintenance { scope: Scope::Node(node(held)?) },
             [("run", package)] => Command::RunPackage { package: name(package)?, node: at },
             [("stop", package)] => {
                 Command::StopPackage { package: name(package)?, scope: at.map_or(StopScope::Owner, StopScope::Node) }
@@ -121,7 +133,7 @@ impl PlanQuery {
             [("move", package)] => choose(state, &name(package)?, at.as_ref(), &local.barred(), by)?.command,
             _ => {
                 return Err(ApiError::bad_request(
-                    "specify exactly one of lose=N, drain=N, run=P, stop=P, halt=P and move=P",
+                    "specify exactly one of lose=N, drain=N, undrain=N, resume=P, resume_node=N, run=P, stop=P, halt=P and move=P",
                 ));
             }
         };

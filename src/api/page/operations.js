@@ -1,0 +1,107 @@
+// Buttons for routine operations: drain and maintenance.
+
+import { button, may, until } from "./acts.js";
+import { get, packagePath } from "./api.js";
+import { h } from "./dom.js";
+
+/** @typedef {import("./api.js").Asker} Asker */
+/** @typedef {import("./api.js").ClusterNode} ClusterNode */
+/** @typedef {import("./api.js").PackageView} PackageView */
+
+/**
+ * @param {ClusterNode} node
+ * @param {Asker} asker
+ */
+export async function nodeButtons(node, asker) {
+  if (asker.role !== "admin" || node.witness) return null;
+  const path = `v1/nodes/${encodeURIComponent(node.name)}`;
+  const maintenance = await maintenanceButton("node", node.name, path, node.owns);
+  return h("p", { class: "acts" }, node.drained ? undrainButton(node, path) : drainButton(node, path), maintenance);
+}
+
+/**
+ * @param {PackageView} view
+ * @param {Asker} asker
+ */
+export async function packageButtons(view, asker) {
+  if (!may(asker, view.name)) return [];
+  return [await maintenanceButton("package", view.name, packagePath(view.name), [view.name])];
+}
+
+/**
+ * @param {ClusterNode} node
+ * @param {string} path
+ */
+function drainButton({ name }, path) {
+  return button("Drain", {
+    title: `Drain ${name}?`,
+    verb: "Drain node",
+    note: `No packages are assigned to ${name} until it is undrained.`,
+    plan: `drain=${name}`,
+    path: `${path}/drain`,
+    body: {},
+    finish: async (index, step, forecast) => {
+      for (const moving of forecast?.packages.filter((one) => one.from === name && one.to) ?? []) {
+        const hasMoved = (/** @type {PackageView} */ now) => now.owner !== name && now.state === "running";
+        const result = await until(moving.package, hasMoved, true)(index, step, forecast);
+        if (!result) return null;
+        step(result);
+      }
+      /** @type {ClusterNode[]} */
+      const nodes = (await get("v1/status")).cluster.nodes;
+      const left = nodes.find((one) => one.name === name)?.owns ?? [];
+      if (left.length > 0) throw new Error(`${name} is drained, but still owns ${left.join(", ")}`);
+      return `${name} is drained and owns no packages`;
+    },
+  });
+}
+
+/**
+ * @param {ClusterNode} node
+ * @param {string} path
+ */
+function undrainButton({ name }, path) {
+  return button("Undrain", {
+    title: `Undrain ${name}?`,
+    verb: "Undrain node",
+    note: `Packages can be assigned to ${name} again.`,
+    plan: `undrain=${name}`,
+    path: `${path}/undrain`,
+    body: {},
+    finish: async () => `${name} is no longer drained`,
+  });
+}
+
+/**
+ * Starts or ends maintenance, whichever applies.
+ * @param {"node" | "package"} kind
+ * @param {string} name
+ * @param {string} path
+ * @param {string[]} affected The packages that maintenance would cover.
+ */
+async function maintenanceButton(kind, name, path, affected) {
+  /** @type {{scope: {node?: string, package?: string}}[]} */
+  const current = await get("v1/maintenance");
+  const request = { path: `${path}/maintenance`, body: {} };
+  if (current.some(({ scope }) => scope[kind] === name)) {
+    return button("End maintenance", {
+      ...request,
+      title: `End the maintenance of ${name}?`,
+      verb: "Turn maintenance off",
+      plan: `${kind === "node" ? "resume_node" : "resume"}=${name}`,
+      method: "DELETE",
+      finish: async () => `the maintenance of ${name} has ended`,
+    });
+  }
+  const effects = [
+    kind === "node" && `no packages are assigned to ${name}`,
+    affected.length > 0 && `${affected.join(", ")} will not be started, stopped, restarted or failed over`,
+  ];
+  return button("Start maintenance", {
+    ...request,
+    title: `Put ${name} in maintenance?`,
+    verb: "Turn maintenance on",
+    note: `Nothing stops now. For the next two hours, ${effects.filter(Boolean).join(", and ")}.`,
+    finish: async () => `${name} is in maintenance`,
+  });
+}
