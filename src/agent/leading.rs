@@ -118,6 +118,7 @@ impl<P: Platform> EventLoop<P> {
             self.leading = Some(Leading { term: status.term, ..Leading::default() });
         }
         self.hand_over_if_deaf(&status, now);
+        self.readmit_reverted(&status, now);
         self.drop_settled();
         self.probe_new_sessions(now);
         self.ask_programs(now);

@@ -5,6 +5,7 @@
 //!   leader's work.
 //! - `parts`: which supervisors this node needs and their desired state. `everywhere`: status of resources that run on every node.
 //! - `isolation`: detects nodes that are cut off from Raft while their keeper is still reachable.
+//! - `reverted`: readmits followers that have lost acknowledged log entries.
 //! - `handovers`: tracks packages that other nodes release gracefully.
 //! - `keeper_configuration`: the cluster configuration sent to the keeper. `ops`: keeper requests and their responses.
 //! - `in_flight`: limits operations in progress to one per key.
@@ -45,6 +46,7 @@ mod probes;
 mod processes;
 mod programs;
 mod rollout;
+mod reverted;
 mod runner;
 mod secrets;
 mod self_report;

@@ -104,6 +104,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: D
         peers: peers_too.clone(),
         state_dir: state_dir.clone(),
         address: start.listen,
+        links: start.config.links.clone(),
         orders,
         given: Arc::default(),
     };

@@ -22,6 +22,7 @@ use super::compact::{SNAPSHOT_PERIOD_DEFAULT, Sendings, keep_compact};
 use super::feed::{Changes, Feed};
 use super::peers::Peers;
 use super::record::LogMark;
+use super::reverted::Acknowledgements;
 use super::status::{LeadershipWatch, RaftStatus, status_of};
 use super::store::disk::{Disk, RealDisk};
 use super::store::fault::Health;
@@ -145,6 +146,7 @@ pub(super) struct Inner<Rt: AsyncRuntime, P: Peers> {
     pub(super) log: LogStore,
     pub(super) snapshots: SnapshotFiles,
     pub(super) arrivals: Arrivals,
+    pub(super) acknowledgements: Acknowledgements,
     /// Of whoever makes snapshots; closed at the end.
     bell: async_channel::Sender<()>,
     pub(super) health: Health,
@@ -189,8 +191,12 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             Arc::new(Shared { applied: Arc::new(RwLock::new(applied)), feed: Feed::default(), watched, rules });
         // A store that was never used belongs to no earlier life, and no leader can count on its vote.
         let quiet = !log.is_unused();
-        let config = settings::settings(profile, witness, identity.cluster.to_string(), quiet)
+        let mut config = settings::settings(profile, witness, identity.cluster.to_string(), quiet)
             .map_err(|e| raft_error(e.to_string()))?;
+        // Nobody restores a simulated disk: a reverted log there is a bug in the store, which openraft's assertion reports.
+        let tolerates_reversion = matches!(disk_time, DiskTime::Threads);
+        Arc::make_mut(&mut config).allow_log_reversion = Some(tolerates_reversion);
+        let acknowledgements = Acknowledgements::default();
         let sendings = Sendings::default();
         let network = Network {
             me: identity.node,
@@ -198,6 +204,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             append_within: settings::append_within(profile),
             disk_time,
             sendings: sendings.clone(),
+            acknowledgements: tolerates_reversion.then(|| acknowledgements.clone()),
             runtime: PhantomData,
         };
         let arrivals = Arrivals::new(snapshots.clone(), disk_time);
@@ -211,8 +218,21 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         end_quiet::<Rt>(&raft, &quiet, settings::quiet_after_restart(profile));
         let stall = super::fit::StallWatch::new(log.clone());
         let leader_heard = Mutex::new(Rt::Instant::now());
-        let inner =
-            Inner { identity, raft, peers, quiet, leader_heard, stall, log, snapshots, arrivals, bell, health, shared };
+        let inner = Inner {
+            identity,
+            raft,
+            peers,
+            quiet,
+            leader_heard,
+            stall,
+            log,
+            snapshots,
+            arrivals,
+            acknowledgements,
+            bell,
+            health,
+            shared,
+        };
         let consensus = Self { inner: Arc::new(inner) };
         keep_compact(consensus.clone(), snapshot_period, sendings, rung);
         keep_marked::<Rt>(consensus.inner.log.clone());
@@ -276,7 +296,9 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let metrics = self.inner.raft.metrics();
         let fatal = self.inner.health.fault().map(|fault| fault.to_string());
         let leader_heard = *self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner);
-        status_of(&metrics.borrow_watched(), leader_heard, fatal)
+        let mut status = status_of(&metrics.borrow_watched(), leader_heard, fatal);
+        self.inner.acknowledgements.correct(&mut status);
+        status
     }
 
     /// How much of the log is in memory, and how long the newest snapshot is in bytes.

@@ -9,7 +9,7 @@
 //! - [`standalone`]: builds the store of a one-node cluster from the log of a node that is forced standalone.
 //! - `bind`: implementations of openraft's traits.
 //! - [`applied`] and [`feed`]: the replicated state, and its changes in log order.
-//! - `commit_mark`: persists the commit index.
+//! - `commit_mark`: persists the commit index. `reverted`: followers that have lost acknowledged entries.
 //! - [`watched`]: recent key/value changes, for watchers.
 //! - [`record`]: Raft records as stored and sent. [`wire`]: RPC messages.
 //! - [`store`]: the durable store.
@@ -26,6 +26,7 @@ pub mod members;
 pub mod peers;
 pub mod propose;
 pub mod record;
+mod reverted;
 mod service;
 pub mod standalone;
 pub mod status;

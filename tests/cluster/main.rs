@@ -44,6 +44,7 @@ mod programs;
 mod prometheus;
 mod raft_store_rows;
 mod raft_stores;
+mod recovery;
 mod refusals;
 mod releases;
 mod reloads;

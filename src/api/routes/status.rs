@@ -97,7 +97,9 @@ pub(super) fn cluster_status(
 ) -> ClusterStatus {
     let answering = leader.map(|leader| answering(cluster, leader)).unwrap_or_default();
     let mute = leader.map(|leader| mute(state, local, leader)).unwrap_or_default();
-    let left = there(state, local).difference(&mute).count();
+    let reverted: BTreeSet<NodeId> = leader.unwrap_or(raft).reverted().collect();
+    let mute = &mute - &reverted;
+    let left = (&there(state, local) - &reverted).difference(&mute).count();
     let survives = left.saturating_sub(majority(state.raft_voters.len()));
     let told = waits.iter().map(|why| format!("a cluster change is pending: {why}"));
     let apart: BTreeSet<NodeId> = local.lease.apart.keys().copied().collect();
@@ -113,6 +115,13 @@ pub(super) fn cluster_status(
         format!(
             "{name}'s agent is not responding: its packages keep running for a limited time, but the node cannot \
              vote or start packages (run `systemctl status pkgctl-agent` on {name})"
+        )
+    }));
+    let told = told.chain(reverted.iter().map(|id| {
+        let name = state.name_of(*id);
+        format!(
+            "{name} has lost log entries, probably by booting from an older disk snapshot, and does not count as a \
+             voter. It catches up automatically while a majority of the voters is up without it"
         )
     }));
     let told = super::standby::warnings(state, local, survives).into_iter().chain(told);

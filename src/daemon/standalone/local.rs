@@ -52,6 +52,7 @@ pub(crate) struct Local {
     pub(crate) peers: TlsPeers,
     pub(crate) state_dir: PathBuf,
     pub(crate) address: std::net::SocketAddr,
+    pub(crate) links: Vec<std::net::SocketAddr>,
     /// One at a time, and the first one ends this life.
     pub(crate) orders: mpsc::Sender<Order>,
     /// Held while one is being prepared; whether one was given.
@@ -126,7 +127,11 @@ impl Local {
             fence: request.fence,
         };
         let me = self.agent.me;
-        let next = go_standalone(&state, me, alone).map_err(|e: NotAlone| BackendError::Refused(e.to_string()))?;
+        let mut next = go_standalone(&state, me, alone).map_err(|e: NotAlone| BackendError::Refused(e.to_string()))?;
+        // The node may have been renumbered; joining nodes must be told where it listens now.
+        if let Some(node) = next.nodes.get_mut(&me) {
+            (node.address, node.links) = (self.address, self.links.clone());
+        }
         let (state_dir, name, address) = (self.state_dir.clone(), self.agent.node_name(), self.address);
         let making = move || {
             let state = Arc::new(next);

@@ -22,6 +22,7 @@ use crate::engine::codec::{decode, encode};
 use crate::raft::compact::Sendings;
 use crate::raft::peers::{PeerCall, PeerError, Peers};
 use crate::raft::record::{Member, Vote};
+use crate::raft::reverted::Acknowledgements;
 use crate::raft::store::snapshot::SnapshotFile;
 
 /// Bytes of one append, unless its first entry alone is larger; well below what `net` accepts.
@@ -47,6 +48,8 @@ pub struct Network<Rt, P> {
     pub disk_time: DiskTime,
     /// Who is being sent a snapshot.
     pub sendings: Sendings,
+    /// What followers have acknowledged; none if reverted logs are not tolerated.
+    pub acknowledgements: Option<Acknowledgements>,
     /// The runtime.
     pub runtime: PhantomData<fn() -> Rt>,
 }
@@ -58,6 +61,7 @@ pub struct Remote<Rt, P> {
     append_within: Duration,
     disk_time: DiskTime,
     sendings: Sendings,
+    acknowledgements: Option<Acknowledgements>,
     to: NodeId,
     at: Member,
     _runtime: PhantomData<fn() -> Rt>,
@@ -73,6 +77,7 @@ impl<Rt: AsyncRuntime, P: Peers> RaftNetworkFactory<Types<Rt>> for Network<Rt, P
             append_within: self.append_within,
             disk_time: self.disk_time,
             sendings: self.sendings.clone(),
+            acknowledgements: self.acknowledgements.clone(),
             to: NodeId(target),
             at: *member,
             _runtime: PhantomData,
@@ -172,7 +177,11 @@ impl<Rt: AsyncRuntime, P: Peers> RaftNetworkV2<Types<Rt>> for Remote<Rt, P> {
         let whole = append.entries.len();
         let body = encode_bounded(&mut append);
         let sent = append.entries.last().map(|last| log_id(last.mark));
+        let known = self.acknowledgements.as_ref().map(|all| (all, all.before_sending(self.to, append.vote.term)));
         let appended: Appended = self.call(PeerCall::Append, body, within).await?;
+        if known.is_some_and(|(all, before)| !all.admit(self.to, before, &append, &appended)) {
+            return Err(unreachable(format!("node {} has lost log entries that it acknowledged", self.to)));
+        }
         Ok(match appended {
             Appended::All if append.entries.len() < whole => AppendEntriesResponse::PartialSuccess(sent),
             Appended::All => AppendEntriesResponse::Success,
