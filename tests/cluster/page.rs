@@ -184,6 +184,22 @@ fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
 }
 
 #[lab]
+fn a_restart_is_previewed_and_carried_out_in_a_browser() {
+    let Some(bench) = Bench::unhurried(&["n1"]).map(Bench::grown) else { return };
+    let address = served(&bench, "n1");
+    let Some(browser) = Browser::open(&bench, "n1", &address) else { return };
+    browser.shows("#headline", "The only package is running");
+    let before = bench.program_pid();
+    browser.run("location.hash = '#package/testpkg1'");
+    browser.press("Restart");
+    browser.shows("#act", "testpkg1 stops and starts again on n1");
+    assert_eq!(bench.program_pid(), before, "a preview changes nothing");
+    browser.press("Restart package");
+    browser.shows("#act", "done: testpkg1 is running on n1");
+    assert_ne!(bench.program_pid(), before);
+}
+
+#[lab]
 fn the_page_is_for_whoever_opened_it_and_what_users_wrote_stays_text() {
     let Some(bench) = Bench::new(&["n1"]) else { return };
     let address = served(&bench, "n1");

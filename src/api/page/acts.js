@@ -33,7 +33,7 @@ import { count, duration, plain } from "./words.js";
  */
 
 /** How long an outcome is waited for. */
-const PATIENCE_MS = 120_000;
+export const PATIENCE_MS = 120_000;
 /** Most packages that a forecast names one by one. */
 const NAMED_MAX = 12;
 

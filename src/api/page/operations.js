@@ -1,6 +1,6 @@
-// Buttons for routine operations: drain and maintenance.
+// Buttons for routine operations: drain, maintenance and restart.
 
-import { button, may, until } from "./acts.js";
+import { button, may, PATIENCE_MS, until } from "./acts.js";
 import { get, packagePath } from "./api.js";
 import { h } from "./dom.js";
 
@@ -25,7 +25,33 @@ export async function nodeButtons(node, asker) {
  */
 export async function packageButtons(view, asker) {
   if (!may(asker, view.name)) return [];
-  return [await maintenanceButton("package", view.name, packagePath(view.name), [view.name])];
+  const maintenance = await maintenanceButton("package", view.name, packagePath(view.name), [view.name]);
+  return [view.state === "running" && restartButton(view), maintenance];
+}
+
+/** @param {PackageView} view */
+function restartButton({ name, owner }) {
+  return button("Restart", {
+    title: `Restart ${name}?`,
+    verb: "Restart package",
+    note: `${name} stops and starts again on ${owner}. It is unavailable meanwhile, as are packages that depend on it.`,
+    path: packagePath(name, "/restart"),
+    body: {},
+    finish: async (index, step, forecast) => {
+      const deadline = performance.now() + PATIENCE_MS;
+      let [said, after] = ["", index - 1];
+      while (performance.now() < deadline) {
+        ({ applied: after } = await get(`v1/changes?after=${after}&within_ms=1000`));
+        const rollout = await get(packagePath(name, "/rollout"));
+        if (rollout.began !== index) throw new Error("the restart was superseded by another change");
+        if (rollout.failure) throw new Error(rollout.failure);
+        if (!rollout.step) return until(name, (now) => now.state === "running", true)(index, step, forecast);
+        if (rollout.step !== said) step(rollout.step);
+        said = rollout.step;
+      }
+      return null;
+    },
+  });
 }
 
 /**
