@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::{LogPart, LogWindow};
 use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
@@ -38,6 +39,11 @@ pub enum AgentRequest {
     },
     /// What does your node lack for this package?
     Examine(Box<Package>),
+    /// Requests the node's report for `pkgctl doctor`. Requires level 3.
+    Diagnose {
+        /// Whether to include the end of its logs.
+        logs: bool,
+    },
     /// What did a package write on your node?
     Log {
         /// Which one.
@@ -90,6 +96,8 @@ pub enum AgentResponse {
     Fence(FenceSaid),
     /// What the node says to a package.
     Examined(Examination),
+    /// The node's report for `pkgctl doctor`.
+    Diagnosed(Box<HostDiagnostics>),
     /// A part of a log.
     Log(LogPart),
     /// What a reload did.

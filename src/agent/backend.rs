@@ -10,6 +10,7 @@ use super::platform::Platform;
 use crate::api::backend::{Backend, BackendError, TokenOffer};
 use crate::api::figures::Figures;
 use crate::api::local::Local;
+use crate::api::types::diagnostics::NodeDiagnostics;
 use crate::api::types::operations::Namespace;
 use crate::api::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use crate::engine::command::Entry;
@@ -60,8 +61,8 @@ impl<P: Platform> Backend for Agent<P> {
         self.reload_on(node, package, resource, signal).await
     }
 
-    fn namespace(&self, package: &PackageName, resource: &ResourceName) -> Option<Namespace> {
-        self.namespace_here(package, resource)
+    async fn namespace(&self, package: &PackageName, resource: &ResourceName) -> Result<Option<Namespace>, String> {
+        self.namespace_here(package, resource).await
     }
 
     async fn linearize(&self) -> Result<LogIndex, BackendError> {
@@ -135,6 +136,7 @@ impl<P: Platform> Backend for Agent<P> {
                 | AgentResponse::Program(_)
                 | AgentResponse::HandedOver
                 | AgentResponse::Examined(_)
+                | AgentResponse::Diagnosed(_)
                 | AgentResponse::Fence(_)
                 | AgentResponse::Log(_)
                 | AgentResponse::Reloaded(_)
@@ -179,6 +181,14 @@ impl<P: Platform> Backend for Agent<P> {
 
     async fn measure(&self, over: Millis) -> Vec<MeasuredNode> {
         self.measure_all(over).await
+    }
+
+    async fn diagnostics(&self, logs: bool) -> Vec<NodeDiagnostics> {
+        self.diagnose_all(logs).await
+    }
+
+    async fn redact(&self, text: String) -> String {
+        self.redactor().await.redact(&text)
     }
 
     async fn log_of(&self, node: NodeId, package: PackageName, window: LogWindow) -> Result<LogPart, BackendError> {

@@ -104,6 +104,7 @@ impl<P: Platform> Agent<P> {
             AgentResponse::Reached(_)
             | AgentResponse::Waits(_)
             | AgentResponse::Raft(_)
+            | AgentResponse::Diagnosed(_)
             | AgentResponse::Program(_) => Err(other()),
             AgentResponse::HandedOver
             | AgentResponse::Fence(_)

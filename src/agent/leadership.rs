@@ -51,6 +51,7 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Program(_)
             | AgentResponse::Fence(_)
             | AgentResponse::Examined(_)
+            | AgentResponse::Diagnosed(_)
             | AgentResponse::Log(_)
             | AgentResponse::Reloaded(_)
             | AgentResponse::Measured(_) => {

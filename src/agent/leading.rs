@@ -449,6 +449,7 @@ async fn ask_other<P: Platform>(
     match codec::decode(&bytes).ok()? {
         AgentResponse::Reached(reached) => Some(reached),
         AgentResponse::Reloaded(_) => None,
+        AgentResponse::Diagnosed(_) => None,
         AgentResponse::Fence(_) | AgentResponse::Waits(_) | AgentResponse::Raft(_) | AgentResponse::Program(_) => None,
         AgentResponse::HandedOver | AgentResponse::Examined(_) | AgentResponse::Log(_) | AgentResponse::Measured(_) => {
             None

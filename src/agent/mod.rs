@@ -17,6 +17,7 @@
 //! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
 //! - `secrets`: values from files in the environment of commands.
 //! - `rollout`: reports the stages of updates and restarts. `processes`: `reload` and `exec`.
+//! - `diagnostics`: each node's report for `pkgctl doctor`.
 //! - `fencing`: runs fence agents on this node or on other members.
 //! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
 
@@ -27,6 +28,7 @@ mod backend;
 mod check;
 mod containment;
 mod devices;
+mod diagnostics;
 mod event_loop;
 mod everywhere;
 mod examine;
@@ -45,8 +47,8 @@ mod parts;
 mod probes;
 mod processes;
 mod programs;
-mod rollout;
 mod reverted;
+mod rollout;
 mod runner;
 mod secrets;
 mod self_report;
@@ -202,6 +204,7 @@ impl<P: Platform> Agent<P> {
                 AgentResponse::Program(ProgramVersion::this())
             }
             Ok(AgentRequest::Examine(package)) => AgentResponse::Examined(self.examine_here(*package).await),
+            Ok(AgentRequest::Diagnose { logs }) => AgentResponse::Diagnosed(Box::new(self.diagnose_here(logs).await)),
             Ok(AgentRequest::Log { package, window }) => {
                 let path = self.platform.log_file(&package);
                 let part = read_log(std::path::Path::new(&path), window).await;

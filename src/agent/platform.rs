@@ -8,6 +8,7 @@ use openraft::AsyncRuntime;
 
 use crate::api::figures::Figures;
 use crate::api::types::NotifyOutcome;
+use crate::api::types::diagnostics::HostDiagnostics;
 use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::state::DatagramKey;
@@ -158,6 +159,21 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// What this node says to a package. A world without devices, users and programs lacks nothing.
     fn examine(&self, _package: Package) -> impl Future<Output = Examination> + Send {
         async { Examination::default() }
+    }
+
+    /// Reads disk space, settings, the checksums of these packages' files and, optionally, the daemons' logs.
+    fn diagnose(&self, _packages: Vec<Package>, _logs: bool) -> impl Future<Output = HostDiagnostics> + Send {
+        async { HostDiagnostics::default() }
+    }
+
+    /// Local settings whose values must not appear in a bug report.
+    fn sensitive_settings(&self) -> impl Future<Output = Vec<toml::Value>> + Send {
+        async { Vec::new() }
+    }
+
+    /// The contents of those of these files that can be read.
+    fn sensitive_files(&self, _paths: Vec<String>) -> impl Future<Output = Vec<String>> + Send {
+        async { Vec::new() }
     }
 
     /// What processes here wait for, in words, if they wait so much that it matters; none in a world without processes.

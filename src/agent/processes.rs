@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Agent;
 use super::ask::{AgentRequest, AgentResponse};
 use super::platform::Platform;
+use super::secrets::Secrets;
 use crate::api::types::operations::Namespace;
 use crate::engine::rollout::{self, definition};
 use crate::engine::{NodeId, SessionId, Token};
@@ -67,12 +68,17 @@ impl<P: Platform> Agent<P> {
         self.platform.send_signal(pid, signal).map(|()| format!("sent {} to pid {pid}", word(signal)))
     }
 
-    pub(super) fn namespace_here(&self, package: &PackageName, resource: &ResourceName) -> Option<Namespace> {
-        let (target, pid) = self.running(package, resource)?;
+    pub(super) async fn namespace_here(
+        &self,
+        package: &PackageName,
+        resource: &ResourceName,
+    ) -> Result<Option<Namespace>, String> {
+        let Some((target, pid)) = self.running(package, resource) else { return Ok(None) };
         let mut spec = self.hands.with_instance_variables(&target.place(), reload::context(&self.hands, &target));
         spec.environment.remove(CHECK_VARIABLE);
+        Secrets::resolve(&self.platform, &mut spec, true).await.map_err(|trouble| trouble.to_string())?;
         let pid = target.resource.kind.hold().unit().is_none().then_some(pid);
-        Some(Namespace { pid, directory: spec.working_directory, environment: spec.environment })
+        Ok(Some(Namespace { pid, directory: spec.working_directory, environment: spec.environment }))
     }
 
     /// A resource that has processes on this node, and the main process of its leash.

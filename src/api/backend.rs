@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use super::figures::Figures;
 use super::local::Local;
+use super::types::diagnostics::NodeDiagnostics;
 use super::types::operations::Namespace;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use crate::engine::event::Event;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
 use crate::engine::planner::Note;
+use crate::engine::redact::Redactor;
 use crate::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{RaftStatus, Watch};
@@ -80,9 +82,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
         async { Err("this node cannot reload resources".to_owned()) }
     }
 
-    /// Where a resource's processes run; none if they do not run on this node.
-    fn namespace(&self, _package: &PackageName, _resource: &ResourceName) -> Option<Namespace> {
-        None
+    /// Where a resource's processes run; none if they do not run on this node. Fails if a secret cannot be read.
+    fn namespace(
+        &self,
+        _package: &PackageName,
+        _resource: &ResourceName,
+    ) -> impl Future<Output = Result<Option<Namespace>, String>> + Send {
+        async { Ok(None) }
     }
 
     /// Waits until this node has applied everything committed before the call; a cut-off node answers an error.
@@ -150,6 +156,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// Has every member measure what its machine bears, for so long.
     fn measure(&self, over: Millis) -> impl Future<Output = Vec<MeasuredNode>> + Send;
+
+    /// Queries every member for `pkgctl doctor`, optionally with the end of its logs.
+    fn diagnostics(&self, _logs: bool) -> impl Future<Output = Vec<NodeDiagnostics>> + Send {
+        std::future::ready(Vec::new())
+    }
+
+    /// Removes the secrets that this node knows from a text.
+    fn redact(&self, text: String) -> impl Future<Output = String> + Send {
+        std::future::ready(self.read(|state| Redactor::new(state, &[])).redact(&text))
+    }
 
     /// A part of a package's log on another node.
     fn log_of(

@@ -1,7 +1,8 @@
 //! What travels through the backend, as JSON. Names are stable; fields are only added.
 
-pub(crate) mod keep_running;
 pub(crate) mod backup;
+pub mod diagnostics;
+pub(crate) mod keep_running;
 pub mod kv;
 pub mod operations;
 pub mod overview;

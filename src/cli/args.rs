@@ -8,9 +8,12 @@ use super::reach::endpoint;
 use super::{drill, fence, first_boot, history, import, kv, maintenance, notify, plan, raft, serve, tune, ui, witness};
 
 pub use super::agent::AgentArgs;
+pub use super::apply::Apply;
 pub use super::check::CheckArgs;
 pub use super::cluster::{ClusterArgs, ClusterInit, ClusterJoin, ClusterRemove};
 pub use super::confirm::Typed;
+pub use super::doctor::Doctor;
+pub use super::edit::Edit;
 pub use super::exec::Exec;
 pub use super::fence::{FenceActionArg, FenceArgs, FenceConfirm, FenceEnd, FenceNode, FenceSetArgs};
 pub use super::first_boot::FirstBoot;
@@ -28,6 +31,7 @@ pub use super::rollout::Restart;
 pub use super::run::{Clear, RunArgs};
 pub use super::serve::{Like, Serve};
 pub use super::setup::SetupArgs;
+pub use super::show::Show;
 pub use super::standalone::ForceStandalone;
 pub use super::status::StatusArgs;
 pub use super::stop::{Halt, Stop};
@@ -84,9 +88,24 @@ pub enum VerbArgs {
     /// `init` without `--force`, for programs that construct their arguments
     #[command(skip)]
     Init(Init),
+    /// List the packages with their states, owners and nodes
+    List,
+    /// Print a package's stored definition as a package file
+    Show(Show),
+    /// Edit a package's stored definition in $VISUAL or $EDITOR
+    ///
+    /// An edit that cannot be stored is kept in a file, which the error names.
+    Edit(Edit),
+    /// Create and update packages from a directory of package files
+    ///
+    /// All files are validated before anything is changed. New packages are halted until `pkgctl run`.
+    Apply(Apply),
     /// Check that a package's nodes meet its requirements (read-only)
     Check(CheckArgs),
-    /// Start a package, clear its failures and re-enable its nodes
+    /// Start a package and re-enable its nodes (alias: start)
+    ///
+    /// Also clears the package's failures.
+    #[command(alias = "start")]
     Run(RunArgs),
     /// Stop a package on its active node, so that a standby takes over
     ///
@@ -131,6 +150,10 @@ pub enum VerbArgs {
     Maintenance(maintenance::MaintenanceArgs),
     /// Explain a package's placement and each node's eligibility
     Why(plan::WhyArgs),
+    /// Check whether a failover would work now
+    ///
+    /// Exits with 1 if there is a problem, and with 0 if there is only advice.
+    Doctor(Doctor),
     /// Create or join a cluster; manage members and remote users
     #[command(subcommand)]
     Cluster(ClusterArgs),

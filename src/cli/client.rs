@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::args::Args;
+use super::changed;
 use super::exit::Failed;
 use super::print::Out;
 use super::reach::{Endpoints, Way};
@@ -162,13 +163,14 @@ impl Client {
     pub async fn send(&self, call: Call) -> Result<HttpResponse, Failed> {
         let asking = self.rounds(&call);
         tokio::pin!(asking);
-        match timeout(PATIENCE, &mut asking).await {
+        let answer = match timeout(PATIENCE, &mut asking).await {
             Ok(answer) => answer,
             Err(_elapsed) => {
                 self.out.progress("(waiting for the agent to respond)");
                 asking.await
             }
-        }
+        };
+        answer.inspect(|response| changed::observe(&call, response))
     }
 
     async fn rounds(&self, call: &Call) -> Result<HttpResponse, Failed> {

@@ -31,6 +31,8 @@ pub struct Failed {
     refused: Option<String>,
     /// What it has found all the same, for machines.
     found: Value,
+    /// Whether a mutating command changed anything before it failed.
+    changed: Option<bool>,
 }
 
 impl From<SecretError> for Failed {
@@ -41,7 +43,7 @@ impl From<SecretError> for Failed {
 
 impl Failed {
     fn new(code: u8, message: String) -> Self {
-        Self { code, message, refused: None, found: Value::Null }
+        Self { code, message, refused: None, found: Value::Null, changed: None }
     }
 
     /// It came to another outcome.
@@ -115,6 +117,16 @@ impl Failed {
     pub fn with_found(mut self, found: &impl Serialize) -> Self {
         self.found = serde_json::to_value(found).unwrap_or_default();
         self
+    }
+
+    /// Records whether the command changed anything. If the outcome is unknown, "no" would be a guess.
+    pub(super) fn with_changed(mut self, changed: Option<bool>) -> Self {
+        self.changed = changed.filter(|changed| *changed || self.code != 6);
+        self
+    }
+
+    pub(super) fn changed(&self) -> Option<bool> {
+        self.changed
     }
 
     /// For machines: what an object says stands beside the failure itself, anything else under `found`.

@@ -54,7 +54,7 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
     let files = write(&verb.to, &imported)?;
     say_what_differs(out, &imported);
     say_what_is_next(out, &imported, &files);
-    let found = serde_json::json!({ "files": files, "packages": imported.packages, "notes": imported.notes });
+    let found = serde_json::json!({ "changed": !files.is_empty(), "files": files, "packages": imported.packages, "notes": imported.notes });
     if imported.packages.is_empty() {
         return Err(Failed::outcome(
             "the input contains nothing that can be imported as a package; see above".to_owned(),

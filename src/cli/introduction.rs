@@ -56,7 +56,7 @@ pub fn secret(client: &Client, out: &Out, verb: &ClusterSecret) -> Result<(), Fa
          the cluster.\nThen run `pkgctl raft add NAME ADDRESS` on a member, or `pkgctl cluster join ADDRESS` on the \
          new node",
     );
-    out.value(&serde_json::json!({"file": path, "mark": mark, "made": made}));
+    out.value(&serde_json::json!({"file": path, "mark": mark, "made": made, "changed": made}));
     Ok(())
 }
 

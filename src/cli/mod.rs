@@ -13,11 +13,15 @@ pub mod reach;
 
 mod abandoned;
 mod agent;
+mod apply;
+mod changed;
 mod check;
 mod client;
 mod cluster;
 mod confirm;
+mod doctor;
 mod drill;
+mod edit;
 mod exec;
 mod fence;
 mod first_boot;
@@ -45,6 +49,7 @@ mod rollout;
 mod run;
 mod serve;
 mod setup;
+mod show;
 mod standalone;
 mod status;
 mod stop;
@@ -61,7 +66,7 @@ use std::time::Duration;
 use clap::FromArgMatches;
 use tokio::time::sleep;
 
-use self::args::{Args, NodeArgs, VerbArgs};
+use self::args::{Args, NodeArgs, Raft, VerbArgs};
 use self::client::Client;
 use self::exit::Failed;
 use self::print::Out;
@@ -111,6 +116,10 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         VerbArgs::Node(NodeArgs::Stop) => "node stop",
         VerbArgs::Init(_)
         | VerbArgs::InitWithOptions(_)
+        | VerbArgs::List
+        | VerbArgs::Show(_)
+        | VerbArgs::Edit(_)
+        | VerbArgs::Apply(_)
         | VerbArgs::Check(_)
         | VerbArgs::Run(_)
         | VerbArgs::Stop(_)
@@ -126,6 +135,7 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         | VerbArgs::History(_)
         | VerbArgs::Plan(_)
         | VerbArgs::Why(_)
+        | VerbArgs::Doctor(_)
         | VerbArgs::Maintenance(_)
         | VerbArgs::Ui(_)
         | VerbArgs::Drill(_)
@@ -184,7 +194,7 @@ pub async fn perform(args: &Args) -> Result<(), Failed> {
 /// Erases the future's type. Otherwise every caller of [`perform`] compiles its own copy of all subcommands.
 #[inline(never)]
 fn boxed_dispatch(args: &Args) -> futures::future::LocalBoxFuture<'_, Result<(), Failed>> {
-    Box::pin(async move { dispatch(args, &Out::new(args.json)).await })
+    Box::pin(changed::track(async move { dispatch(args, &Out::new(args.json)).await }))
 }
 
 /// How often an agent that is about to start is asked.
@@ -205,10 +215,25 @@ pub async fn until_it_votes(args: &Args) -> Result<(), Failed> {
 }
 
 async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
+    // These can finish without a mutating request, from which all others get `changed`.
+    if matches!(
+        args.verb,
+        VerbArgs::Init(_)
+            | VerbArgs::InitWithOptions(_)
+            | VerbArgs::Edit(_)
+            | VerbArgs::Apply(_)
+            | VerbArgs::Raft(Raft::Add(_))
+    ) {
+        changed::note(false);
+    }
     let client = Client::find(args)?;
     match &args.verb {
         VerbArgs::Init(verb) => init::init(&client, out, verb).await,
         VerbArgs::InitWithOptions(verb) => init::init_with(&client, out, &verb.init, verb.force).await,
+        VerbArgs::List => show::list(&client, out).await,
+        VerbArgs::Show(verb) => show::show(&client, out, verb).await,
+        VerbArgs::Edit(verb) => edit::edit(&client, out, verb).await,
+        VerbArgs::Apply(verb) => apply::apply(&client, out, verb).await,
         VerbArgs::Check(verb) => check::check(&client, out, verb).await,
         VerbArgs::Run(verb) => run::run(&client, out, verb).await,
         VerbArgs::Stop(verb) => stop::stop(&client, out, verb).await,
@@ -227,6 +252,7 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
         VerbArgs::Maintenance(verb) => maintenance::maintenance(&client, out, verb).await,
         VerbArgs::Plan(verb) => plan::plan(&client, out, verb).await,
         VerbArgs::Why(verb) => plan::why(&client, out, verb).await,
+        VerbArgs::Doctor(verb) => doctor::doctor(&client, out, verb).await,
         VerbArgs::Drill(verb) => drill::drill(&client, out, verb).await,
         VerbArgs::Ui(verb) => ui::ui(&client, out, verb).await,
         VerbArgs::Logs(verb) => logs::logs(&client, out, verb).await,

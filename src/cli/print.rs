@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write};
 
 use serde::Serialize;
 
+use super::changed;
 use super::exit::Failed;
 use crate::engine::WallMillis;
 use crate::engine::view::StateWord;
@@ -19,12 +20,19 @@ const CELL_MAX_CHARS: usize = 48;
 pub struct Out {
     json: bool,
     colour: bool,
+    /// Whether this is a step of another command, which prints the only JSON document.
+    nested: bool,
 }
 
 impl Out {
     /// For people, or for machines.
     pub fn new(json: bool) -> Self {
-        Self { json, colour: !json && std::io::stdout().is_terminal() }
+        Self { json, colour: !json && std::io::stdout().is_terminal(), nested: false }
+    }
+
+    /// The output for a command that runs as a step of another one.
+    pub(crate) fn nested(self) -> Self {
+        Self { nested: true, ..self }
     }
 
     /// Whether machines read.
@@ -56,16 +64,17 @@ impl Out {
 
     /// The answer for machines.
     pub fn value<T: Serialize>(self, value: &T) {
-        if self.json {
+        if self.json && !self.nested {
             // Our own types always serialize; a failure would be a defect worth seeing.
-            put(&serde_json::to_string(value).unwrap_or_else(|e| format!("{{\"error\":\"{e}\"}}")));
+            let json = serde_json::to_string(value).unwrap_or_else(|e| format!("{{\"error\":\"{e}\"}}"));
+            put(&changed::annotate(json, changed::current()));
         }
     }
 
     /// A verb did not succeed.
     pub fn failed(self, failed: &Failed) {
         if self.json {
-            self.value(&failed.as_json());
+            put(&changed::annotate(failed.as_json().to_string(), failed.changed()));
         } else {
             put_aside(&format!("pkgctl: {}", readable(&failed.message)));
         }

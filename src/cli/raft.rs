@@ -2,6 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
+use super::changed;
 use super::client::Client;
 use super::cluster::{self, ClusterRemove};
 use super::confirm::Typed;
@@ -65,17 +66,23 @@ pub async fn raft(client: &Client, out: &Out, verb: &Raft) -> Result<(), Failed>
         Raft::Remove(verb) => cluster::give_up(client, out, verb).await,
         Raft::StepDown(verb) => {
             let request = StepDownRequest { to: verb.to.clone() };
-            led(out, &client.call("POST", "/v1/raft/step-down", &request).await?);
-            Ok(())
+            change_leader(client, out, "/v1/raft/step-down", &request).await
         }
         Raft::ForceStandalone(verb) => standalone::go_standalone(client, out, verb).await,
         Raft::Whole(typed) => standalone::whole(client, out, typed).await,
         Raft::StartElection => {
             client.named_one("raft start-election")?;
-            led(out, &client.call("POST", "/v1/raft/start-election", &serde_json::json!({})).await?);
-            Ok(())
+            change_leader(client, out, "/v1/raft/start-election", &serde_json::json!({})).await
         }
     }
+}
+
+async fn change_leader(client: &Client, out: &Out, path: &str, body: &impl serde::Serialize) -> Result<(), Failed> {
+    let before = client.get::<RaftView>("/v1/raft").await.ok().map(|view| (view.leader, view.term));
+    let leading: Leading = client.call("POST", path, body).await?;
+    changed::set(before != Some((leading.leader.clone(), leading.term)));
+    led(out, &leading);
+    Ok(())
 }
 
 fn led(out: &Out, leading: &Leading) {

@@ -8,6 +8,7 @@
 
 mod admission;
 mod calls;
+mod diagnostics;
 mod doorway;
 mod figures;
 mod history;

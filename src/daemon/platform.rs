@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 
+use super::diagnostics;
 use super::figures;
 use super::history::{self, HISTORY_DIR};
 use super::logs::PackageLogs;
@@ -17,6 +18,7 @@ use super::users::UserCache;
 use crate::agent::platform::Platform;
 use crate::api::figures::Figures;
 use crate::api::types::NotifyOutcome;
+use crate::api::types::diagnostics::HostDiagnostics;
 use crate::config::Places;
 use crate::config::notify::Target;
 use crate::engine::event::Event;
@@ -30,8 +32,8 @@ use crate::host::containment::HostInspector;
 use crate::host::fence_agent::{self, Keep};
 use crate::host::needs;
 use crate::host::pressure;
-use crate::host::secrets::SecretCache;
 use crate::host::process::{Process, handles_signal};
+use crate::host::secrets::SecretCache;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
 use crate::net::peers::TlsPeers;
@@ -201,6 +203,18 @@ impl Platform for HostPlatform {
 
     async fn examine(&self, package: Package) -> Examination {
         needs::examine(&package).await
+    }
+
+    async fn diagnose(&self, packages: Vec<Package>, logs: bool) -> HostDiagnostics {
+        diagnostics::collect(&self.places, packages, logs).await
+    }
+
+    async fn sensitive_settings(&self) -> Vec<toml::Value> {
+        diagnostics::notify_settings(&self.places).await.into_iter().collect()
+    }
+
+    async fn sensitive_files(&self, paths: Vec<String>) -> Vec<String> {
+        diagnostics::read_files(paths).await
     }
 
     fn pressure(&self) -> Option<String> {

@@ -4,6 +4,7 @@
 //!
 //! - [`state`] and [`command`]: the replicated state and the commands that change it; `apply` is deterministic and total.
 //! - [`planner`]: the leader's next actions. [`placement`]: node selection. [`forecast`]: previews of both.
+//! - `batch`: validates and orders changes to several packages. `redact`: removes secrets from bug reports.
 //! - [`supervisor`]: starts, monitors and stops a package's resources. [`lane`]: limits concurrent starts.
 //! - [`lease`]: the lease protocol (holder, promiser, collector) and its messages.
 //! - [`fence`]: external fencing. [`standalone`]: forcing a node without quorum to run alone.
@@ -22,6 +23,7 @@
 
 pub mod apply;
 pub(crate) mod backup;
+pub(crate) mod batch;
 pub mod check;
 pub mod codec;
 pub mod command;
@@ -52,6 +54,7 @@ pub mod placement;
 pub mod planner;
 pub mod profile;
 pub mod reason;
+pub(crate) mod redact;
 pub mod rejected;
 pub mod retry;
 pub(crate) mod rollout;

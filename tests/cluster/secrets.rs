@@ -31,6 +31,9 @@ check = {{ http = "http://127.0.0.1:8080/?token=URL-SECRET", token = {{ file = "
     bench.run_definition(&definition);
     assert_eq!(fs::read_to_string(&seen).unwrap(), "FILE-SECRET\n");
 
+    let echoed = bench.ctl("n1", &["exec", "testpkg1", "--", "/bin/sh", "-c", "echo $A"]);
+    assert_eq!(echoed.trim(), "FILE-SECRET");
+
     // The check still receives the value after the file is gone.
     fs::remove_file(&secret).unwrap();
     fs::write(&ill, "").unwrap();

@@ -5,6 +5,7 @@ mod body;
 mod clients;
 mod cluster;
 mod description;
+mod diagnostics;
 mod fence;
 mod hosts;
 mod incidents;
@@ -65,6 +66,9 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/whoami", get(permits::whoami::<D>))
         .route("/v1/overview", get(overview::overview_route::<D>))
         .route("/v1/plan", get(plan::plan::<D>).post(plan::of_definition::<D>))
+        .route("/v1/plan/batch", post(plan::of_batch::<D>))
+        .route("/v1/diagnostics", get(diagnostics::collect::<D>))
+        .route("/v1/diagnostics/redact", post(diagnostics::redact::<D>))
         .route("/v1/incidents", get(incidents::list::<D>))
         .route("/v1/packages/{name}", put(packages::define::<D>).get(packages::show::<D>).delete(packages::delete::<D>))
         .route("/v1/packages/{name}/owner", get(packages::owner::<D>))

@@ -178,16 +178,24 @@ pub async fn stop<D: Backend>(
     Called(given): Called,
     by: By,
     Body(request): Body<StopRequest>,
-) -> Answer<Stopped> {
+) -> Answer<StopResponse> {
     let package = name(&given)?;
     let command = Command::StopPackage { package: package.clone(), scope: request.scope.clone() };
-    let Json(Changed { index, .. }) = change(&backend, command, by).await?;
+    let Json(Changed { index, reply }) = change(&backend, command, by).await?;
     let node = match request.scope {
         StopScope::Node(node) => Some(node),
         StopScope::Owner => backend.read(|state| withdrawn_by(state, index).or_else(|| owner_name(state, &package))),
         StopScope::Everywhere => None,
     };
-    Ok(Json(Stopped { index, node }))
+    Ok(Json(StopResponse { stopped: Stopped { index, node }, reply }))
+}
+
+/// [`Stopped`] with the reply, which shows whether the package was already stopped.
+#[derive(serde::Serialize)]
+pub struct StopResponse {
+    #[serde(flatten)]
+    stopped: Stopped,
+    reply: crate::engine::Reply,
 }
 
 fn owner_name(state: &ClusterState, package: &PackageName) -> Option<NodeName> {

@@ -13,6 +13,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
 use crate::api::types::{NodeVerdict, PlanRequest, Verdict};
+use crate::engine::batch::{self, Batch, BatchPlan};
 use crate::engine::command::StopScope;
 use crate::engine::forecast::{Forecast, Supposition, forecast};
 use crate::engine::maintenance::Scope;
@@ -74,6 +75,15 @@ pub async fn of_definition<D: Backend>(
         Ok(Supposition::Said(Command::DefinePackage { definition, replaces }))
     };
     foresee(&backend, &by, suppose).await
+}
+
+/// `POST /v1/plan/batch`: validates and orders changes to several packages without making them.
+pub(super) async fn of_batch<D: Backend>(
+    State(backend): State<D>,
+    Body(changes): Body<Batch>,
+) -> Result<Json<BatchPlan>, ApiError> {
+    backend.linearize().await?;
+    Ok(Json(batch::plan(backend.read(ClusterState::clone), &changes)))
 }
 
 /// `GET /v1/packages/P/why`: what speaks for and against each node of its list.

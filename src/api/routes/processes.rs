@@ -131,7 +131,7 @@ pub async fn namespace<D: Backend>(
         let others: Vec<String> = nodes.filter(|node| node != me.as_str()).collect();
         Ok::<_, ApiError>((resources[0].name.clone(), others))
     })?;
-    backend.namespace(&package, &resource).map(Json).ok_or_else(|| {
+    backend.namespace(&package, &resource).await.map_err(conflict)?.map(Json).ok_or_else(|| {
         conflict(match nodes.is_empty() {
             true => format!("resource '{resource}' of '{package}' is not running; see `pkgctl status {package}`"),
             false => format!(

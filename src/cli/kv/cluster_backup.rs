@@ -88,6 +88,8 @@ pub async fn restore(client: &Client, out: &Out, verb: &ClusterRestore) -> Resul
     let tokens_above = Token(verb.tokens_above.unwrap_or_default());
     let mut request = RestoreRequest { settings, tokens_above, dry_run: true };
     let preview = client.call("POST", "/v1/cluster/restore", &request).await;
+    // The preview reports what would change.
+    crate::cli::changed::set(false);
     let mut restored: Restored = preview.map_err(|failed| failed.and("nothing was changed"))?;
     let (keys, different_keys) = Plan::of_missing(client, backup).await?;
     let different_keys = || different_keys.iter().map(|key| format!("key {key}"));

@@ -12,6 +12,7 @@ use super::save::Saved;
 use super::verbs::Load;
 use super::write::carry_out;
 use super::{Client, Failed, Out, directory};
+use crate::cli::changed;
 use crate::cli::print::count;
 use crate::engine::LogIndex;
 use crate::engine::kv::{Change, Compare, Condition, Key, Range, TXN_MAX_BYTES, TXN_STEPS_MAX, Test, Txn, Value};
@@ -68,6 +69,7 @@ impl Plan {
 
 /// `pkgctl kv load FILE`.
 pub async fn load(client: &Client, out: &Out, verb: &Load) -> Result<(), Failed> {
+    changed::note(false);
     let shown = verb.file.display();
     let file = File::open(&verb.file).map_err(|e| Failed::usage(format!("cannot read {shown}: {e}")))?;
     let bad = |why| Failed::usage(format!("{shown}: {why}; nothing was changed"));

@@ -88,7 +88,14 @@ fn odd(error: serde_json::Error) -> Failed {
 
 /// `pkgctl kv save [DIR] [-o FILE]`.
 pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed> {
-    let range = directory(verb.dir.as_deref())?;
+    // `kv load` takes a file here, so the argument is easily mistaken for the output file.
+    let names_keys =
+        |given: &str| given.is_empty() || given == "/" || (given.ends_with('/') && !Path::new(given).is_dir());
+    let possible_file = verb.dir.as_deref().filter(|given| verb.output.is_none() && !names_keys(given));
+    let range = directory(verb.dir.as_deref()).map_err(|failed| match possible_file {
+        Some(given) => failed.and(&output_hint(given)),
+        None => failed,
+    })?;
     let dir = match &range {
         Range::Below(dir) => format!("{dir}/"),
         Range::All | Range::Between { .. } => String::new(),
@@ -96,6 +103,12 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
     let output = verb.output.as_deref().filter(|path| *path != Path::new("-")).map(place_of).transpose()?;
     let saved = Saved::ask(client, &range, verb.level.word()).await?;
     if saved.head.keys == 0 {
+        if let Some(given) = possible_file {
+            return Err(Failed::usage(format!(
+                "cannot save '{given}': there are no keys in that directory; no backup was written; {}",
+                output_hint(given)
+            )));
+        }
         out.progress(&empty(&dir));
     }
     let head = saved.file_head(dir);
@@ -109,6 +122,10 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
             Ok(())
         }
     }
+}
+
+fn output_hint(given: &str) -> String {
+    format!("to save all keys to a file, use `pkgctl kv save -o {given}`")
 }
 
 /// Where the file goes: what a link points to. It takes the place of what is there, which must be a file therefore.

@@ -216,7 +216,7 @@ pub enum ConditionalChange {
 /// `pkgctl kv save`.
 #[derive(Debug, Parser)]
 pub struct Save {
-    /// The directory [default: everything]
+    /// A directory of keys, not the output file [default: all keys]
     pub dir: Option<String>,
     /// The file, or - [default: the standard output]
     #[arg(short, long, value_name = "FILE")]

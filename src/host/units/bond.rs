@@ -10,7 +10,7 @@ use crate::host::units::tag::Tag;
 /// Where an administrator's settings of units lie; those in /run would be gone at the next boot, and the service with it free.
 const UNITS: &str = "/etc/systemd/system";
 /// Ours there.
-pub(super) const DROP_IN: &str = "60-pkgctl.conf";
+pub(crate) const DROP_IN: &str = "60-pkgctl.conf";
 /// What a service needs that belongs to a package.
 const LEASE: &str = "pkgctl-lease@";
 const SERVICE: &str = ".service";

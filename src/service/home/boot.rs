@@ -4,6 +4,7 @@
 //! such a machine. Elsewhere a process of its own serves the directory, with all files below it.
 
 use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use super::settle::Bootstrap;
 use super::{Home, Node, node_list};
 use crate::cli::args::{Args, FirstBoot, StatusArgs, VerbArgs};
 use crate::cli::exit::Failed;
+use crate::cli::print::Out;
 use crate::cli::{report, until_it_votes};
 use crate::config::Places;
 use crate::net::introduction::SharedSecret;
@@ -40,7 +42,7 @@ pub fn first_boot(args: &Args, verb: &FirstBoot) -> ExitCode {
 
 /// `pkgctl node start`.
 pub fn start(args: &Args) -> ExitCode {
-    ran(args, async {
+    switched(args, true, async {
         let home = here(args)?;
         let home = match home {
             Ruled::Systemd => return systemctl("start"),
@@ -58,7 +60,7 @@ pub fn start(args: &Args) -> ExitCode {
 
 /// `pkgctl node stop`.
 pub fn stop(args: &Args) -> ExitCode {
-    ran(args, async {
+    switched(args, false, async {
         let home = match here(args)? {
             Ruled::Systemd => return systemctl("stop"),
             Ruled::Here(home) => home,
@@ -70,6 +72,19 @@ pub fn stop(args: &Args) -> ExitCode {
             true => say("stopped; use `start` to start this node again"),
             false => say("no node is running in this directory: nothing was stopped"),
         }
+        Ok(())
+    })
+}
+
+/// Starts or stops the node, and prints in JSON whether it was in the other state before.
+fn switched(args: &Args, running: bool, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
+    ran(args, async {
+        let was_running = match here(args)? {
+            Ruled::Systemd => UnixStream::connect(Places::under(None).api_socket()).is_ok(),
+            Ruled::Here(home) => who(&home)?.is_some(),
+        };
+        work.await?;
+        Out::new(args.json).value(&serde_json::json!({"running": running, "changed": running != was_running}));
         Ok(())
     })
 }

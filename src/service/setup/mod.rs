@@ -14,6 +14,7 @@ mod start;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -56,12 +57,16 @@ struct Done {
     /// Files that were removed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     removed: Vec<PathBuf>,
+    /// Whether a file was written or removed, or the agent was not running before.
+    changed: bool,
 }
 
 /// Carries it out; every step is said.
 pub fn run(args: &Args, verb: &SetupArgs) -> ExitCode {
+    let was_running = UnixStream::connect(Places::under(None).api_socket()).is_ok();
     match set_up(args, verb) {
-        Ok(done) if args.json => {
+        Ok(mut done) if args.json => {
+            done.changed = !done.written.is_empty() || !done.removed.is_empty() || (done.started && !was_running);
             say(&serde_json::to_string(&done).unwrap_or_default());
             ExitCode::SUCCESS
         }
@@ -150,7 +155,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
         (false, true) => "this machine is already a cluster member and resumes that role",
         (false, false) => "next: `pkgctl cluster init` on the first node, `pkgctl cluster join TOKEN` on the others",
     });
-    Ok(Done { listen: listen.to_string(), written, open, started: true, removed: Vec::new() })
+    Ok(Done { listen: listen.to_string(), written, open, started: true, ..Done::default() })
 }
 
 fn say(text: &str) {

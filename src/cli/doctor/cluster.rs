@@ -1,0 +1,70 @@
+//! Findings about quorum, membership, maintenance mode and drains.
+
+use super::survey::Survey;
+use super::{Finding, Severity, list};
+use crate::cli::print::{count, when};
+
+/// Parts of the warnings of `pkgctl status` for which `doctor` has its own findings.
+const COVERED_WARNINGS: [&str; 6] =
+    ["voters down:", "cannot tolerate a failure", "no standby", "was drained by", "is in maintenance", "no leader is"];
+
+pub(super) fn check(survey: &Survey) -> Vec<Finding> {
+    let mut findings = survey.gaps.clone();
+    findings.extend(quorum(survey));
+    for node in &survey.cluster.nodes {
+        let name = &node.name;
+        if survey.is_down(name) {
+            // If this prevents a failover, the quorum or standby check reports a problem.
+            let remedy = format!("start {name}, or remove it with `pkgctl cluster remove {name}`");
+            findings.push(Finding::advice("node", format!("{name} is down or unreachable"), remedy));
+        }
+        if node.drained.is_some() {
+            let message = format!("{name} is drained and cannot take over packages");
+            findings.push(Finding::advice("drain", message, format!("run `pkgctl node undrain {name}`")));
+        }
+    }
+    findings.extend(survey.maintenance.iter().map(|one| {
+        let message =
+            format!("{} is in maintenance until {}, which suspends failover", one.scope, when(one.word.until));
+        Finding::problem("maintenance", message, format!("run `pkgctl maintenance off {}`", one.scope.arguments()))
+    }));
+    if survey.cluster.is_failover_off() && survey.maintenance.is_empty() {
+        let message = "failover is off after `pkgctl maintenance on --all --keep-running`".to_owned();
+        findings.push(Finding::problem("maintenance", message, "run `pkgctl maintenance off --all`".to_owned()));
+    }
+    let other = survey.cluster.warnings.iter().filter(|text| !COVERED_WARNINGS.iter().any(|part| text.contains(part)));
+    findings.extend(other.map(|warning| Finding {
+        severity: Severity::Advice,
+        check: "status",
+        message: warning.clone(),
+        remedy: "see \"Status warnings\" in docs/guides/troubleshooting.md".to_owned(),
+    }));
+    findings
+}
+
+fn quorum(survey: &Survey) -> Option<Finding> {
+    let voters: Vec<_> = survey.cluster.nodes.iter().filter(|node| node.voter).map(|node| &node.name).collect();
+    let down = list(voters.iter().filter(|name| survey.is_down(name)));
+    let (message, remedy) = if survey.status.stale {
+        (
+            format!(
+                "{} cannot reach a leader, so failover is impossible and standbys were not checked",
+                survey.status.node
+            ),
+            "restore a majority of the voters, or the network between them; if they are lost for good, see \
+             docs/guides/standalone.md"
+                .to_owned(),
+        )
+    } else if survey.cluster.survives > 0 {
+        return None;
+    } else if voters.len() < 3 {
+        (
+            format!("with {}, the loss of a node stops the cluster", count(voters.len(), "voter", "voters")),
+            "add nodes or a witness with `pkgctl cluster join` until there are three voters".to_owned(),
+        )
+    } else {
+        let which = if down.is_empty() { "the voters that do not respond" } else { &down };
+        ("one more node failure would lose quorum and stop all packages".to_owned(), format!("restore {which}"))
+    };
+    Some(Finding::problem("quorum", message, remedy))
+}

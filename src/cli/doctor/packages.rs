@@ -1,0 +1,80 @@
+//! Findings about packages: their state, standbys, prerequisites and guarantees.
+
+use std::collections::BTreeMap;
+
+use super::survey::{Survey, active};
+use super::{Finding, list};
+use crate::engine::view::{PackageView, StateWord};
+use crate::package::kind::Guarantee;
+
+pub(super) fn check(survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    // Without a leader, the package states may be out of date.
+    for view in active(&survey.status).filter(|_| !survey.status.stale) {
+        let name = &view.name;
+        if view.is_missed() || view.state == StateWord::Halted {
+            let remedy = format!("see `pkgctl status {name}` and `pkgctl logs {name}`");
+            findings.push(Finding::problem("package", format!("'{name}' is {}", view.headline()), remedy));
+        }
+        findings.extend(readiness(survey, view));
+        findings.extend(guarantee(survey, view));
+    }
+    findings.extend(standbys(survey));
+    findings
+}
+
+/// Packages that would run nowhere after the loss of a node, as in `pkgctl plan --worst`.
+fn standbys(survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    // The loss of quorum is reported once, not for every package.
+    for (lost, forecast) in survey.losses.iter().filter(|(_, forecast)| forecast.majority) {
+        for stranded in forecast.packages.iter().filter(|package| package.to.is_none()) {
+            let name = &stranded.package;
+            let message = format!("'{name}' would run nowhere if {lost} failed: {}", stranded.why);
+            let remedy = format!(
+                "see `pkgctl why {name}`; re-enable its nodes with `pkgctl run {name}`, list another node with \
+                 `pkgctl edit {name}`, or raise a capacity with `pkgctl node set`"
+            );
+            findings.push(Finding::problem("standby", message, remedy));
+        }
+    }
+    findings
+}
+
+/// The results of `pkgctl check`, with one finding for all nodes that report the same defect.
+fn readiness(survey: &Survey, view: &PackageView) -> Vec<Finding> {
+    let (name, mut findings) = (&view.name, Vec::new());
+    let mut defects: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for node in survey.checks.get(name).into_iter().flatten() {
+        if let Some(why) = node.unasked.as_ref().filter(|_| !node.stranger && !survey.is_down(&node.node)) {
+            let message = format!("cannot check '{name}' on {}: {why}", node.node);
+            findings.push(Finding::problem("incomplete", message, format!("retry with `pkgctl check {name}`")));
+        }
+        node.findings.iter().for_each(|defect| defects.entry(defect).or_default().push(&node.node));
+    }
+    findings.extend(defects.into_iter().map(|(defect, nodes)| {
+        let (nodes, what) = (list(nodes), &defect.what);
+        match defect.is_warning() {
+            true => Finding::advice("readiness", format!("'{name}' on {nodes}: {what}"), &defect.remedy),
+            false => Finding::problem("readiness", format!("'{name}' cannot run on {nodes}: {what}"), &defect.remedy),
+        }
+    }));
+    findings
+}
+
+/// Resources that lease expiry does not stop, on nodes that cannot be fenced.
+fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
+    let weak =
+        view.resources.iter().filter(|one| one.resource.on.is_owner() && one.guarantee == Guarantee::Nothing.word());
+    let weak = list(weak.map(|one| &one.resource.name));
+    let unfenced = survey.fences.iter().filter(|fence| fence.device.is_none()).map(|fence| &fence.node);
+    let unfenced = list(unfenced.filter(|name| view.nodes.iter().any(|node| node.name == **name)));
+    (!weak.is_empty() && !unfenced.is_empty()).then(|| {
+        let message = format!(
+            "'{}' could be active on two nodes after a failover: lease expiry does not stop {weak}, and there is no \
+             fence device for {unfenced}",
+            view.name
+        );
+        Finding::problem("guarantee", message, "add fence devices with `pkgctl fence set`; see docs/guides/fencing.md")
+    })
+}

@@ -1,0 +1,105 @@
+//! `pkgctl doctor --report`: one private text file with what a bug report needs, and without secrets.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use tempfile::NamedTempFile;
+
+use super::Finding;
+use super::survey::Survey;
+use crate::api::types::diagnostics::{HostDiagnostics, NodeDiagnostics, Redaction};
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::print::readable;
+use crate::engine::view::PackageView;
+
+/// The sections that are fetched from the agent as they are.
+const QUERIES: [(&str, &str); 3] =
+    [("raft", "/v1/raft"), ("fence devices", "/v1/fences"), ("history", "/v1/incidents?last_ms=604800000")];
+/// Text is sent for redaction in parts of about this size, which stay below the agent's limit for a request.
+const PART_BYTES: usize = 128 << 10;
+
+/// A report that appears under its name only when it is complete.
+pub(super) struct Report {
+    path: PathBuf,
+    /// Has mode 0600.
+    file: NamedTempFile,
+}
+
+impl Report {
+    /// Checks the destination before the cluster is examined.
+    pub(super) fn prepare(path: &Path) -> Result<Self, Failed> {
+        let shown = path.display();
+        if path.symlink_metadata().is_ok() {
+            return Err(Failed::usage(format!("cannot write the report: {shown} already exists; specify a new file")));
+        }
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let file =
+            NamedTempFile::new_in(dir).map_err(|e| Failed::usage(format!("cannot write {shown}: {}", e.kind())))?;
+        Ok(Self { path: path.to_owned(), file })
+    }
+
+    /// Returns the file's name.
+    pub(super) async fn write(
+        mut self,
+        client: &Client,
+        survey: Option<&Survey>,
+        findings: &[Finding],
+    ) -> Result<String, Failed> {
+        let findings: Vec<String> = findings.iter().map(Finding::text).collect();
+        let mut text =
+            format!("pkgctl {} report\n{}", env!("CARGO_PKG_VERSION"), section("findings", &findings.join("\n")));
+        // Without a survey, the only finding says that there is no agent or no cluster.
+        if let Some(survey) = survey {
+            text += &details(client, survey).await;
+            text = redact(client, &text).await.map_err(|failed| {
+                Failed::outcome(format!("cannot remove secrets, so no report was written: {}", failed.message))
+            })?;
+        }
+        let shown = self.path.display().to_string();
+        let failed = |error: std::io::Error| Failed::outcome(format!("cannot write {shown}: {error}"));
+        self.file.write_all(readable(&text).as_bytes()).map_err(failed)?;
+        self.file.persist_noclobber(&self.path).map_err(|error| failed(error.error))?;
+        Ok(shown)
+    }
+}
+
+async fn details(client: &Client, survey: &Survey) -> String {
+    let mut status = survey.status.clone();
+    status.packages = status.packages.into_iter().map(PackageView::masked).collect();
+    let mut text = section("status", &pretty(&status));
+    for (title, path) in QUERIES {
+        let body = client.get::<Value>(path).await.map_or_else(|failed| failed.message, |value| pretty(&value));
+        text += &section(title, &body);
+    }
+    for node in &survey.nodes {
+        let host = node.host.clone().map(|host| HostDiagnostics { logs: [].into(), ..host });
+        text += &section(&format!("node {}", node.node), &pretty(&NodeDiagnostics { host, ..node.clone() }));
+        for (name, log) in node.host.iter().flat_map(|host| &host.logs).filter(|(_, log)| !log.is_empty()) {
+            text += &section(&format!("log on {}: {name}", node.node), log);
+        }
+    }
+    text
+}
+
+fn section(title: &str, body: &str) -> String {
+    format!("\n===== {title} =====\n{}\n", body.trim_end())
+}
+
+fn pretty(value: &impl serde::Serialize) -> String {
+    serde_json::to_string_pretty(value).unwrap_or_else(|error| error.to_string())
+}
+
+async fn redact(client: &Client, text: &str) -> Result<String, Failed> {
+    let (mut redacted, mut part) = (String::new(), String::new());
+    let mut lines = text.split_inclusive('\n').peekable();
+    while let Some(line) = lines.next() {
+        part.push_str(line);
+        if part.len() >= PART_BYTES || lines.peek().is_none() {
+            let request = Redaction { text: std::mem::take(&mut part) };
+            redacted += &client.call::<_, Redaction>("POST", "/v1/diagnostics/redact", &request).await?.text;
+        }
+    }
+    Ok(redacted)
+}

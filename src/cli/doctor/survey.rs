@@ -1,0 +1,94 @@
+//! Queries the cluster for `pkgctl doctor`. A query that fails becomes a finding, and the others continue.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, stream};
+use serde::de::DeserializeOwned;
+
+use super::Finding;
+use crate::api::types::diagnostics::NodeDiagnostics;
+use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceView, Status, WorkedOn};
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::status::outside;
+use crate::engine::forecast::Forecast;
+use crate::engine::state::Desired;
+use crate::engine::view::PackageView;
+use crate::package::{NodeName, PackageName};
+
+/// Packages that are checked at the same time. A check can run scripts on every node.
+const CONCURRENT_CHECKS: usize = 4;
+
+pub(super) struct Survey {
+    pub status: Status,
+    pub cluster: ClusterStatus,
+    pub nodes: Vec<NodeDiagnostics>,
+    /// This and the following results need a leader, and are empty without one.
+    pub maintenance: Vec<WorkedOn>,
+    pub fences: Vec<FenceView>,
+    /// The effect of losing each node that owns a package.
+    pub losses: BTreeMap<NodeName, Forecast>,
+    /// The live check of each package that should be running.
+    pub checks: BTreeMap<PackageName, Vec<Examined>>,
+    /// Queries that failed.
+    pub gaps: Vec<Finding>,
+}
+
+impl Survey {
+    /// Fails only if there is no cluster to examine.
+    pub(super) async fn take(client: &Client, logs: bool) -> Result<Self, Finding> {
+        let status: Status = client.get("/v1/status").await.map_err(|failed| {
+            Finding::problem("agent", failed.message, "start the agent, or run `pkgctl doctor` on another node")
+        })?;
+        let cluster = status.cluster.clone();
+        let cluster = cluster.ok_or_else(|| Finding::problem("cluster", "there is no cluster", outside(&status)))?;
+        let mut gaps = Vec::new();
+        let nodes = get(client, &format!("/v1/diagnostics?logs={logs}"), "the nodes", &mut gaps).await;
+        let (mut maintenance, mut fences) = (Vec::new(), Vec::new());
+        let (mut losses, mut checks) = (BTreeMap::new(), BTreeMap::new());
+        if !status.stale {
+            maintenance = get(client, "/v1/maintenance", "maintenance mode", &mut gaps).await;
+            fences = get(client, "/v1/fences", "the fence devices", &mut gaps).await;
+            for owner in status.packages.iter().filter_map(|view| view.owner.as_ref()).collect::<BTreeSet<_>>() {
+                let (path, what) = (format!("/v1/plan?lose={owner}"), format!("the loss of {owner}"));
+                losses.insert(owner.clone(), get(client, &path, &what, &mut gaps).await);
+            }
+            let check = async |view: &PackageView| {
+                let path = format!("/v1/packages/{}/check", view.name);
+                (view.name.clone(), client.call("POST", &path, &CheckRequest::default()).await)
+            };
+            let mut results = stream::iter(active(&status)).map(check).buffered(CONCURRENT_CHECKS);
+            while let Some((name, result)) = results.next().await {
+                match result {
+                    Ok(nodes) => drop(checks.insert(name, nodes)),
+                    Err(failed) => gaps.push(gap(&format!("package '{name}'"), &failed)),
+                }
+            }
+        }
+        Ok(Self { status, cluster, nodes, maintenance, fences, losses, checks, gaps })
+    }
+
+    pub(super) fn is_down(&self, name: &NodeName) -> bool {
+        self.cluster.nodes.iter().any(|node| node.name == *name && (node.session.is_none() || node.silent))
+    }
+}
+
+/// The packages that should be running.
+pub(super) fn active(status: &Status) -> impl Iterator<Item = &PackageView> {
+    status.packages.iter().filter(|view| view.desired == Desired::Running)
+}
+
+async fn get<T: DeserializeOwned + Default>(client: &Client, path: &str, what: &str, gaps: &mut Vec<Finding>) -> T {
+    client.get(path).await.unwrap_or_else(|failed| {
+        gaps.push(gap(what, &failed));
+        T::default()
+    })
+}
+
+fn gap(what: &str, failed: &Failed) -> Finding {
+    let remedy = match failed.is_any_of(&["not_permitted"]) {
+        true => "run `pkgctl doctor` as an admin",
+        false => "check `pkgctl status`, then run `pkgctl doctor` again",
+    };
+    Finding::problem("incomplete", format!("cannot check {what}: {}", failed.message), remedy)
+}

@@ -1,0 +1,208 @@
+//! Reads this host's disk space, settings, file checksums and daemon logs for `pkgctl doctor`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::OpenOptions;
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::sys::statvfs::statvfs;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::api::routes::read_log;
+use crate::api::types::LogWindow;
+use crate::api::types::diagnostics::HostDiagnostics;
+use crate::config::{Config, FILE_LIMIT, Places};
+use crate::host::units::bond::DROP_IN;
+use crate::package::kind::{Verb, Verbs};
+use crate::package::{Package, Thing, needs};
+use crate::{blocking, bounded};
+
+/// The limit for each part of the report. Any file can be on a filesystem that does not respond.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// A larger file is compared by its size and its beginning.
+const CHECKSUM_MAX_BYTES: u64 = 32 << 20;
+const KEEPER_LOG_BYTES: u64 = 32 << 10;
+/// Where systemd looks for units, in order of precedence.
+const UNIT_DIRS: [&str; 5] = [
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+
+pub(super) async fn collect(places: &Places, packages: Vec<Package>, logs: bool) -> HostDiagnostics {
+    let (dirs, config) = ([places.state_dir(), places.log_dir()], places.config_file());
+    let (free_bytes, settings, files, logs) = tokio::join!(
+        attempt("the free disk space", move || Ok(dirs.iter().filter_map(|dir| free_bytes(dir)).collect())),
+        attempt("agent.toml", move || settings(&config)),
+        attempt("the files of packages", move || Ok(checksums(&packages))),
+        async { if logs { daemon_logs(places).await } else { BTreeMap::new() } },
+    );
+    let errors = [free_bytes.as_ref().err(), settings.as_ref().err(), files.as_ref().err()];
+    HostDiagnostics {
+        errors: errors.into_iter().flatten().cloned().collect(),
+        free_bytes: free_bytes.unwrap_or_default(),
+        settings: settings.unwrap_or_default(),
+        files: files.unwrap_or_default(),
+        logs,
+        ..HostDiagnostics::default()
+    }
+}
+
+/// The notification targets in `agent.toml`, whose URLs and arguments are secret.
+pub(super) async fn notify_settings(places: &Places) -> Option<toml::Value> {
+    let path = places.config_file();
+    let text = attempt("agent.toml", move || read_config(&path)).await.ok()?;
+    text.parse::<toml::Table>().ok()?.remove("notify")
+}
+
+pub(super) async fn read_files(paths: Vec<String>) -> Vec<String> {
+    let read = |path: String| async move {
+        attempt(&path.clone(), move || bounded::read_text(Path::new(&path), FILE_LIMIT)).await.ok()
+    };
+    futures::future::join_all(paths.into_iter().map(read).collect::<Vec<_>>()).await.into_iter().flatten().collect()
+}
+
+async fn attempt<T: Send + 'static>(
+    what: &str,
+    read: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, String> {
+    let result = timeout(TIMEOUT, blocking::run(format!("diagnostics: {what}"), read)).await;
+    let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    result.and_then(|read| read).map_err(|error| format!("cannot read {what}: {error}"))
+}
+
+fn free_bytes(dir: &Path) -> Option<(String, u64)> {
+    let filesystem = statvfs(dir).ok()?;
+    Some((dir.display().to_string(), filesystem.blocks_available().saturating_mul(filesystem.fragment_size())))
+}
+
+fn read_config(path: &Path) -> io::Result<String> {
+    match bounded::read_text(path, FILE_LIMIT) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        result => result,
+    }
+}
+
+/// Reads the file again instead of using the running configuration, to find errors that would prevent the next start.
+fn settings(path: &Path) -> io::Result<BTreeMap<String, String>> {
+    let config = Config::parse("agent.toml", &read_config(path)?).map_err(|problems| {
+        // The problems quote the file, which can contain secrets.
+        let line = problems.problems.first().map_or(1, |problem| problem.line);
+        io::Error::other(format!("line {line} is invalid, so the agent cannot restart"))
+    })?;
+    let targets: BTreeSet<&str> = config.notify.iter().map(|target| target.name.as_str()).collect();
+    let settings = [
+        ("agent_grace", config.agent_grace.to_string()),
+        ("scheduling", config.scheduling.word().to_owned()),
+        ("watchdog", if config.watchdog.is_some() { "set" } else { "not set" }.to_owned()),
+        ("notify", format!("[{}]", Vec::from_iter(targets).join(", "))),
+    ];
+    Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
+}
+
+/// Programs, scripts, OCF agents, units, and files below `/etc` that are named in arguments or parameters.
+fn checksums(packages: &[Package]) -> BTreeMap<String, String> {
+    let (mut paths, mut units) = (BTreeSet::new(), BTreeSet::new());
+    for need in packages.iter().flat_map(needs) {
+        match need.thing {
+            Thing::Executable(path) | Thing::Script(path) => paths.extend([path]),
+            Thing::Agent { agent, .. } => paths.extend(agent.command(Verb::Start).into_iter().take(1)),
+            Thing::Unit(unit) => units.extend([unit]),
+            Thing::Interface(_) | Thing::FreeAddress(_) | Thing::User(_) | Thing::Directory(_) => {}
+            Thing::Device(_) | Thing::Unmounted(_) | Thing::VolumeGroup(_) => {}
+            // A checksum would let a short secret be guessed.
+            Thing::Secret(_) => {}
+            Thing::Certificates(path) => paths.extend([path]),
+        }
+    }
+    let values = packages.iter().flat_map(|package| &package.resources).flat_map(|one| one.kind.spec().passed_on());
+    let values = values.map(|value| value.split_once('=').map_or(value, |(_, value)| value));
+    paths.extend(values.filter(|value| value.starts_with("/etc/")).map(str::to_owned));
+    let files = paths.into_iter().map(|path| (checksum(&[PathBuf::from(&path)]), path));
+    let units = units.into_iter().map(|unit| (checksum(&unit_files(&UNIT_DIRS.map(Path::new), &unit)), unit));
+    files.chain(units).map(|(checksum, name)| (name, checksum)).collect()
+}
+
+/// A unit's file and its drop-ins, except the one that pkgctl writes.
+fn unit_files(dirs: &[&Path], unit: &str) -> Vec<PathBuf> {
+    let template = unit.split_once('@').map(|(prefix, _)| format!("{prefix}@.service"));
+    let names = || std::iter::once(unit).chain(template.as_deref());
+    let candidates = || names().flat_map(|name| dirs.iter().map(move |dir| dir.join(name)));
+    let mut drop_ins = BTreeMap::new();
+    for entry in candidates().filter_map(|path| path.with_added_extension("d").read_dir().ok()).flatten().flatten() {
+        if entry.file_name() != DROP_IN && entry.path().extension().is_some_and(|extension| extension == "conf") {
+            drop_ins.entry(entry.file_name()).or_insert_with(|| entry.path());
+        }
+    }
+    candidates().find(|path| path.exists()).into_iter().chain(drop_ins.into_values()).collect()
+}
+
+/// A CRC is sufficient, because the aim is to detect accidents.
+fn checksum(paths: &[PathBuf]) -> String {
+    let (mut crc, mut size, mut buffer) = (crc32fast::Hasher::new(), 0, vec![0; 64 << 10]);
+    let result = paths.iter().try_for_each(|path| {
+        let metadata = path.metadata()?;
+        if !metadata.is_file() {
+            return Err(io::Error::other("not a regular file"));
+        }
+        size += metadata.len();
+        let mut file =
+            OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?.take(CHECKSUM_MAX_BYTES);
+        loop {
+            match file.read(&mut buffer)? {
+                0 => return Ok(()),
+                length => crc.update(&buffer[..length]),
+            }
+        }
+    });
+    match result {
+        Ok(()) => format!("{size} bytes, CRC {:08x}", crc.finalize()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => "missing".to_owned(),
+        Err(error) => error.to_string(),
+    }
+}
+
+async fn daemon_logs(places: &Places) -> BTreeMap<String, String> {
+    let mut logs = BTreeMap::new();
+    let (path, window) =
+        (places.log_dir().join("keeper.log"), LogWindow { offset: None, tail: Some(KEEPER_LOG_BYTES) });
+    let (keeper, journal) = tokio::join!(timeout(TIMEOUT, read_log(&path, window)), timeout(TIMEOUT, journal()));
+    if let Ok(Ok(part)) = keeper {
+        logs.insert("keeper".to_owned(), String::from_utf8_lossy(&part.bytes).into_owned());
+    }
+    logs.extend(journal.ok().flatten().map(|journal| ("journal".to_owned(), journal)));
+    logs
+}
+
+/// The daemons' latest messages, if systemd has connected this agent to the journal.
+async fn journal() -> Option<String> {
+    std::env::var_os("JOURNAL_STREAM")?;
+    let arguments = ["--unit=pkgctl-agent", "--unit=pkgctl-keeper", "--lines=300", "--output=short-iso-precise"];
+    Some(match Command::new("journalctl").args(arguments).kill_on_drop(true).output().await {
+        Ok(output) => String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        Err(error) => format!("cannot run journalctl: {error}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_consists_of_its_first_file_and_the_drop_ins_of_the_administrator() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        let own = format!("etc/db@a.service.d/{DROP_IN}");
+        let used = ["etc/db@.service", "lib/db@.service.d/a.conf", "etc/db@a.service.d/b.conf"];
+        for path in used.iter().chain(&["lib/db@.service", "lib/db@a.service.d/b.conf", &own]) {
+            std::fs::create_dir_all(at(path).parent().unwrap()).unwrap();
+            std::fs::write(at(path), path).unwrap();
+        }
+        assert_eq!(unit_files(&[&at("etc"), &at("lib")], "db@a.service"), used.map(at));
+    }
+}

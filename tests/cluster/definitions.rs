@@ -1,0 +1,169 @@
+//! `show`, `list`, `edit` and `apply`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use super::bench::{Bench, PATIENCE, PKGCTL};
+use super::reruns::json;
+
+/// A package with one program; `settings` are additional top-level lines.
+fn sleeper(name: &str, settings: &str) -> String {
+    format!(
+        "name = \"{name}\"\nnodes = [\"n1\"]\n{settings}\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \"1000\"]\n"
+    )
+}
+
+fn with_address(name: &str, host: u8) -> String {
+    sleeper(name, "") + &format!("[[resource]]\nkind = \"ip\"\naddress = \"192.0.2.{host}/24\"\ndevice = \"eth0\"\n")
+}
+
+/// Replaces the contents of the package directory.
+fn directory(bench: &Bench, files: &[(&str, String)]) -> String {
+    let dir = bench.lab.scratch().join("packages");
+    let _ = fs::remove_dir_all(&dir);
+    fs::create_dir(&dir).unwrap();
+    files.iter().for_each(|(name, text)| fs::write(dir.join(name), text).unwrap());
+    dir.display().to_string()
+}
+
+fn names(bench: &Bench) -> Vec<String> {
+    let (_, list) = json(bench, "list");
+    list.as_array().unwrap().iter().map(|package| package["name"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Runs `apply`, and returns its changes as `ACTION PACKAGE`.
+fn apply(bench: &Bench, arguments: &str) -> Vec<String> {
+    let (code, output) = json(bench, &format!("apply {arguments}"));
+    assert_eq!(code, 0, "{output}");
+    let changes = output["changes"].as_array().unwrap().iter();
+    changes.map(|one| format!("{} {}", one["action"].as_str().unwrap(), one["package"].as_str().unwrap())).collect()
+}
+
+#[lab]
+fn show_prints_a_file_that_init_reads_back_unchanged() {
+    let Some(bench) = Bench::unhurried(&["n1"]) else { return };
+    let text = sleeper("web", "description = \"caf\u{e9} \\\"x\\\"\"").replace("[\"n1\"]", "[\"*\"]")
+        + "environment = { PASSWORD = \"a\\tb\\nc\\u001b[0m\\\\\" }\ncheck = { command = [\"/bin/true\", \"x\"] }\n";
+    let dir = directory(&bench, &[("web.toml", text)]);
+    apply(&bench, &dir);
+    let file = format!("{dir}/shown");
+    fs::write(&file, bench.ctl("n1", &["show", "web"])).unwrap();
+    assert!(bench.ctl("n1", &["init", "web", "-f", &file]).contains("already stored"));
+    assert_eq!(json(&bench, "show web").1["toml"], fs::read_to_string(&file).unwrap());
+    assert_eq!(bench.try_ctl("n1", &["show", "none"]).0, 4);
+    bench.ctl("n1", &["start", "web"]);
+    let list = bench.ctl("n1", &["list"]);
+    assert_eq!(list.lines().nth(1).unwrap().split_whitespace().collect::<Vec<_>>(), ["web", "running", "n1", "n1"]);
+}
+
+#[lab]
+fn edit_stores_a_valid_edit_and_keeps_every_other() {
+    let Some(bench) = Bench::unhurried(&["n1"]) else { return };
+    let dir = directory(&bench, &[("web.toml", sleeper("web", ""))]);
+    apply(&bench, &dir);
+    bench.ctl("n1", &["run", "web"]);
+    let (root, tmp) = (bench.lab.place("n1").disk.display().to_string(), bench.lab.scratch().join("tmp"));
+    fs::create_dir(&tmp).unwrap();
+    let edit = |editor: &str, flags: &[&str]| {
+        let (editor, tmp) = (format!("EDITOR={editor}"), format!("TMPDIR={}", tmp.display()));
+        let argv =
+            [&["/usr/bin/env", "VISUAL=", &editor, &tmp, PKGCTL, "--root", &root, "edit", "web"], flags].concat();
+        let output = bench.lab.run_in("n1", &argv, PATIENCE).unwrap();
+        (output.code.unwrap(), output.stdout + &output.stderr)
+    };
+    let revision = || json(&bench, "show web").1["revision"].clone();
+    let first = revision();
+    let (code, output) = edit("f() { stat -c %a \"$1\" \"${1%/*}\"; }; f", &["--json"]);
+    assert!(code == 0 && output.starts_with("600\n700\n") && output.contains("\"changed\":false"), "{output}");
+    assert_eq!(edit("/no/such/editor", &[]).0, 1);
+    assert_eq!(fs::read_dir(&tmp).unwrap().count(), 0);
+
+    let kept = |editor: &str, exit: i32, reason: &str, content: &str| {
+        let (code, output) = edit(editor, &[]);
+        assert!(code == exit && output.contains(reason), "{editor}: {code}: {output}");
+        let path = PathBuf::from(output.split("saved in ").nth(1).unwrap().split(';').next().unwrap());
+        assert!(fs::read_to_string(&path).unwrap().contains(content));
+        fs::remove_dir_all(path.parent().unwrap()).unwrap();
+    };
+    kept("sed -i s/command/comand/", 2, "comand", "comand");
+    kept("sed -i s/1000/2000/", 4, "--restart", "2000");
+    kept("f() { echo '# note' >>\"$1\"; false; }; f", 1, "editor", "# note");
+    assert_eq!(revision(), first);
+    fs::write(Path::new(&dir).join("web.toml"), sleeper("web", "priority = 7")).unwrap();
+    let racing = format!("{PKGCTL} --root {root} apply {dir} && sed -i '1a description = \"mine\"'");
+    kept(&racing, 4, "while you were editing", "mine");
+
+    let (code, output) = edit("sed -i s/1000/2000/", &["--restart", "--json"]);
+    assert!(code == 0 && output.contains("\"changed\":true"), "{output}");
+    let stored = bench.ctl("n1", &["show", "web"]);
+    assert!(stored.contains("2000") && stored.contains("priority = 7") && !stored.contains("mine"), "{stored}");
+    assert_eq!(fs::read_dir(&tmp).unwrap().count(), 0);
+}
+
+#[lab]
+fn apply_reports_all_problems_and_changes_nothing() {
+    let Some(bench) = Bench::unhurried(&["n1"]) else { return };
+    let files = [
+        ("good.toml", sleeper("good", "")),
+        ("twin.toml", sleeper("good", "")),
+        ("broken.toml", sleeper("broken", "colour = 1")),
+        ("child.toml", sleeper("child", "after = [\"broken\", \"ring1\"]")),
+        ("orphan.toml", sleeper("orphan", "after = [\"absent\"]")),
+        ("ring1.toml", sleeper("ring1", "after = [\"ring2\"]")),
+        ("ring2.toml", sleeper("ring2", "with = [\"ring1\"]")),
+        ("ip1.toml", with_address("ip1", 1)),
+        ("ip2.toml", with_address("ip2", 1)),
+        ("far.toml", sleeper("far", "").replace("n1", "n9")),
+    ];
+    let (code, output) = json(&bench, &format!("apply {}", directory(&bench, &files)));
+    assert_eq!((code, &output["changed"]), (2, &json!(false)), "{output}");
+    let problems = output["problems"].as_array().unwrap();
+    let expected = ["colour", "is also defined in", "'absent'", "ring1 -> ring2 -> ring1", "192.0.2.1", "lists n9"];
+    assert_eq!(problems.len(), expected.len(), "{output}");
+    for part in expected {
+        assert!(problems.iter().any(|problem| problem.as_str().unwrap().contains(part)), "{part}: {output}");
+    }
+    assert!(names(&bench).is_empty());
+    for arguments in [format!("{} --prune", directory(&bench, &[])), "/no/such/directory".to_owned()] {
+        assert_eq!(json(&bench, &format!("apply {arguments}")).0, 2);
+    }
+}
+
+#[lab]
+fn apply_orders_changes_and_restarts_or_deletes_only_on_request() {
+    let Some(bench) = Bench::unhurried(&["n1"]) else { return };
+    let app = ("1.toml", sleeper("app", "after = [\"db\"]"));
+    let db = ("db.toml", sleeper("db", ""));
+    let ignored = [("README", "x".to_owned()), (".#db.toml", "x".to_owned())];
+    let dir = directory(&bench, &[&[app.clone(), db.clone(), ("z.toml", with_address("z", 1))], &ignored[..]].concat());
+    assert_eq!(apply(&bench, &format!("{dir} --dry-run")), ["create db", "create z", "create app"]);
+    assert!(names(&bench).is_empty());
+    assert_eq!(apply(&bench, &dir).len(), 3);
+    assert!(apply(&bench, &dir).is_empty());
+    bench.ctl("n1", &["run", "db"]);
+
+    // An address passes from one package to another.
+    directory(&bench, &[("a.toml", with_address("a", 1)), ("z.toml", with_address("z", 2))]);
+    assert_eq!(apply(&bench, &dir), ["update z", "create a"]);
+    let (code, output) = bench.try_ctl("n1", &["apply", &dir, "--prune"]);
+    assert!(code == 2 && output.contains("pkgctl halt db"), "{output}");
+    assert_eq!(names(&bench), ["a", "app", "db", "z"]);
+
+    let new = ("b.toml", sleeper("b", ""));
+    directory(&bench, &[new.clone(), ("db.toml", db.1.replace("/bin/sleep", "/bin/slep"))]);
+    let (code, output) = bench.try_ctl("n1", &["apply", &dir, "--restart"]);
+    assert!(code == 2 && output.contains("/bin/slep does not exist"), "{output}");
+    directory(&bench, &[new.clone(), ("db.toml", db.1.replace("1000", "2000"))]);
+    assert!(bench.ctl("n1", &["apply", &dir, "--dry-run"]).contains("requires --restart"));
+    assert_eq!(bench.try_ctl("n1", &["apply", &dir]).0, 4);
+    assert_eq!(names(&bench), ["a", "app", "db", "z"]);
+    assert_eq!(apply(&bench, &format!("{dir} --restart")), ["create b", "update db"]);
+
+    bench.ctl("n1", &["halt", "db"]);
+    directory(&bench, &[new, ("c.toml", with_address("c", 1))]);
+    let changes = apply(&bench, &format!("{dir} --prune"));
+    assert_eq!(changes, ["delete a", "delete app", "delete db", "delete z", "create c"]);
+    assert_eq!(names(&bench), ["b", "c"]);
+}
