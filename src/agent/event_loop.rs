@@ -172,6 +172,7 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) runners: BTreeMap<Part, Runner>,
     pub(super) handovers: Handovers,
     pub(super) inspections: Schedule,
+    pub(super) readiness_due: Option<VoterTime>,
     /// Packages of which a resource is being started.
     pub(super) starts: Lane<Part, VoterTime>,
     pub(super) leading: Option<Leading>,
@@ -246,6 +247,7 @@ impl<P: Platform> EventLoop<P> {
             runners: BTreeMap::new(),
             handovers: Handovers::default(),
             inspections: Schedule::default(),
+            readiness_due: None,
             starts: Lane::new(STARTS_MAX, START_HOLDS_PLACE),
             leading: None,
             rules: parts.rules,
@@ -349,6 +351,7 @@ impl<P: Platform> EventLoop<P> {
         if self.current {
             self.bind_units();
             self.run_packages(now);
+            self.check_readiness(now);
         }
         self.inspect(now);
         self.lead(now);

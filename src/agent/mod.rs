@@ -14,6 +14,7 @@
 //!   interface status.
 //! - `check`: health checks. `examine`: checks a package's prerequisites on its nodes. `tuning`: latency measurements.
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
+//! - `readiness`: periodic checks that this node could start its packages.
 //! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
 //! - `secrets`: values from files in the environment of commands.
 //! - `rollout`: reports the stages of updates and restarts. `processes`: `reload` and `exec`.
@@ -47,6 +48,7 @@ mod parts;
 mod probes;
 mod processes;
 mod programs;
+mod readiness;
 mod reverted;
 mod rollout;
 mod runner;

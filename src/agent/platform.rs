@@ -13,7 +13,7 @@ use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::state::DatagramKey;
 use crate::engine::{Nonce, VoterTime, WallMillis};
-use crate::package::{Examination, Millis, NodeName, Package, PackageName, Question};
+use crate::package::{Examination, Finding, Millis, Need, NodeName, Package, PackageName, Question};
 use crate::raft::peers::Peers;
 use crate::resource::inspector::Inspector;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
@@ -174,6 +174,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// The contents of those of these files that can be read.
     fn sensitive_files(&self, _paths: Vec<String>) -> impl Future<Output = Vec<String>> + Send {
         async { Vec::new() }
+    }
+
+    /// Why a start would certainly fail for lack of `need`. Unlike [`Platform::examine`], it runs no programs.
+    fn start_blocker(&self, _need: Need) -> impl Future<Output = Option<Finding>> + Send {
+        async { None }
     }
 
     /// What processes here wait for, in words, if they wait so much that it matters; none in a world without processes.

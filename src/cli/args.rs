@@ -114,6 +114,10 @@ pub enum VerbArgs {
     /// Stop a package on all nodes
     Halt(Halt),
     /// Move a package to another node gracefully (switchover)
+    #[command(name = "move")]
+    Switchover(super::switch::Switchover),
+    /// `move` without `--force`, for callers of the library.
+    #[command(skip)]
     Move(Move),
     /// Restart a package on its current node
     ///

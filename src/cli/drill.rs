@@ -16,7 +16,7 @@ use super::exit::Failed;
 use super::print::{Out, when};
 use super::prober::Prober;
 use super::{new_file, standalone, switch};
-use crate::api::types::{Asker, Moving, PackageDetail};
+use crate::api::types::{Asker, Examined, Moving, PackageDetail};
 use crate::engine::forecast::Forecast;
 use crate::engine::incident::{Incident, IncidentKind};
 use crate::engine::view::StateWord;
@@ -39,6 +39,9 @@ pub struct DrillArgs {
     /// Also write the report to this file, which must not exist
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
+    /// Run the drill even if the package or a dependent package is not expected to run after either move
+    #[arg(long)]
+    pub force: bool,
     #[command(flatten)]
     pub typed: Typed,
 }
@@ -58,7 +61,11 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
         ))
     })?;
     let at = verb.to.as_ref().map(|to| format!("&node={to}")).unwrap_or_default();
-    let forecast: Forecast = client.get(&format!("/v1/plan?move={name}{at}")).await?;
+    let force = if verb.force { "&force=true" } else { "" };
+    let forecast: Forecast = client.get(&format!("/v1/plan?move={name}{at}{force}")).await?;
+    if !verb.force {
+        check_way_back(client, &detail, &home).await?;
+    }
     for one in &forecast.packages {
         let to = one.to.as_ref().map_or("nowhere", NodeName::as_str);
         out.say(&format!(
@@ -79,7 +86,7 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
     }
     let mut report = verb.report.as_deref().map(ReportFile::create).transpose()?;
     let title = format!("Switchover drill of package '{name}', run by {who}");
-    let there = match there_and_back(client, out, name, verb.to.clone(), &home).await {
+    let there = match there_and_back(client, out, verb, &home).await {
         Ok(there) => there,
         Err(failed) => {
             let text = format!("{title}\n  {}  FAILED: {}", when(Some(now)), failed.message);
@@ -120,14 +127,24 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
     }
 }
 
+/// Refuses a drill after which the package could not move back to `home`.
+async fn check_way_back(client: &Client, detail: &PackageDetail, home: &NodeName) -> Result<(), Failed> {
+    let name = &detail.view.name;
+    let excluded = detail.view.nodes.iter().find(|node| node.name == *home && !node.eligible);
+    let nodes: Vec<Examined> =
+        client.call("POST", &format!("/v1/packages/{name}/check"), &serde_json::json!({})).await?;
+    let mut findings = nodes.iter().filter(|node| node.node == *home).flat_map(|node| &node.findings);
+    let unmet = findings.find(|one| one.prevents_start).map(|one| format!("cannot start it: {}", one.with_remedy()));
+    let Some(why) = excluded.map(|node| node.why.clone()).or(unmet) else { return Ok(()) };
+    Err(Failed::rejected(format!(
+        "cannot run a drill: package '{name}' could not move back, because {home} {why}; use --force to try anyway; \
+         nothing was changed"
+    )))
+}
+
 /// The first move. Whatever comes of it, and whoever ends this, the package goes home.
-async fn there_and_back(
-    client: &Client,
-    out: &Out,
-    name: &PackageName,
-    to: Option<NodeName>,
-    home: &NodeName,
-) -> Result<Moving, Failed> {
+async fn there_and_back(client: &Client, out: &Out, verb: &DrillArgs, home: &NodeName) -> Result<Moving, Failed> {
+    let name = &verb.package;
     let by_hand = format!(
         "`pkgctl status {name}` shows where the package runs, and `pkgctl move {name} --to {home}` moves it back"
     );
@@ -138,8 +155,8 @@ async fn there_and_back(
         signals.push(signal(kind).map_err(unheard)?);
     }
     let ways = async {
-        let there = switch::moved(client, out, name, to).await;
-        let back = switch::moved(client, out, name, Some(home.clone())).await;
+        let there = switch::moved(client, out, name, verb.to.clone(), verb.force).await;
+        let back = switch::moved(client, out, name, Some(home.clone()), verb.force).await;
         there.and_then(|there| back.map(|_| there)).map_err(|failed| failed.and(&by_hand))
     };
     tokio::pin!(ways);

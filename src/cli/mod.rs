@@ -22,6 +22,7 @@ mod confirm;
 mod doctor;
 mod drill;
 mod edit;
+mod effects;
 mod exec;
 mod fence;
 mod first_boot;
@@ -128,6 +129,7 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         | VerbArgs::Restart(_)
         | VerbArgs::Reload(_)
         | VerbArgs::Exec(_)
+        | VerbArgs::Switchover(_)
         | VerbArgs::Clear(_)
         | VerbArgs::Delete(_)
         | VerbArgs::Status(_)
@@ -148,7 +150,8 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         | VerbArgs::Fence(_)
         | VerbArgs::Import(_)
         | VerbArgs::Completions(_)
-        | VerbArgs::Node(NodeArgs::Leave(_) | NodeArgs::Drain(_) | NodeArgs::Undrain { .. } | NodeArgs::Set { .. }) => {
+        | VerbArgs::Node(NodeArgs::Leave(_) | NodeArgs::Evacuate(_))
+        | VerbArgs::Node(NodeArgs::Drain(_) | NodeArgs::Undrain { .. } | NodeArgs::Set { .. }) => {
             return Ok(());
         }
     };
@@ -238,7 +241,8 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
         VerbArgs::Run(verb) => run::run(&client, out, verb).await,
         VerbArgs::Stop(verb) => stop::stop(&client, out, verb).await,
         VerbArgs::Halt(verb) => stop::stop(&client, out, &verb.everywhere()).await,
-        VerbArgs::Move(verb) => switch::switch(&client, out, verb).await,
+        VerbArgs::Move(verb) => switch::switch(&client, out, verb, false).await,
+        VerbArgs::Switchover(verb) => switch::switch(&client, out, &verb.target, verb.force).await,
         VerbArgs::Restart(verb) => rollout::restart(&client, out, verb).await,
         VerbArgs::Reload(verb) => reload::reload(&client, out, verb).await,
         VerbArgs::Exec(verb) => exec::exec(&client, verb).await,

@@ -8,13 +8,13 @@ use clap::{Parser, Subcommand};
 use tokio::time::{sleep, timeout};
 
 use super::client::Client;
+use super::effects;
 use super::exit::Failed;
 use super::follow::GoalStatus;
 use super::forced::ForcedStops;
 use super::print::Out;
-use crate::api::routes::{Leaving, TermRequest};
+use crate::api::routes::{Leaving, TermRequest, WithEffects};
 use crate::api::types::{Changed, NodeStatus, Progress, Status};
-use crate::engine::forecast::Forecast;
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{Millis, NodeName};
@@ -28,6 +28,9 @@ const SAYS_SO_EVERY: Duration = Duration::from_secs(60);
 /// Time between two looks at the cluster meanwhile, in milliseconds.
 const LOOK_EVERY_MS: u64 = 500;
 
+const QUORUM_LOST: &str =
+    "the cluster has lost quorum, so no more packages can move; those still running here will stop with the keeper";
+
 /// `pkgctl node …`.
 #[derive(Debug, Subcommand)]
 pub enum NodeArgs {
@@ -36,6 +39,10 @@ pub enum NodeArgs {
     /// Move all packages off this node, then stop its agent and keeper
     Stop,
     /// Move all packages off this node before a shutdown; the node remains a cluster member
+    #[command(name = "leave")]
+    Evacuate(Evacuate),
+    /// `node leave` without `--force`, for callers of the library.
+    #[command(skip)]
     Leave(Leave),
     /// Move all packages off a node and place no new ones on it
     Drain(Drain),
@@ -65,6 +72,9 @@ pub struct Drain {
     /// Do not wait for the packages to move
     #[arg(long)]
     pub no_wait: bool,
+    /// Also move packages to nodes that are not ready, and stop packages that no other node can take
+    #[arg(long)]
+    pub force: bool,
 }
 
 fn capacity(given: &str) -> Result<(String, Option<u32>), String> {
@@ -86,20 +96,32 @@ pub struct Leave {
     pub ends: bool,
 }
 
+/// The command line of `pkgctl node leave`.
+#[derive(Debug, Parser)]
+pub struct Evacuate {
+    #[command(flatten)]
+    leave: Leave,
+    /// Also move packages to nodes that are not ready, and stop packages that no other node can take
+    #[arg(long)]
+    force: bool,
+}
+
 /// Moves everything away and waits until it runs elsewhere.
 pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Failed> {
-    let leave = match verb {
-        NodeArgs::Leave(leave) => leave,
+    let (leave, force) = match verb {
+        NodeArgs::Evacuate(Evacuate { leave, force }) => (leave, *force),
+        NodeArgs::Leave(leave) => (leave, false),
         NodeArgs::Drain(verb) => return drain(client, out, verb).await,
         NodeArgs::Undrain { node } => {
             let changed: Changed =
                 client.call("POST", &format!("/v1/nodes/{node}/undrain"), &serde_json::json!({})).await?;
             let status: Status = client.get("/v1/status").await?;
             let ends = |member: &NodeStatus| member.name == *node && member.ending;
-            match status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(ends)) {
-                true => out.warn(&format!("{node} is shutting down and accepts no packages until it has restarted")),
-                false => out.say(&format!("{node} accepts packages again; packages running elsewhere stay there")),
+            if status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(ends)) {
+                let text = format!("{node} is shutting down and accepts no packages until it has restarted");
+                return Err(Failed::outcome(text).with_found(&changed));
             }
+            out.say(&format!("{node} accepts packages again; packages running elsewhere stay there"));
             out.value(&changed);
             return Ok(());
         }
@@ -129,8 +151,12 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
         return Ok(());
     }
     client.named_one("node leave")?;
-    let ends = leave.ends || leave.when_stopping;
-    let path = if ends { "/v1/node/leave?ends=true" } else { "/v1/node/leave" };
+    if leave.ends || leave.when_stopping { shut_down(client, out).await } else { evacuate(client, out, force).await }
+}
+
+/// Moves what can be moved before a shutdown. The remaining packages stop gracefully, which is no failure.
+async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
+    let path = "/v1/node/leave?ends=true";
     let leaving: Leaving = client.call("POST", path, &serde_json::json!({})).await?;
     for (package, why) in &leaving.staying {
         out.warn(&format!("{package} will stop with this node: {why}"));
@@ -140,60 +166,72 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
         for moving in &leaving.moving {
             forced.follow(client, out, &moving.package, moving.index, |view| gone(view, &moving.from)).await?;
         }
-        if ends {
-            tokio::select! {
-                () = all_ended(client) => {}
-                () = say_again(client, path) => {}
-            }
+        tokio::select! {
+            () = all_ended(client) => {}
+            () = say_again(client, path) => {}
         }
         Ok::<(), Failed>(())
     };
     tokio::select! {
         done = away => done?,
-        () = no_majority(client) => out.warn(
-            "the cluster has lost quorum, so no more packages can move; those still running here will stop with the \
-             keeper"
-        ),
-    }
-    if !ends {
-        out.say(
-            "no movable packages remain on this node. It accepts no packages for two minutes, so that you can shut \
-             it down or restart its keeper. It then returns to service automatically, or earlier with `pkgctl node \
-             undrain`",
-        );
+        () = no_majority(client) => out.warn(QUORUM_LOST),
     }
     out.value(&forced.added_to(leaving));
     Ok(())
 }
 
+/// `node leave` on a node that keeps running.
+async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed> {
+    let before: Status = client.get("/v1/status").await?;
+    let path = if force { "/v1/node/leave?force=true" } else { "/v1/node/leave" };
+    let mut started: WithEffects<Leaving> = client.call("POST", path, &serde_json::json!({})).await?;
+    // An agent of an earlier release lists only the moves.
+    if started.restarting.is_empty() && started.stopping.is_empty() {
+        started.restarting = started.answer.moving.iter().map(|moving| moving.package.clone()).collect();
+    }
+    let (mut forced, since) = (ForcedStops::default(), before.applied);
+    let away = async {
+        let waited = effects::wait(client, out, &mut forced, &started, since).await;
+        effects::both(waited, effects::verify_empty(client, &before.node, &[], since).await)
+    };
+    let result = tokio::select! {
+        result = away => result,
+        () = no_majority(client) => Err(Failed::outcome(QUORUM_LOST.to_owned())),
+    };
+    if result.is_ok() {
+        out.say(
+            "no packages remain on this node. It accepts no packages for two minutes, so that you can shut it down \
+             or restart its keeper. It then returns to service automatically, or earlier with `pkgctl node undrain`",
+        );
+    }
+    effects::conclude(out, result, &forced.added_to(started))
+}
+
 /// Empties a node, and waits until what can go has gone.
 async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
-    let node = &verb.node;
-    let foreseen: Forecast = client.get(&format!("/v1/plan?drain={node}")).await?;
+    let (node, query) = (&verb.node, if verb.force { "?force=true" } else { "" });
     let request = TermRequest { for_ms: verb.time.map(|time| time.0) };
-    let changed: Changed = client.call("POST", &format!("/v1/nodes/{node}/drain"), &request).await?;
+    // On a node that is already drained, a move can begin before the request is recorded.
+    let since = client.get::<Status>("/v1/status").await?.applied;
+    let started: WithEffects<Changed> =
+        client.call("POST", &format!("/v1/nodes/{node}/drain{query}"), &request).await?;
     let mut forced = ForcedStops::default();
-    if !verb.no_wait {
-        for moving in foreseen.packages.iter().filter(|one| one.from.as_ref() == Some(node)) {
-            forced.follow(client, out, &moving.package, changed.index, |view| gone(view, node)).await?;
-        }
-    }
-    let status: Status = client.get("/v1/status").await?;
-    let left = status.packages.iter().filter(|package| package.owner.as_ref() == Some(node));
-    let left: Vec<String> = left.map(|package| package.name.to_string()).collect();
-    if !left.is_empty() && !verb.no_wait {
-        out.warn(&format!(
-            "no other node can take {}: still running on {node}; use `pkgctl halt` to stop a package",
-            left.join(", ")
-        ));
-    }
+    let (waited, leaving) = match verb.no_wait {
+        true => (Ok(()), started.restarting.iter().chain(&started.stopping).collect()),
+        false => (effects::wait(client, out, &mut forced, &started, since).await, Vec::new()),
+    };
+    let result = effects::both(waited, effects::verify_empty(client, node, &leaving, since).await);
     let until = match verb.time {
         Some(time) => format!("for {}", humantime::format_duration(time.duration())),
         None => format!("until `pkgctl node undrain {node}`"),
     };
-    out.say(&format!("{node} is drained: it accepts no packages {until}"));
-    out.value(&forced.added_to(changed));
-    Ok(())
+    let state = match (&result, leaving.is_empty()) {
+        (Err(_), _) => "is not empty",
+        (Ok(()), false) => "is being drained",
+        (Ok(()), true) => "is drained",
+    };
+    out.say(&format!("{node} {state}: it accepts no packages {until}"));
+    effects::conclude(out, result, &forced.added_to(&started))
 }
 
 /// Waits until nothing runs on any node that is about to end: who goes earlier takes a vote along that the others need to

@@ -3,10 +3,12 @@
 use clap::Parser;
 
 use super::client::Client;
+use super::effects;
 use super::exit::Failed;
 use super::follow::{GoalStatus, is_owned_since, owner_name};
 use super::forced::ForcedStops;
 use super::print::Out;
+use crate::api::routes::WithEffects;
 use crate::api::types::{MoveRequest, Moving};
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::{NodeName, PackageName};
@@ -27,27 +29,68 @@ pub struct Move {
     pub no_wait: bool,
 }
 
+/// The command line of `pkgctl move`.
+#[derive(Debug, Parser)]
+pub struct Switchover {
+    #[command(flatten)]
+    pub(super) target: Move,
+    /// Move even if the package or a dependent package is not expected to run afterwards
+    #[arg(long)]
+    pub(super) force: bool,
+}
+
 /// `pkgctl move P [--to N]`.
-pub async fn switch(client: &Client, out: &Out, verb: &Move) -> Result<(), Failed> {
+pub async fn switch(client: &Client, out: &Out, verb: &Move, force: bool) -> Result<(), Failed> {
     let package = &verb.package;
-    let request = MoveRequest { to: verb.to.clone().or_else(|| verb.node.clone()) };
-    let moving: Moving = client.call("POST", &format!("/v1/packages/{package}/move"), &request).await?;
+    let started = request(client, package, verb.to.clone().or_else(|| verb.node.clone()), force).await?;
     if verb.no_wait {
-        out.say(&format!("package '{package}' is moving from {} to {}", moving.from, moving.to));
-        out.value(&moving);
+        out.say(&format!("package '{package}' is moving from {} to {}", started.answer.from, started.answer.to));
+        out.value(&started);
         return Ok(());
     }
     let mut forced = ForcedStops::default();
-    let view = forced.follow(client, out, package, moving.index, |view| goal_status(view, &moving)).await?;
+    let view = complete(client, out, &mut forced, &started).await?;
     out.value(&forced.added_to(view));
     Ok(())
 }
 
 /// The same for another verb, which prints the outcome itself.
-pub async fn moved(client: &Client, out: &Out, package: &PackageName, to: Option<NodeName>) -> Result<Moving, Failed> {
-    let moving: Moving = client.call("POST", &format!("/v1/packages/{package}/move"), &MoveRequest { to }).await?;
-    ForcedStops::default().follow(client, out, package, moving.index, |view| goal_status(view, &moving)).await?;
-    Ok(moving)
+pub async fn moved(
+    client: &Client,
+    out: &Out,
+    package: &PackageName,
+    to: Option<NodeName>,
+    force: bool,
+) -> Result<Moving, Failed> {
+    let started = request(client, package, to, force).await?;
+    complete(client, out, &mut ForcedStops::default(), &started).await?;
+    Ok(started.answer)
+}
+
+async fn request(
+    client: &Client,
+    package: &PackageName,
+    to: Option<NodeName>,
+    force: bool,
+) -> Result<WithEffects<Moving>, Failed> {
+    let query = if force { "?force=true" } else { "" };
+    client.call("POST", &format!("/v1/packages/{package}/move{query}"), &MoveRequest { to }).await
+}
+
+/// Waits for the package and its dependents.
+async fn complete(
+    client: &Client,
+    out: &Out,
+    forced: &mut ForcedStops,
+    started: &WithEffects<Moving>,
+) -> Result<PackageView, Failed> {
+    let moving = &started.answer;
+    // The dependents come first: if one fails to start, the package moves back.
+    let dependents = effects::wait(client, out, forced, started, moving.index).await;
+    match forced.follow(client, out, &moving.package, moving.index, |view| goal_status(view, moving)).await {
+        Ok(view) => dependents.map(|()| view),
+        Err(failed) => Err(dependents.err().iter().fold(failed, |failed, more| failed.and(&more.message))),
+    }
 }
 
 fn goal_status(view: &PackageView, moving: &Moving) -> GoalStatus {

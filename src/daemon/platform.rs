@@ -38,7 +38,7 @@ use crate::host::systemd::Systemd;
 use crate::host::units::Services;
 use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
-use crate::package::{Examination, Millis, NodeName, Package, PackageName, Question, Thing};
+use crate::package::{Examination, Finding, Millis, Need, NodeName, Package, PackageName, Question, Thing};
 use crate::resource::inspector::Inspector;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
@@ -215,6 +215,10 @@ impl Platform for HostPlatform {
 
     async fn sensitive_files(&self, paths: Vec<String>) -> Vec<String> {
         diagnostics::read_files(paths).await
+    }
+
+    async fn start_blocker(&self, need: Need) -> Option<Finding> {
+        needs::start_blocker(&need).await
     }
 
     fn pressure(&self) -> Option<String> {

@@ -328,6 +328,15 @@ pub enum Command {
         /// Replaces the node's previous report.
         report: ContainmentReport,
     },
+    /// Records whether a node meets a package's requirements.
+    ReportReadiness {
+        /// The checked package.
+        package: PackageName,
+        /// The checked node.
+        node: NodeId,
+        /// Why a start would fail, and the remedy; none if the node is ready.
+        problem: Option<String>,
+    },
     /// A node is about to end, or stays after all. What it has moves away, and it is given nothing.
     SayEnding {
         /// Its session; the mark ends with it.

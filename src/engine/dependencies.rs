@@ -14,8 +14,13 @@ pub fn bases<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEn
     reach(state, entry, |entry| entry.definition.wishes.bases().collect())
 }
 
+/// The packages that it must run `with`, directly or indirectly, the nearest first.
+pub(crate) fn colocated_bases<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
+    reach(state, entry, |entry| entry.definition.wishes.with.iter().collect())
+}
+
 /// What needs a package, and what needs that, each once, the nearest first.
-fn dependents<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
+pub(crate) fn dependents<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
     reach(state, entry, |entry| entry.needed_by.iter().collect())
 }
 

@@ -37,7 +37,7 @@ pub struct Event {
     /// `session`, `expired`, `lease_set`, `watchdog`, `interfaces`, `contested`, `level`, `ending`,
     /// `fence_set`, `fence_deleted`, `fence_ordered`, `fencing`, `fenced`, `fence_failed`, `fence_confirmed`,
     /// `standalone`, `whole`, `profile`, `removed`, `operator`, `revoked`. Package: `defined`, `deleted`, `run`, `stopped`, `cleared`, `assigned`,
-    /// `taken_over`, `unowned`, `moving`, `moved`, `released`, `failed`,
+    /// `taken_over`, `unowned`, `moving`, `moved`, `released`, `failed`, `unready`, `ready`,
     /// `failed_everywhere`, `uncontained`, `duplicate`, `misconfigured`. Its owner's word: `starting`, `running`,
     /// `stopping`, `held`, and `report` when the phase is the same as before.
     /// Outages: `unavailable`, `available`, `degraded`, `repaired`. Sent as notifications but never stored: `quorum_lost`,

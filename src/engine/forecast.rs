@@ -84,6 +84,13 @@ pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: 
     Ok(Forecast { majority, survives: present.len().saturating_sub(needed), packages: changed.collect() })
 }
 
+/// The state once the changes in progress have completed.
+pub(crate) fn pending(state: &State, seen: &Observations) -> State {
+    let mut future = Future { state: state.clone(), seen: seen.clone(), by: String::new(), notes: Vec::new() };
+    future.settle();
+    future.state
+}
+
 /// The state as it would be, and what its leader would see.
 struct Future {
     state: State,
@@ -172,7 +179,8 @@ impl Future {
     /// Whether a package has come up for which others wait.
     fn start(&mut self) -> bool {
         let up = |(name, entry): (&PackageName, &PackageEntry)| {
-            let owner = entry.owner.as_ref().filter(|_| !entry.needed_by.is_empty())?;
+            let owner =
+                entry.owner.as_ref().filter(|_| !entry.needed_by.is_empty() || self.state.origin(entry).is_some())?;
             let runs = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
             let leaves = Grounds::of(&self.state, owner.node, owner.session, entry)?.yields();
             (!runs && !leaves).then(|| Command::Report {

@@ -156,7 +156,7 @@ impl Command {
             | Command::SayTold { .. }
             | Command::SetProfile { .. }
             | Command::Retime { .. } => Level::SECOND,
-            Command::ReportContainment { .. } => Level::THIRD,
+            Command::ReportContainment { .. } | Command::ReportReadiness { .. } => Level::THIRD,
             Command::RestartPackage { .. } | Command::AdvanceRollout { .. } => Level::THIRD,
             Command::RaiseTokens { .. } => Level::THIRD,
             Command::DefinePackage { definition, .. } => definition_level(definition),

@@ -5,6 +5,7 @@
 //! - [`state`] and [`command`]: the replicated state and the commands that change it; `apply` is deterministic and total.
 //! - [`planner`]: the leader's next actions. [`placement`]: node selection. [`forecast`]: previews of both.
 //! - `batch`: validates and orders changes to several packages. `redact`: removes secrets from bug reports.
+//! - [`preflight`]: the check before a voluntary stop. `switchover`: readiness reports, rollback and backoff.
 //! - [`supervisor`]: starts, monitors and stops a package's resources. [`lane`]: limits concurrent starts.
 //! - [`lease`]: the lease protocol (holder, promiser, collector) and its messages.
 //! - [`fence`]: external fencing. [`standalone`]: forcing a node without quorum to run alone.
@@ -52,6 +53,7 @@ pub mod outage;
 pub mod output;
 pub mod placement;
 pub mod planner;
+pub mod preflight;
 pub mod profile;
 pub mod reason;
 pub(crate) mod redact;
@@ -61,6 +63,7 @@ pub(crate) mod rollout;
 pub mod standalone;
 pub mod state;
 pub mod supervisor;
+pub(crate) mod switchover;
 pub mod time;
 pub mod tuning;
 pub mod view;

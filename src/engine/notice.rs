@@ -77,6 +77,8 @@ pub const EVENTS: &[(&str, Severity)] = &[
     ("duplicate", Severity::Critical),
     ("uncontained", Severity::Warning),
     ("misconfigured", Severity::Warning),
+    ("unready", Severity::Warning),
+    ("ready", Severity::Info),
     ("moved", Severity::Info),
     ("running", Severity::Info),
     ("run", Severity::Info),

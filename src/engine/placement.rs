@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::apply::clip;
-use super::dependencies::{parted, stranded};
+use super::dependencies::{companions, parted, stranded};
 use super::everywhere::{self, LocalHealth};
 use super::maintenance::{Directive, NodeMaintenance};
 use super::occupancy::Occupancy;
@@ -264,14 +264,43 @@ pub fn place_among<'s>(
     };
     placement
         .candidates
-        .sort_by_cached_key(|candidate| (candidate.unreached.is_some(), candidate.stranded, order(candidate)));
+        .sort_by_cached_key(|to| (to.unreached.is_some(), readiness(state, entry, to), to.stranded, order(to)));
     placement
+}
+
+/// How promising a start on a node is, best first. It only orders the candidates, so a failover tries all of them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Readiness {
+    /// The package ran here until a switchover that has failed.
+    Origin,
+    Ready,
+    /// The package may return to this drained node.
+    DrainedOrigin,
+    CompanionUnready,
+    /// The node reports an unmet requirement, or has failed during this switchover.
+    Unready,
+}
+
+fn readiness(state: &State, entry: &PackageEntry, to: &Candidate) -> Readiness {
+    let origin = state.origin(entry);
+    let is_unready = |entry: &PackageEntry| state.unready(&entry.definition.name, to.node).is_some();
+    if is_unready(entry) || origin.is_some_and(|(_, origin)| origin.has_failed_on(entry, &to.name)) {
+        Readiness::Unready
+    } else if entry.failing_since.is_some() && origin.is_some_and(|(node, _)| node == to.node) {
+        Readiness::Origin
+    } else if stays(state, to.node).is_err() {
+        Readiness::DrainedOrigin
+    } else if companions(state, entry).into_iter().any(is_unready) {
+        Readiness::CompanionUnready
+    } else {
+        Readiness::Ready
+    }
 }
 
 fn judge(state: &State, entry: &PackageEntry, barred: &Barred, name: &NodeName) -> Result<Candidate, Obstacle> {
     eligible(entry, name)?;
     let node = state.node_named(name).ok_or(Obstacle::NoMember)?;
-    stays(state, node)?;
+    accepts(state, entry, node)?;
     if let Some(NodeMaintenance { word, .. }) = state.maintenance.nodes.get(&node) {
         return Err(Obstacle::Maintained { by: word.by.clone() });
     }
@@ -344,6 +373,11 @@ pub fn stays(state: &State, node: NodeId) -> Result<(), Obstacle> {
     }
     let ends = state.ending.keys().any(|id| state.sessions.get(id).is_some_and(|session| session.node == node));
     if ends { Err(Obstacle::Ending) } else { Ok(()) }
+}
+
+/// Like [`stays`], except that a package may return to a drained node after a failed switchover.
+pub(crate) fn accepts(state: &State, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
+    stays(state, node).or_else(|obstacle| if state.may_return(entry, node) { Ok(()) } else { Err(obstacle) })
 }
 
 fn live_session(state: &State, node: NodeId) -> Result<SessionId, Obstacle> {

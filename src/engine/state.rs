@@ -21,6 +21,7 @@ use super::reason::Reason;
 use super::retry::Failures;
 use super::rollout::Rollout;
 use super::standalone::Standalone;
+use super::switchover::Switchovers;
 use super::{
     ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis, wording,
 };
@@ -86,6 +87,9 @@ pub struct State {
     /// Containment reports and exemptions, from level 3 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub containment: BTreeMap<PackageName, Containment>,
+    /// Readiness reports and the results of switchovers, from level 3 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub switchovers: BTreeMap<PackageName, Switchovers>,
     /// Members without a session: since when.
     #[serde(default)]
     pub down: BTreeMap<NodeId, WallMillis>,

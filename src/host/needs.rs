@@ -1,5 +1,6 @@
 //! Looks whether this host has what a package takes for granted. Nothing is changed by it.
 
+mod blockers;
 mod network;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use nix::net::if_::if_nametoindex;
 use nix::unistd::{AccessFlags, access};
 use tokio::time::timeout;
 
+pub(crate) use self::blockers::start_blocker;
 use super::fence_agent::{self, Keep};
 use super::mounts::Mounted;
 use super::users::UserError;
@@ -71,6 +73,15 @@ fn lacking(finding: Finding) -> Examination {
 }
 
 async fn look(need: &Need) -> Examination {
+    let mut found = look_closely(need).await;
+    // A script, unit or agent that is missing altogether is certain to fail.
+    if let Some(finding) = found.findings.first_mut().filter(|finding| !finding.prevents_start) {
+        finding.prevents_start = start_blocker(need).await.is_some();
+    }
+    found
+}
+
+async fn look_closely(need: &Need) -> Examination {
     let amiss = match &need.thing {
         Thing::Unit(unit) => units::examine(unit).await.err(),
         Thing::VolumeGroup(group) => volume_group(group).await.err(),

@@ -83,6 +83,11 @@ impl Finding {
         Self { resource, key, what, remedy, wrong: false, prevents_start: false }
     }
 
+    /// The problem and its remedy in one phrase.
+    pub(crate) fn with_remedy(&self) -> String {
+        format!("{} ({})", self.what, self.remedy)
+    }
+
     pub(crate) fn is_warning(&self) -> bool {
         self.what.starts_with(WARNING)
     }

@@ -63,6 +63,7 @@ mod status_codes;
 mod status_listener;
 mod stops;
 mod store;
+mod switchovers;
 mod templates;
 mod tuning;
 mod updates;

@@ -3,6 +3,8 @@
 //!
 //! A failing seed prints the command that replays it with every entry. `PKGCTL_FORESIGHT_SEEDS=3000` runs that many.
 
+mod switchovers;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use pkgctl::engine::apply::apply;
@@ -58,6 +60,10 @@ struct World {
     told: BTreeMap<PackageName, (Token, bool)>,
     /// What is being stopped; that is final.
     stopping: BTreeSet<(PackageName, Token)>,
+    /// Where a start fails.
+    broken: BTreeSet<(PackageName, NodeId)>,
+    /// How often each package has started.
+    starts: BTreeMap<PackageName, usize>,
     log: bool,
 }
 
@@ -87,7 +93,8 @@ impl World {
         state.applied = LogIndex(100);
         let seen = Observations { wall: WallMillis(BEGINNING), me: Some(NodeId(1)), ..Observations::default() };
         let (flying, told, stopping) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
-        Self { chance, state, seen, now: 0, born: 0, due: BTreeMap::new(), flying, told, stopping, log }
+        let (broken, starts) = (BTreeSet::new(), BTreeMap::new());
+        Self { chance, state, seen, now: 0, born: 0, due: BTreeMap::new(), flying, told, stopping, broken, starts, log }
     }
 
     fn say(&mut self, command: Command) -> Reply {
@@ -166,7 +173,14 @@ impl World {
             }
             Due::Reached(package, token, phase) => {
                 let is_over = phase == Phase::Running && self.stopping.contains(&(package.clone(), token));
-                if self.owner(&package, token).is_some() && !is_over {
+                let Some(Ownership { session, node, .. }) = self.owner(&package, token).filter(|_| !is_over) else {
+                    return;
+                };
+                if phase == Phase::Running && self.broken.contains(&(package.clone(), node)) {
+                    let outcome = ReleaseOutcome::Failed { reason: "broken".to_owned() };
+                    self.say(Command::Release { package, token, session, outcome, steps: Vec::new() });
+                } else {
+                    *self.starts.entry(package.clone()).or_default() += usize::from(phase == Phase::Running);
                     let (resources, steps, note) = (Vec::new(), Vec::new(), String::new());
                     self.say(Command::Report { package, token, phase, resources, after: Millis(0), note, steps });
                 }

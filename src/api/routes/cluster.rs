@@ -8,14 +8,14 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::body::{Body, By, QueryParams};
-use super::packages::{change, choose};
+use super::packages::change;
+use super::switchover::{Evacuation, WithEffects};
 use crate::api::backend::{Backend, TOKEN_VALID_S};
 use crate::api::failure::ApiError;
 use crate::api::types::{
     Changed, IssuedToken, MeasuredNode, Moving, NotifyOutcome, ProfileRequest, RemoveRequest, TuneRequest,
 };
 use crate::engine::apply::removal_waits_for_nobody;
-use crate::engine::placement::Barred;
 use crate::engine::state::State as ClusterState;
 use crate::engine::{Command, Level, NodeId, SessionId};
 use crate::package::{Millis, PackageName};
@@ -114,9 +114,6 @@ pub async fn member_already() -> ApiError {
 
 /// Longest time for which machines are measured, in seconds.
 const TUNE_MAX_S: u64 = 600;
-/// Nodes that are chosen for one package before it stays where it is.
-const CHOICES_MAX: usize = 8;
-
 /// `POST /v1/node/leave` answers what happens to each package that was here.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Leaving {
@@ -132,59 +129,37 @@ pub struct LeaveQuery {
     /// Whether it goes down now: what nobody else can take is stopped here in good order.
     #[serde(default)]
     ends: bool,
+    /// Whether to skip the preflight, and to stop the packages that no other node can take.
+    #[serde(default)]
+    force: bool,
 }
 
 /// `POST /v1/node/leave`: planned moves of everything this node owns, before it goes down. It bans nothing.
-pub async fn leave<D: Backend>(
+pub(super) async fn leave<D: Backend>(
     State(backend): State<D>,
     by: By,
     QueryParams(query): QueryParams<LeaveQuery>,
-) -> Result<Json<Leaving>, ApiError> {
+) -> Result<Json<WithEffects<Leaving>>, ApiError> {
     backend.linearize().await?;
-    let (me, barred) = (backend.local().node, backend.local().barred());
+    let me = backend.local().node;
+    // A shutdown stops the packages in any case, so even an unready standby is worth a try.
+    let evacuation = Evacuation::prepare(&backend, me, query.force || query.ends, &by).await?;
     // First, so that nothing comes here, or goes to another node that is told to end at the same time.
     let session = backend.read(|state| (state.level >= Level::SECOND).then(|| state.session_of(me)).flatten());
     if let Some(session) = session {
-        let command = Command::SayEnding { session, ends: true, stops: query.ends };
-        let _: Json<Changed> = change(&backend, command, by.clone()).await?;
+        evacuation.begin(Command::SayEnding { session, ends: true, stops: query.ends }).await?;
     }
-    let mine: Vec<PackageName> = backend.read(|state| {
-        let owned = state.packages.iter().filter(|(_, p)| p.owner.as_ref().is_some_and(|o| o.node == me));
-        owned.map(|(name, _)| name.clone()).collect()
-    });
-    let mut leaving = Leaving::default();
-    for package in mine {
-        match give_away(&backend, &package, &barred, &by).await? {
-            Ok(moving) => leaving.moving.push(moving),
-            Err(why) => leaving.staying.push((package, why)),
-        }
+    let leaving = evacuation.move_packages().await?;
+    if query.ends {
+        return Ok(Json(WithEffects { answer: leaving, restarting: Vec::new(), stopping: Vec::new() }));
     }
-    Ok(Json(leaving))
-}
-
-/// Moves a package to whoever can take it, or says why nobody can. Who was chosen may say at the same moment that it ends too.
-async fn give_away<D: Backend>(
-    backend: &D,
-    package: &PackageName,
-    barred: &Barred,
-    by: &By,
-) -> Result<Result<Moving, String>, ApiError> {
-    let mut refused = None;
-    for _ in 0..CHOICES_MAX {
-        let choice = match backend.read(|state| choose(state, package, None, barred, &by.0)) {
-            Ok(choice) => choice,
-            Err(refusal) => return Ok(Err(refusal.message().to_owned())),
-        };
-        match change(backend, choice.command, by.clone()).await {
-            Ok(Json(changed)) => {
-                let package = package.clone();
-                return Ok(Ok(Moving { package, index: changed.index, from: choice.from, to: choice.to }));
-            }
-            Err(refusal) if refusal.is_conflict() => refused = Some(refusal.message().to_owned()),
-            Err(refusal) => return Err(refusal),
-        }
+    if query.force {
+        evacuation.stop_packages(&leaving.staying).await?;
     }
-    Ok(Err(refused.unwrap_or_default()))
+    let mut effects = evacuation.with_effects(leaving);
+    // The planner may still move a package by making room for it.
+    effects.answer.staying.retain(|(package, _)| !effects.restarting.contains(package));
+    Ok(Json(effects))
 }
 
 #[cfg(test)]

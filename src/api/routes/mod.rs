@@ -28,6 +28,7 @@ mod rollout;
 mod standby;
 mod status;
 mod still_answers;
+mod switchover;
 
 use std::sync::Arc;
 
@@ -52,6 +53,7 @@ pub use nodes::TermRequest;
 pub use page::page_routes;
 pub use plain::plain_routes;
 pub(crate) use plain::status_routes;
+pub(crate) use switchover::WithEffects;
 
 /// Longest body accepted, in bytes.
 const BODY_MAX_BYTES: usize = 1 << 20;
@@ -76,7 +78,7 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/packages/{name}/check", post(packages::examine::<D>))
         .route("/v1/packages/{name}/run", post(packages::run::<D>))
         .route("/v1/packages/{name}/stop", post(packages::stop::<D>))
-        .route("/v1/packages/{name}/move", post(packages::switch::<D>))
+        .route("/v1/packages/{name}/move", post(switchover::switch::<D>))
         .route("/v1/packages/{name}/clear", post(packages::clear::<D>))
         .route("/v1/packages/{name}/restart", post(rollout::restart::<D>))
         .route("/v1/packages/{name}/rollout", get(rollout::status::<D>))

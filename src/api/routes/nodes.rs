@@ -6,12 +6,13 @@ use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 
-use super::body::{Body, By, Called, node};
+use super::body::{Body, By, Called, QueryParams, node};
 use super::packages::change;
+use super::switchover::{Evacuation, ForceQuery, WithEffects};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
-use crate::engine::{Command, Reply, WallMillis};
+use crate::engine::{Command, Rejected, Reply, WallMillis};
 
 /// Longest time for which something said counts.
 const TERM_MAX_MS: u64 = 365 * 24 * 3_600_000;
@@ -36,15 +37,23 @@ pub(super) fn end_of_term<D: Backend>(backend: &D, request: &TermRequest) -> Res
 }
 
 /// `POST /v1/nodes/N/drain`: what it has moves away, and it is given nothing.
-pub async fn drain<D: Backend>(
+pub(super) async fn drain<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
     by: By,
+    QueryParams(ForceQuery { force }): QueryParams<ForceQuery>,
     Body(request): Body<TermRequest>,
-) -> Result<Json<Changed>, ApiError> {
+) -> Result<Json<WithEffects<Changed>>, ApiError> {
     let node = node(&given)?;
     let until = end_of_term(&backend, &request)?;
-    change(&backend, Command::DrainNode { node, until }, by).await
+    backend.linearize().await?;
+    let id = backend.read(|state| state.node_named(&node)).ok_or(Rejected::NoSuchNode { node: node.to_string() })?;
+    let evacuation = Evacuation::prepare(&backend, id, force, &by).await?;
+    let changed = evacuation.begin(Command::DrainNode { node, until }).await?;
+    if force {
+        evacuation.stop_packages(&evacuation.move_packages().await?.staying).await?;
+    }
+    Ok(Json(evacuation.with_effects(changed)))
 }
 
 /// `POST /v1/nodes/N/undrain`: it is given packages again, also if it was `node leave` that emptied it. A node that ends is

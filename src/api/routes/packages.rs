@@ -7,21 +7,20 @@ use serde::Deserialize;
 
 use super::body::{Body, By, Called, QueryParams, name};
 use super::permits::sees_all;
-use super::preflight::stored_start_blocker;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{
-    Changed, CheckRequest, DefineRequest, Examined, MoveRequest, Moving, NodeRequest, Owner, PackageDetail,
-    StopRequest, Stopped,
+    Changed, CheckRequest, DefineRequest, Examined, NodeRequest, Owner, PackageDetail, StopRequest, Stopped,
 };
 use crate::engine::command::StopScope;
 use crate::engine::event::Event;
 use crate::engine::operator::Grant;
-use crate::engine::placement::{Barred, Obstacle, Placement, place};
+use crate::engine::placement::{Barred, Candidate, Placement, place};
+use crate::engine::preflight::targets;
 use crate::engine::reason::Reason;
 use crate::engine::state::{Eligibility, PackageEntry, State as ClusterState};
 use crate::engine::view::PackageView;
-use crate::engine::{Command, LogIndex, NodeId, Rejected, SessionId};
+use crate::engine::{Command, LogIndex, NodeId, Rejected};
 use crate::package::{NodeName, Package, PackageName};
 
 type Answer<T> = Result<Json<T>, ApiError>;
@@ -219,42 +218,21 @@ pub async fn clear<D: Backend>(
     change(&backend, Command::ClearFailure { package: name(&given)?, node }, by).await
 }
 
-/// `POST /v1/packages/P/move`: one act, never a hidden ban.
-pub async fn switch<D: Backend>(
-    State(backend): State<D>,
-    Called(given): Called,
-    by: By,
-    Body(request): Body<MoveRequest>,
-) -> Answer<Moving> {
-    let package = name(&given)?;
-    backend.linearize().await?;
-    let mut barred = backend.local().barred();
-    let chosen = loop {
-        let chosen = backend.read(|state| choose(state, &package, request.to.as_ref(), &barred, &by.0))?;
-        // Nothing is stopped for a start that must fail.
-        let Some(why) = stored_start_blocker(&backend, &package, &chosen.to).await else { break chosen };
-        barred.add(chosen.session, Obstacle::Unfit { why });
-    };
-    let Json(changed) = change(&backend, chosen.command, by).await?;
-    Ok(Json(Moving { package, index: changed.index, from: chosen.from, to: chosen.to }))
-}
-
 /// A move that can be asked for.
 pub(super) struct Choice {
     pub(super) command: Command,
     pub(super) from: NodeName,
     pub(super) to: NodeName,
-    /// Its live session.
-    session: SessionId,
 }
 
-/// Where a package can go from its owner: the node asked for, or the next of its list.
+/// Where a package can go from its owner: the node asked for, or the next of its list. `force` skips the preflight.
 pub(super) fn choose(
     state: &ClusterState,
     package: &PackageName,
     to: Option<&NodeName>,
     barred: &Barred,
     by: &str,
+    force: bool,
 ) -> Result<Choice, ApiError> {
     let entry = state.packages.get(package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
     let conflict = |text: String| ApiError::new(StatusCode::CONFLICT, "rejected", text);
@@ -262,18 +240,20 @@ pub(super) fn choose(
         conflict(format!("cannot move package '{package}': it has no owner; start it with `pkgctl run {package}`"))
     })?;
     let from = node_name(state, owner.node);
-    let mut placement = place(state, entry, barred);
-    if placement.candidates.iter().any(|c| c.node == owner.node && c.unreached.is_none()) {
+    let mut placement = if force { place(state, entry, barred) } else { targets(state, entry, barred) };
+    if !force && placement.candidates.iter().any(|c| c.node == owner.node && c.unreached.is_none()) {
         placement = placement.answered_only();
     }
-    let found = placement.candidates.iter().find(|c| c.node != owner.node && to.is_none_or(|to| *to == c.name));
-    let Some(target) = found else {
+    let is_wanted = |c: &Candidate| c.node != owner.node && to.is_none_or(|to| *to == c.name);
+    let Some(target) = placement.candidates.iter().find(|c| is_wanted(c)) else {
         let why = why_not(&from, to, &entry.definition.nodes, &placement);
-        return Err(conflict(format!("package '{package}' {why}{}", remedy(entry, to))));
+        let is_forceable = place(state, entry, barred).candidates.iter().any(is_wanted);
+        let remedy = if is_forceable { "; use --force to try anyway".to_owned() } else { remedy(entry, to) };
+        return Err(conflict(format!("package '{package}' {why}{remedy}")));
     };
     let why = Reason::Asked { from: from.clone(), to: target.name.clone(), by: by.to_owned() };
     let command = Command::MovePackage { package: package.clone(), token: owner.token, to: target.node, why };
-    Ok(Choice { command, from, to: target.name.clone(), session: target.session })
+    Ok(Choice { command, from, to: target.name.clone() })
 }
 
 /// Why it cannot be moved away from its owner, to a certain node or at all.
@@ -311,7 +291,7 @@ fn node_name(state: &ClusterState, node: NodeId) -> NodeName {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::placement::Ruled;
+    use crate::engine::placement::{Obstacle, Ruled};
 
     #[test]
     fn a_move_that_cannot_be_is_refused_with_what_keeps_that_node_out() {

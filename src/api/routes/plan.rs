@@ -38,6 +38,8 @@ pub struct PlanQuery {
     /// End the maintenance of this node.
     resume_node: Option<String>,
     node: Option<String>,
+    #[serde(default)]
+    force: bool,
 }
 
 /// Answers what would come of it; nothing is changed.
@@ -97,7 +99,8 @@ pub async fn why<D: Backend>(State(backend): State<D>, Called(given): Called) ->
         let placement = place(state, entry, &barred);
         let of = |candidate: Candidate| {
             let has = view.owner.as_ref() == Some(&candidate.name);
-            let why = match candidate.unreached {
+            let unready = state.unready(&package, candidate.node).map(|why| format!("cannot start the package: {why}"));
+            let why = match candidate.unreached.or(unready) {
                 Some(why) => format!("last resort: {why}"),
                 None if has => "current owner".to_owned(),
                 None => "can run the package".to_owned(),
@@ -140,7 +143,9 @@ impl PlanQuery {
                 Command::StopPackage { package: name(package)?, scope: at.map_or(StopScope::Owner, StopScope::Node) }
             }
             [("halt", package)] => Command::StopPackage { package: name(package)?, scope: StopScope::Everywhere },
-            [("move", package)] => choose(state, &name(package)?, at.as_ref(), &local.barred(), by)?.command,
+            [("move", package)] => {
+                choose(state, &name(package)?, at.as_ref(), &local.barred(), by, self.force)?.command
+            }
             _ => {
                 return Err(ApiError::bad_request(
                     "specify exactly one of lose=N, drain=N, undrain=N, resume=P, resume_node=N, run=P, stop=P, halt=P and move=P",
@@ -152,7 +157,7 @@ impl PlanQuery {
 }
 
 /// What a leader in this node's place would see.
-fn observations(state: &ClusterState, local: &Local, wall: WallMillis) -> Observations {
+pub(super) fn observations(state: &ClusterState, local: &Local, wall: WallMillis) -> Observations {
     Observations {
         wall,
         silent: local.silent.clone(),

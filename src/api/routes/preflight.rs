@@ -1,21 +1,11 @@
 //! The check that precedes a voluntary change: a healthy service is not stopped for a start that is bound to fail.
 
 use crate::api::backend::Backend;
-use crate::package::{NodeName, Package, PackageName};
+use crate::package::{NodeName, Package};
 
 /// Why `definition` cannot start on `node`, according to that node. `None` if it can, or if the node cannot be queried.
 pub(super) async fn start_blocker<D: Backend>(backend: &D, definition: Package, node: &NodeName) -> Option<String> {
     let results = backend.examine(Package { nodes: vec![node.clone()], ..definition }).await;
     let found = results.into_iter().flat_map(|result| result.findings).find(|finding| finding.prevents_start)?;
     Some(format!("cannot start the package: {} ({})", found.what, found.remedy))
-}
-
-/// [`start_blocker`] for a package's stored definition.
-pub(super) async fn stored_start_blocker<D: Backend>(
-    backend: &D,
-    package: &PackageName,
-    node: &NodeName,
-) -> Option<String> {
-    let stored = backend.read(|state| state.packages.get(package).map(|entry| entry.definition.clone()))?;
-    start_blocker(backend, stored, node).await
 }

@@ -1,6 +1,8 @@
 //! What an operator would want to know of packages that run: that clients get no answer, that another machine has the same
 //! address, and that nobody could take over.
 
+use std::collections::BTreeSet;
+
 use crate::api::local::Local;
 use crate::engine::interfaces::contested_sentence;
 use crate::engine::occupancy::Occupancy;
@@ -15,6 +17,7 @@ const NAMED_MAX: usize = 3;
 pub(super) fn warnings(state: &State, local: &Local, survives: usize) -> Vec<String> {
     let mut all: Vec<String> = contested(state);
     all.extend(hazards(state));
+    all.extend(unready(state));
     all.extend(unanswered(state));
     all.extend(if survives > 0 { without_standby(state, local) } else { None });
     all
@@ -45,6 +48,21 @@ fn hazards(state: &State) -> Vec<String> {
     }
     if let Some(&next) = affected.peek() {
         all.push(format!("more packages have containment warnings: {}; see `pkgctl status {next}`", named(affected)));
+    }
+    all
+}
+
+/// Nodes that report an unmet requirement: in full for the first few, by package name for the rest.
+fn unready(state: &State) -> Vec<String> {
+    let reports = state.switchovers.iter().flat_map(|(name, one)| one.unready.iter().map(move |report| (name, report)));
+    let mut current = reports.filter(|(_, (node, _))| state.session_of(**node).is_some());
+    let in_full = current.by_ref().take(NAMED_MAX);
+    let mut all: Vec<String> = in_full
+        .map(|(name, (node, why))| format!("'{name}' cannot start on {}: {why}", state.name_of(*node)))
+        .collect();
+    let rest: BTreeSet<&PackageName> = current.map(|(name, _)| name).collect();
+    if let Some(&next) = rest.first() {
+        all.push(format!("more nodes cannot start {}; see `pkgctl why {next}`", named(rest.into_iter())));
     }
     all
 }

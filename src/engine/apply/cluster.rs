@@ -256,6 +256,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     step.state.well_since.remove(&node);
     step.state.packages.values_mut().for_each(|entry| drop(entry.every_node.remove(&node)));
     step.state.containment.values_mut().for_each(|entry| drop(entry.reports.remove(&node)));
+    step.state.switchovers.values_mut().for_each(|entry| drop(entry.unready.remove(&node)));
     step.state.fence_devices.remove(&node);
     step.state.fencing.remove(&node);
     step.state.fenced.remove(&node);

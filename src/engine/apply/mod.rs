@@ -6,7 +6,7 @@
 //!
 //! - `step`: one entry being applied: its stamps, its facts for the keepers, its lines in the ledger.
 //! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: wishes that cannot all be. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
-//! - `containment`: inspection reports and exemptions. `rollout`: updates and restarts.
+//! - `containment`: inspection reports and exemptions. `rollout`: updates and restarts. `switchover`: readiness reports and rollback.
 //! - `outage`: the beginning and end of outages.
 //! - `keep_running`: maintenance during which sessions do not expire.
 //! - `standalone`: what is known of the others by a node that went on alone.
@@ -33,6 +33,7 @@ mod session;
 mod set;
 mod standalone;
 mod step;
+mod switchover;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -41,7 +42,7 @@ use std::collections::BTreeSet;
 
 pub use self::cluster::removal_waits_for_nobody;
 use self::step::Step;
-pub(super) use self::step::clip;
+pub(crate) use self::step::clip;
 use super::command::Entry;
 use super::kv::Key;
 use super::lease::{Fact, Rules};
@@ -142,6 +143,9 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
             everywhere::say(step, package, *node, report.as_ref(), steps)
         }
         Command::ReportContainment { package, node, report } => containment::report(step, package, *node, report),
+        Command::ReportReadiness { package, node, problem } => {
+            switchover::report_readiness(step, package, *node, problem.as_deref())
+        }
         Command::SayEnding { session, ends, stops } => session::say_ending(step, *session, ends.then_some(*stops)),
         Command::DrainNode { node, until } => node::drain(step, node, *until),
         Command::UndrainNode { node } => node::undrain(step, node),

@@ -88,9 +88,10 @@ pub(super) fn say_contested(step: &mut Step, node: NodeId, said: &ContestedAddre
 pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>) -> Result<Reply, Rejected> {
     let id = step.named(node)?;
     let drained = Directive { by: clip(step.by), since: step.wall, until };
+    let retries = super::switchover::draining(step.state, id);
     let before = step.state.drained.get(&id);
     if before.is_some_and(|before| before.until == until) {
-        return Ok(Reply::Already);
+        return Ok(if retries { Reply::Done } else { Reply::Already });
     }
     let why = wording::node_drained(step.state.level, node);
     step.state.drained.insert(id, drained);

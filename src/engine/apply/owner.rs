@@ -90,6 +90,7 @@ pub(super) fn release(
     }
     let moving_to = owner.moving_to.clone();
     let holder = step.member(owner.node)?;
+    super::switchover::releasing(step, package, &holder, outcome);
     end_ownership(step, package, &holder, outcome, steps)?;
     let Some(switch) = moving_to else { return Ok(Reply::Done) };
     let Some(next) = live_session_of(step, switch.to) else { return Ok(Reply::Done) };
@@ -179,6 +180,9 @@ pub(super) fn report(step: &mut Step, package: &PackageName, token: Token, said:
     let what = if same_phase.is_some() { "report" } else { said.phase.word() };
     entry.failing_since = entry.failing_since.filter(|_| said.phase != Phase::Running);
     entry.report = Some(PhaseReport { token, phase: said.phase, since, resources, note: clip(said.note) });
+    if said.phase == Phase::Running {
+        super::switchover::running(step.state, package);
+    }
     let mut line = Line::new(what, said.note).steps(said.steps).package(package).node(step.name(node));
     line.after = Some(said.after);
     step.record(line);

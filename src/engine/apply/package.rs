@@ -209,6 +209,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     step.state.was_unenforced.remove(package);
     step.state.containment.remove(package);
     step.state.rollouts.remove(package);
+    step.state.switchovers.remove(package);
     step.record(Line::new("deleted", wording::package_deleted(step.state.level)).package(package));
     Ok(Reply::Done)
 }
@@ -279,6 +280,7 @@ fn halt(step: &mut Step, package: &PackageName) -> Result<Reply, Rejected> {
     if let Some(owner) = &mut entry.owner {
         owner.moving_to = None;
     }
+    super::switchover::halted(step.state, package);
     step.record(Line::new("stopped", why).package(package));
     Ok(Reply::Done)
 }

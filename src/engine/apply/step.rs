@@ -9,7 +9,7 @@ use crate::engine::dependencies::bases;
 use crate::engine::event::{Event, ResourceStep, TEXT_MAX_BYTES, Timeline};
 use crate::engine::kv::Key;
 use crate::engine::lease::{Fact, Rules};
-use crate::engine::placement::{eligible, stays};
+use crate::engine::placement::{accepts, eligible};
 use crate::engine::reason::Reason;
 use crate::engine::state::{Cause, Desired, Ownership, PackageEntry};
 use crate::engine::{Applied, LogIndex, NodeId, Rejected, Reply, SessionId, State, WallMillis, wording};
@@ -151,7 +151,9 @@ impl<'a> Step<'a> {
         if let Some(node) = self.state.maintenance.nodes.get(&node) {
             return Err(refuse(format!("it was put in maintenance by {}", node.word.by)));
         }
-        eligible(entry, &name).and_then(|()| stays(self.state, node)).map_err(|why| refuse(format!("it {why}")))?;
+        eligible(entry, &name)
+            .and_then(|()| accepts(self.state, entry, node))
+            .map_err(|why| refuse(format!("it {why}")))?;
         Ok(name)
     }
 
@@ -240,7 +242,7 @@ pub(super) fn listed<N: std::fmt::Display>(names: impl IntoIterator<Item = N>) -
 }
 
 /// Cuts a text to [`TEXT_MAX_BYTES`] at a character, so that no entry can bloat the state.
-pub(in crate::engine) fn clip(text: &str) -> String {
+pub(crate) fn clip(text: &str) -> String {
     if text.len() <= TEXT_MAX_BYTES {
         return text.to_owned();
     }

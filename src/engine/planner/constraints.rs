@@ -1,7 +1,7 @@
 //! What packages wish of their place: the way back to a better node, and room for the most important ones.
 
 use super::{Decision, Draft, Observations, Plan, Step};
-use crate::engine::dependencies::{is_leaving, priority, stranded};
+use crate::engine::dependencies::{companions, is_leaving, priority, stranded};
 use crate::engine::everywhere::{LocalHealth, condition};
 use crate::engine::placement::{Candidate, Obstacle, Placement, unreached};
 use crate::engine::reason::Reason;
@@ -43,8 +43,12 @@ pub(super) fn go_home(draft: &mut Draft<'_>, plan: &mut Plan) {
         let rank = |name: &NodeName| entry.definition.nodes.iter().position(|node| node == name);
         let Some(from) = draft.state.nodes.get(&owner.node).map(|member| member.name.clone()) else { continue };
         let stranded = stranded(draft.state, entry, &draft.occupancy, owner.node);
-        let better =
-            |to: &&Candidate| rank(&to.name) < rank(&from) && to.stranded <= stranded && is_proven(draft, entry, to);
+        let better = |to: &&Candidate| {
+            rank(&to.name) < rank(&from)
+                && to.stranded <= stranded
+                && is_proven(draft, entry, to)
+                && draft.may_move(entry, to.node)
+        };
         let Some(to) = draft.place(entry).candidates.iter().find(better).cloned() else { continue };
         draft.occupancy.put(entry, to.node);
         let why = Reason::Home { owner: from, next: to.name };
@@ -71,7 +75,9 @@ fn is_proven(draft: &Draft<'_>, entry: &PackageEntry, to: &Candidate) -> bool {
         Some(LocalHealth::Well) => well(entry.every_node.get(&to.node).map(|report| report.since)),
         Some(LocalHealth::Coming | LocalHealth::Ill) => false,
     };
-    let failed = entry.failures.get(&to.name).is_some_and(|failures| !is_over(after, failures.last, now));
+    let has_failed =
+        |entry: &PackageEntry| entry.failures.get(&to.name).is_some_and(|failures| !is_over(after, failures.last, now));
+    let failed = has_failed(entry) || companions(state, entry).into_iter().any(has_failed);
     to.unreached.is_none() && local && !failed && well(state.well_since.get(&to.node).copied())
 }
 
@@ -88,7 +94,8 @@ pub(super) fn make_room<'s>(
     let (state, priority) = (draft.state, |name: &PackageName| state_priority(draft.state, name));
     let options = full.filter(|ruled| !entry.failures.contains_key(&ruled.name)).filter_map(|ruled| {
         let node = state.node_named(&ruled.name).filter(|node| unreached(state, entry, *node).is_none())?;
-        Some((ruled, node, in_the_way(draft, entry, node)?))
+        let is_ready = state.unready(&entry.definition.name, node).is_none();
+        Some((ruled, node, in_the_way(draft, entry, node).filter(|_| is_ready)?))
     });
     // Where the least important ones have to go, and the fewest.
     let cost = |(_, _, victims): &(_, _, Vec<(&PackageName, _)>)| {

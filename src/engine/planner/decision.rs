@@ -215,6 +215,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::SayInterfaces { .. }
         | Command::SayCondition { .. }
         | Command::ReportContainment { .. }
+        | Command::ReportReadiness { .. }
         | Command::SayEnding { ends: true, .. }
         | Command::RaiseTokens { .. }
         | Command::SayWatchdog { .. }

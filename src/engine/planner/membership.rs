@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::{ChangeStep, Decision, Observations, Plan, Step, Waits};
 use crate::engine::lease::may_add;
-use crate::engine::placement::place;
+use crate::engine::preflight::targets;
 use crate::engine::state::{Desired, Phase};
 use crate::engine::{Command, NodeId, SetId, State};
 use crate::package::PackageName;
@@ -65,7 +65,7 @@ fn draining(state: &State, seen: &Observations) -> Option<Waits> {
     let owned = state.packages.iter().filter_map(|(package, entry)| {
         let owner = entry.owner.as_ref().filter(|owner| state.leaving.contains(&owner.node))?;
         let from = state.name_of(owner.node);
-        let placement = place(state, entry, &seen.barred());
+        let placement = targets(state, entry, &seen.barred());
         Some(match entry.report.as_ref().map(|report| report.phase) {
             Some(Phase::Held) => {
                 format!("{package} is held on {from}: `pkgctl status {package}` shows the cause and the remedy")

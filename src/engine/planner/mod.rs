@@ -7,7 +7,9 @@
 //! - `fencing`: nodes that packages wait for are switched off from outside.
 //! - `keys`: the key of the datagrams is replaced. `level`: what all members can read is written from then on.
 //! - `packages`: silent sessions expire, packages without an owner get one.
+//! - `companions`: a package moves when one that must run with it fails on its node.
 
+mod companions;
 mod constraints;
 mod decision;
 mod fencing;
@@ -25,7 +27,8 @@ use super::dependencies::{bases, priority};
 use super::event::Timeline;
 use super::level::ProgramVersion;
 use super::occupancy::Occupancy;
-use super::placement::{Barred, Placement, place_among};
+use super::placement::{Barred, Placement, place_among, stays};
+use super::preflight::Preflight;
 use super::state::{Desired, PackageEntry, State};
 use super::{Incarnation, NodeId, SessionId, SetId, WallMillis};
 use crate::package::{Millis, PackageName};
@@ -110,6 +113,7 @@ pub fn plan(state: &State, seen: &Observations) -> Plan {
         packages::keep_who_stays(state, seen, &mut plan);
         constraints::end_directives(state, seen, &mut plan);
         packages::drain(&mut draft, &mut plan);
+        companions::rescue(&mut draft, &mut plan);
         packages::assign_unowned(&mut draft, &mut plan);
         constraints::go_home(&mut draft, &mut plan);
         fencing::fence(state, seen, &mut plan);
@@ -144,6 +148,16 @@ impl<'s> Draft<'s> {
 
     fn place(&self, entry: &'s PackageEntry) -> Placement {
         place_among(self.state, entry, &self.barred, &self.occupancy)
+    }
+
+    /// The check for a move that the planner makes of its own accord.
+    fn preflight(&self) -> Preflight<'_, 's> {
+        Preflight { state: self.state, barred: &self.barred, backoff_at: Some(self.seen.wall) }
+    }
+
+    /// Whether a voluntary move to `node` leaves the package and its dependents running.
+    fn may_move(&self, entry: &'s PackageEntry, node: NodeId) -> bool {
+        stays(self.state, node).is_ok() && self.preflight().check(entry, node, &self.occupancy, None).is_ok()
     }
 
     /// What waits for others that are on their way has its place already: nobody less important takes it meanwhile.

@@ -10,6 +10,7 @@ use crate::engine::dependencies::{bases, companions, is_leaving, lack, survives}
 use crate::engine::everywhere::{LocalHealth, condition, first_start};
 use crate::engine::occupancy::Load;
 use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, no_link, stays, unreached};
+use crate::engine::preflight::is_reserved;
 use crate::engine::reason::{Reason, unheard};
 use crate::engine::retry::{Failures, is_over};
 use crate::engine::state::{Eligibility, Ownership, PackageEntry, State};
@@ -21,6 +22,9 @@ const QUICKER_BY: Millis = Millis(1000);
 
 /// How long after the end of its session a node is waited for that may come back with the others.
 const RETURNS_WITHIN: Millis = Millis(5_000);
+
+/// A package that has had no owner for this long is waiting for a place, and no longer failing over.
+const WAITING_AFTER: Millis = Millis(5_000);
 
 /// How many packages at least have to leave nodes for want of answers, and within which time, before others wait.
 const BRAKE_MIN: usize = 4;
@@ -114,12 +118,28 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
         let fits = |to: &Candidate| to.node != owner.node && (!only_reached || is_reached(to));
         let placement = draft.place(entry);
         let candidates: Vec<Candidate> = placement.candidates.iter().filter(|to| fits(to)).cloned().collect();
-        if candidates.is_empty() && matches!(away, Away::Leaves(_)) {
-            make_room(draft, entry, &placement, plan);
+        let moves = |to: &Candidate| owner.moving_to.as_ref().is_some_and(|switch| switch.to == to.node);
+        if candidates.iter().any(moves) {
             continue;
         }
-        let moves = |to: &Candidate| owner.moving_to.as_ref().is_some_and(|switch| switch.to == to.node);
-        let Some(to) = candidates.first().filter(|_| !candidates.iter().any(moves)) else { continue };
+        // A package that is not served here, or is about to stop anyway, has nothing to lose.
+        let is_voluntary = !only_reached
+            && owner.moving_to.is_none()
+            && owner.gives_way.is_none()
+            && !state.ending.get(&owner.session).is_some_and(|ending| ending.stops);
+        let is_drained = is_voluntary && stays(state, owner.node).is_err();
+        let passes = |to: &&Candidate| match is_drained {
+            true => draft.may_move(entry, to.node),
+            false => !is_voluntary || state.unready(name, to.node).is_none(),
+        };
+        let Some(to) = candidates.iter().find(passes) else {
+            // From level 3 on, a drain stops no other package. Before that, only for one that nothing else can hold back.
+            let may_preempt = !is_drained || (state.level < Level::THIRD && entry.needed_by.is_empty());
+            if may_preempt && matches!(away, Away::Leaves(_)) {
+                make_room(draft, entry, &placement, plan);
+            }
+            continue;
+        };
         let has_link = no_link(state, entry, owner.node).is_none();
         let is_coming = condition(entry, owner.node) == Some(LocalHealth::Coming);
         if only_reached && has_link && is_coming && is_just_well(entry, to.node, seen.wall) {
@@ -234,6 +254,10 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
             continue;
         }
         match placement.candidates.first() {
+            Some(to) if yields_to_switchover(draft, entry, to.node) => {
+                let why = format!("waiting for a switchover from {} to complete before starting there", to.name);
+                plan.notes.push(Note { package: name.clone(), why });
+            }
             Some(to) => {
                 draft.occupancy.put(entry, to.node);
                 if present.on(to.node).bears(entry, state.capacities.get(&to.node)).is_ok() {
@@ -250,6 +274,14 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
             }
         }
     }
+}
+
+/// Whether a package that was already waiting for capacity leaves it to one that may have to return. A failover does not wait.
+fn yields_to_switchover(draft: &Draft<'_>, entry: &PackageEntry, node: NodeId) -> bool {
+    let (state, now) = (draft.state, draft.seen.wall);
+    entry.unowned.as_ref().is_some_and(|cause| is_over(WAITING_AFTER, cause.since, now))
+        && state.origin(entry).is_none()
+        && is_reserved(state, entry, node, &draft.occupancy, now)
 }
 
 /// The node for which a package waits because in a moment it may be the better one: one that stands earlier in the list, or, for a

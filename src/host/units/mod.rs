@@ -149,6 +149,12 @@ pub async fn examine(unit: &str) -> Result<(), (String, String)> {
     inspect::active_trigger(&bus, unit).await.map_err(asked)?.map_or(Ok(()), Err)
 }
 
+/// The problem and its remedy if the unit is missing or masked. `None` if systemd does not answer.
+pub(crate) async fn unavailable(unit: &str) -> Option<(String, String)> {
+    let loaded = Bus::open().await.ok()?.unit(unit).await.ok()?;
+    if loaded.unit.load_state().await.ok()? == "loaded" { None } else { can_be_held(&loaded, unit).await.ok()?.err() }
+}
+
 /// The outer error means that systemd did not answer; the inner one is a problem and its remedy.
 async fn can_be_held(loaded: &Loaded, unit: &str) -> UnitResult<Result<(), (String, String)>> {
     let (id, load_state) = futures::try_join!(loaded.unit.id(), loaded.unit.load_state()).map_err(said)?;

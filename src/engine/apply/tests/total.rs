@@ -221,6 +221,8 @@ fn owners() -> impl Strategy<Value = Command> {
             let report = ContainmentReport { hazards: hazard.into_iter().collect(), fingerprints: BTreeSet::new() };
             Command::ReportContainment { package, node: NodeId(node), report }
         }),
+        (package_name(), number(), prop::option::of(".{0,600}"))
+            .prop_map(|(package, node, problem)| Command::ReportReadiness { package, node: NodeId(node), problem }),
         (package_name(), number(), ".{0,600}").prop_map(|(package, token, note)| {
             let name = ResourceName::new("ip").unwrap();
             let resources = vec![ResourceReport { name, state: ResourceState::Up, detail: note.clone() }; 3];

@@ -1,0 +1,111 @@
+//! Periodically checks whether this node could start each of its packages, and reports changes to the cluster.
+
+use std::time::Duration;
+
+use openraft::AsyncRuntime;
+
+use super::containment::packages_of;
+use super::event_loop::{AgentEvent, EventLoop, PROPOSAL_WITHIN};
+use super::platform::Platform;
+use super::spawn;
+use crate::engine::apply::clip;
+use crate::engine::command::Entry;
+use crate::engine::state::{Desired, Eligibility, PackageEntry, Phase};
+use crate::engine::{Command, Level, NodeId, State, VoterTime};
+use crate::package::{Need, PackageName, Thing, needs};
+
+const KEY: &str = "readiness";
+/// The interval grows with the number of packages, which keeps the CPU usage constant.
+const INTERVAL_MIN: Duration = Duration::from_secs(5);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+const INTERVAL_PER_PACKAGE: Duration = Duration::from_millis(400);
+/// A change is reported only if it is still there after this time. An address, for example, can briefly outlast its ownership.
+const CONFIRM_AFTER: Duration = Duration::from_secs(1);
+
+/// What to check for one package.
+struct Subject {
+    package: PackageName,
+    needs: Vec<Need>,
+    reported: Option<String>,
+}
+
+impl<P: Platform> EventLoop<P> {
+    /// Begins a round of checks if one is due.
+    pub(super) fn check_readiness(&mut self, now: VoterTime) {
+        // A platform without an inspector has no real host.
+        if self.readiness_due.is_some_and(|due| now < due) || self.platform.inspector().is_none() {
+            return;
+        }
+        if self.session().is_none() || !self.in_flight.begin(KEY, now) {
+            return;
+        }
+        let node = self.me;
+        let count = self.consensus.read(|state| packages_of(state, node).count());
+        let interval = INTERVAL_PER_PACKAGE * u32::try_from(count).unwrap_or(u32::MAX);
+        self.readiness_due = Some(now + interval.clamp(INTERVAL_MIN, INTERVAL_MAX));
+        let (platform, consensus, back) = (self.platform.clone(), self.consensus.clone(), self.to_self.clone());
+        spawn::<P>(async move {
+            let seen = changes(&platform, consensus.read(|state| subjects(state, node))).await;
+            if !seen.is_empty() {
+                P::Rt::sleep(CONFIRM_AFTER).await;
+                let mut confirmed = changes(&platform, consensus.read(|state| subjects(state, node))).await;
+                confirmed.retain(|change| seen.contains(change));
+                let by = format!("agent@{}", consensus.read(|state| state.name_of(node)));
+                for (package, problem) in confirmed {
+                    let command = Command::ReportReadiness { package, node, problem };
+                    let entry = Entry { wall: platform.wall(), by: by.clone(), command };
+                    // The next round repeats what was not delivered.
+                    if consensus.submit(entry, PROPOSAL_WITHIN).await.is_err() {
+                        break;
+                    }
+                }
+            }
+            let _ = back.send(AgentEvent::Finished { key: KEY.to_owned(), well: true }).await;
+        });
+    }
+}
+
+/// The packages whose readiness differs from the last report. Requirements that packages share are checked once.
+async fn changes<P: Platform>(platform: &P, subjects: Vec<Subject>) -> Vec<(PackageName, Option<String>)> {
+    let (mut met, mut changed) = (Vec::<Thing>::new(), Vec::new());
+    for Subject { package, needs, reported } in subjects {
+        let mut problem = None;
+        for need in needs {
+            if met.contains(&need.thing) {
+                continue;
+            }
+            if let Some(finding) = platform.start_blocker(need.clone()).await {
+                problem = Some(clip(&finding.with_remedy()));
+                break;
+            }
+            met.push(need.thing);
+        }
+        if problem != reported {
+            changed.push((package, problem));
+        }
+    }
+    changed
+}
+
+/// Packages that this node may have to start, and reports that it must withdraw.
+fn subjects(state: &State, node: NodeId) -> Vec<Subject> {
+    let Some(member) = state.nodes.get(&node).filter(|_| state.level >= Level::THIRD) else { return Vec::new() };
+    let is_owned = |entry: &PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == node);
+    let owned = state.packages.values().filter(|entry| is_owned(entry)).flat_map(|entry| needs(&entry.definition));
+    let is_exclusive = |thing: &Thing| matches!(thing, Thing::FreeAddress(_) | Thing::Unmounted(_));
+    let held: Vec<Thing> = owned.map(|need| need.thing).filter(is_exclusive).collect();
+    let subject = |(package, entry): (&PackageName, &PackageEntry)| {
+        let is_running = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+        if is_owned(entry) && !is_running {
+            return None;
+        }
+        let is_enabled =
+            matches!(entry.eligibility.get(&member.name), Some(Eligibility::Eligible | Eligibility::Failed { .. }));
+        let is_wanted = is_enabled && entry.desired == Desired::Running;
+        let (mut needs, provided) =
+            if is_wanted { (needs(&entry.definition), state.provided_by_bases(entry)) } else { Default::default() };
+        needs.retain(|need| !held.contains(&need.thing) && !provided.contains(need));
+        Some(Subject { package: package.clone(), needs, reported: state.unready(package, node).map(str::to_owned) })
+    };
+    state.packages.iter().filter_map(subject).collect()
+}

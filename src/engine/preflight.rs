@@ -1,0 +1,185 @@
+//! The check before every voluntary stop: a package is moved only if it, and every package that depends on it, can run afterwards.
+//!
+//! Moves, drains, failback and preemption all use it. A failover does not, so an outdated readiness report cannot prevent one.
+
+use super::dependencies::{bases, colocated_bases, companions, dependents};
+use super::occupancy::Occupancy;
+use super::placement::{Barred, Obstacle, Placement, Ruled, eligible, place_among, stays, unreached};
+use super::retry::is_over;
+use super::state::{Desired, PackageEntry};
+use super::switchover::Origin;
+use super::{Level, NodeId, State, WallMillis};
+use crate::package::Millis;
+
+/// The longest time for which a package keeps its capacity on the node that it has left.
+const RESERVATION_MAX: Millis = Millis(10 * 60_000);
+
+/// The nodes to which an operator may move a package. The owner is among the candidates if it is eligible.
+pub fn targets(state: &State, entry: &PackageEntry, barred: &Barred) -> Placement {
+    let occupancy = Occupancy::of(state);
+    let Placement { candidates, mut ruled_out } = place_among(state, entry, barred, &occupancy);
+    let preflight = Preflight { state, barred, backoff_at: None };
+    let mut passed = Vec::new();
+    for to in candidates {
+        let is_owner = entry.owner.as_ref().is_some_and(|owner| owner.node == to.node);
+        let check = || stays(state, to.node).and_then(|()| preflight.check(entry, to.node, &occupancy, None));
+        match if is_owner { Ok(()) } else { check() } {
+            Ok(()) => passed.push(to),
+            Err(obstacle) => ruled_out.push(Ruled { name: to.name, obstacle }),
+        }
+    }
+    Placement { candidates: passed, ruled_out }
+}
+
+/// The inputs that all checks of one decision share.
+pub(crate) struct Preflight<'a, 's> {
+    pub state: &'s State,
+    pub barred: &'a Barred,
+    /// The time, for automatic moves. An operator's request is not subject to backoff.
+    pub backoff_at: Option<WallMillis>,
+}
+
+impl<'s> Preflight<'_, 's> {
+    /// Whether moving the package to `node` leaves it and its dependents running. `failed` is a dependent that is down and must
+    /// be able to run there too.
+    pub(crate) fn check(
+        &self,
+        entry: &'s PackageEntry,
+        node: NodeId,
+        occupancy: &Occupancy<'s>,
+        failed: Option<&PackageEntry>,
+    ) -> Result<(), Obstacle> {
+        let state = self.state;
+        self.can_start(entry, node)?;
+        if let (Some(now), Some(member)) = (self.backoff_at, state.nodes.get(&node))
+            && companions(state, entry)
+                .into_iter()
+                .chain([entry])
+                .any(|one| state.is_backing_off(one, &member.name, now))
+        {
+            return Err(Obstacle::Unfit { why: "failed to start the package in a recent switchover".to_owned() });
+        }
+        if self.backoff_at.is_some_and(|now| is_reserved(state, entry, node, occupancy, now)) {
+            return Err(Obstacle::Full { what: "it is reserved until another switchover has completed".to_owned() });
+        }
+        let is_failed = |one: &PackageEntry| failed.is_some_and(|failed| failed.definition.name == one.definition.name);
+        let mut affected = dependents(state, entry);
+        affected.retain(|one| is_in_service(state, one) || is_failed(one));
+        affected.sort_by_cached_key(|one| bases(state, one).len());
+        let mut occupancy = with_restarting(state, occupancy);
+        occupancy.on(node).bears(entry, state.capacities.get(&node))?;
+        occupancy.put(entry, node);
+        affected.iter().for_each(|one| occupancy.take(&one.definition.name));
+        for dependent in affected {
+            let next = self.next_node(dependent, &occupancy).map_err(|why| Obstacle::Unfit {
+                why: format!("would leave the dependent package '{}' down: {why}", dependent.definition.name),
+            })?;
+            occupancy.put(dependent, next);
+        }
+        Ok(())
+    }
+
+    /// Whether anything reported by the nodes would fail the start.
+    fn can_start(&self, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
+        let name = &entry.definition.name;
+        let duplicate = || entry.definition.resources.iter().find_map(|resource| self.state.duplicate(name, resource));
+        match self.state.unready(name, node).map(str::to_owned).or_else(duplicate) {
+            Some(why) => Err(Obstacle::Unfit { why: format!("cannot start the package: {why}") }),
+            None => Ok(()),
+        }
+    }
+
+    /// Where the planner would restart a dependent package, or why it would not run.
+    fn next_node(&self, entry: &'s PackageEntry, occupancy: &Occupancy<'s>) -> Result<NodeId, String> {
+        let runs_on = |node: NodeId| {
+            self.can_run(entry, node, occupancy)
+                .map(|()| node)
+                .map_err(|why| format!("{} {why}", self.state.name_of(node)))
+        };
+        let mut seats = entry.definition.wishes.with.iter().map(|base| occupancy.seat(base));
+        if let Some(first) = seats.next() {
+            let together = first.filter(|_| seats.all(|seat| seat == first));
+            return runs_on(together.ok_or("the packages that it must run with would be on different nodes")?);
+        }
+        let placement = place_among(self.state, entry, self.barred, occupancy);
+        let preferred = placement.candidates.first().map_or_else(|| Err(placement.reasons()), |to| runs_on(to.node));
+        // It returns to a drained node if no other is ready.
+        let drained = current_node(self.state, entry).filter(|node| stays(self.state, *node).is_err());
+        preferred.or_else(|why| drained.and_then(|node| runs_on(node).ok()).ok_or(why))
+    }
+
+    fn can_run(&self, entry: &PackageEntry, node: NodeId, occupancy: &Occupancy<'s>) -> Result<(), Obstacle> {
+        let (state, current) = (self.state, current_node(self.state, entry));
+        eligible(entry, &state.nodes.get(&node).ok_or(Obstacle::NoMember)?.name)?;
+        let becomes_origin = current == Some(node) && state.level >= Level::THIRD && !state.is_going_away(node);
+        if !becomes_origin && !state.may_return(entry, node) {
+            stays(state, node)?;
+        }
+        occupancy.on(node).bears(entry, state.capacities.get(&node))?;
+        self.can_start(entry, node)?;
+        let is_served = current.is_none_or(|current| unreached(state, entry, current).is_none());
+        match unreached(state, entry, node).filter(|_| is_served) {
+            Some(why) => Err(Obstacle::Unfit { why: format!("cannot serve clients: {why}") }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Whether starting the package on `node` would take the place to which another one returns if its switchover fails.
+pub(super) fn is_reserved<'s>(
+    state: &'s State,
+    entry: &PackageEntry,
+    node: NodeId,
+    occupancy: &Occupancy<'s>,
+    now: WallMillis,
+) -> bool {
+    let may_return = |other: &&PackageEntry| {
+        let is_recent = |(at, origin): (NodeId, Origin)| at == node && !is_over(RESERVATION_MAX, origin.since, now);
+        let is_moving_away = other.owner.as_ref().is_some_and(|owner| owner.node == node && owner.gives_way.is_none())
+            && occupancy.seat(&other.definition.name).is_some_and(|seat| seat != node);
+        (is_moving_away || state.origin(other).is_some_and(is_recent)) && is_in_service(state, other)
+    };
+    let mut returning = state.packages.values().filter(may_return).peekable();
+    if state.level < Level::THIRD || returning.peek().is_none() {
+        return false;
+    }
+    let (mut load, capacities) = (occupancy.on(node).clone(), state.capacities.get(&node));
+    for other in returning.flat_map(|other| colocated_bases(state, other).into_iter().chain([other])) {
+        if load.bears(other, capacities).is_ok() {
+            load.put(other);
+        }
+    }
+    load.bears(entry, capacities).is_err()
+}
+
+/// The owner, or the previous owner of a package that is being restarted.
+fn current_node(state: &State, entry: &PackageEntry) -> Option<NodeId> {
+    let restarting = || {
+        let (node, origin) = state.origin(entry)?;
+        (!origin.has_failed_on(entry, &state.nodes.get(&node)?.name)).then_some(node)
+    };
+    entry.owner.as_ref().map(|owner| owner.node).or_else(restarting)
+}
+
+/// Whether the package runs, or is down only for a switchover in progress. A package in maintenance is not stopped.
+fn is_in_service(state: &State, entry: &PackageEntry) -> bool {
+    let is_managed = entry.desired == Desired::Running && state.maintenance.of(&entry.definition.name).is_none();
+    is_managed && current_node(state, entry).is_some()
+}
+
+/// The occupancy with capacity reserved for the dependents of switchovers in progress.
+fn with_restarting<'s>(state: &'s State, occupancy: &Occupancy<'s>) -> Occupancy<'s> {
+    let is_dependent = |entry: &&PackageEntry| entry.definition.wishes.bases().next().is_some();
+    let mut all: Vec<_> =
+        state.packages.values().filter(is_dependent).filter(|one| is_in_service(state, one)).collect();
+    all.sort_by_cached_key(|entry| bases(state, entry).len());
+    let mut occupancy = occupancy.clone();
+    for entry in all {
+        let node = match entry.definition.wishes.with.first() {
+            Some(base) => occupancy.seat(base),
+            None => occupancy.seat(&entry.definition.name).or_else(|| current_node(state, entry)),
+        };
+        node.into_iter().for_each(|node| occupancy.put(entry, node));
+    }
+    occupancy
+}

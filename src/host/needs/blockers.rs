@@ -1,0 +1,26 @@
+//! Finds the unmet requirements that are certain to fail a start. It runs no programs, so it is cheap enough to repeat.
+
+use tokio::time::timeout;
+
+use super::{LOOK_WITHIN, readable, see};
+use crate::host::units;
+use crate::package::kind::{Verb, Verbs};
+use crate::package::{Finding, Need, Thing};
+
+/// Why a start would fail for lack of `need`. `None` if it is met, or if that cannot be determined in time.
+pub(crate) async fn start_blocker(need: &Need) -> Option<Finding> {
+    let executable = async |path: String| see(&Need { thing: Thing::Executable(path), ..need.clone() }).await;
+    let unmet = async {
+        match &need.thing {
+            Thing::Unit(unit) => units::unavailable(unit).await,
+            Thing::Script(path) => executable(path.clone()).await,
+            Thing::Agent { agent, .. } => executable(agent.command(Verb::Probe).into_iter().next()?).await,
+            Thing::Secret(path) | Thing::Certificates(path) => readable(path).await.err(),
+            Thing::VolumeGroup(_) => None,
+            Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => see(need).await,
+            Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => see(need).await,
+        }
+    };
+    let (what, remedy) = timeout(LOOK_WITHIN, unmet).await.ok()??;
+    Some(Finding { prevents_start: true, ..need.lacks(what, remedy) })
+}
