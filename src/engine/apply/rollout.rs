@@ -179,6 +179,13 @@ pub(super) fn settle(step: &mut Step) {
                 standbys_first(entry, &mut progress.pending);
             }
         }
+        // A new owner starts the previous definition until its turn, so a takeover must still wait for fencing.
+        let is_unenforced =
+            |progress: &Progress| progress.pending.contains(&Target::Owner) && progress.from.unenforced().is_some();
+        if entry.owner.is_some() && rollout.progress.as_ref().is_some_and(is_unenforced) {
+            let token = entry.last_token;
+            step.state.was_unenforced.insert(package.clone(), token);
+        }
         let ended = rollout.progress.take_if(|progress| progress.pending.is_empty());
         if ended.is_some() && rollout.restored {
             step.record(Line::new("restored", "the previous definition is restored").package(&package));

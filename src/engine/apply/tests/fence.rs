@@ -42,6 +42,17 @@ fn redefine(log: &mut Log, unenforced: bool) {
     assert!(matches!(reply, Reply::Revision(_)), "{reply:?}");
 }
 
+#[test]
+fn an_owner_that_takes_over_during_an_update_is_fenced_for_the_previous_definition() {
+    let (mut log, token) = unenforced();
+    log.say(Command::RaiseLevel { to: Level::THIRD });
+    redefine(&mut log, false);
+    log.release(0, token, ReleaseOutcome::Stopped);
+    let token = log.assign(0);
+    let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
+    assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
+}
+
 /// Node 0 has a device and owns p1, which has such a filesystem.
 fn unenforced() -> (Log, Token) {
     let mut log = Log::three();
