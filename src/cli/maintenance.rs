@@ -23,10 +23,11 @@ Examples:
   pkgctl maintenance on --node n1        stop managing the packages on n1
   pkgctl maintenance off --node n1
   pkgctl maintenance on --all --keep-running
-                                         keep packages running during a network outage
+                                         survive a planned network outage
 
-Without --keep-running, leases still apply: a node that loses its lease kills its packages.
-Exit status 5 means that an owner has not confirmed the start or end of --keep-running.";
+Without --keep-running, leases still apply: a node that loses its lease kills
+its packages. Exit status 5 means that an owner has not confirmed the start or
+end of --keep-running.";
 
 const KEEP_RUNNING: &str = "/v1/maintenance/keep-running";
 /// The longest single request for a change of the state.

@@ -40,6 +40,7 @@ pub struct Event {
     /// `taken_over`, `unowned`, `moving`, `moved`, `released`, `failed`, `unready`, `ready`,
     /// `failed_everywhere`, `uncontained`, `duplicate`, `misconfigured`. Its owner's word: `starting`, `running`,
     /// `stopping`, `held`, and `report` when the phase is the same as before.
+    /// Updates: `restart`, `restart_failed`, `update_failed`, `restored`.
     /// Outages: `unavailable`, `available`, `degraded`, `repaired`. Sent as notifications but never stored: `quorum_lost`,
     /// `quorum_restored`.
     pub what: String,
