@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
-use crate::api::backend::Backend;
+use crate::api::backend::{Backend, BackendError};
 use crate::engine::command::{INTRODUCED_TOKENS_MAX, NewNode};
 use crate::engine::state::Cluster;
 use crate::engine::{Command, Level, LogIndex, NodeId, Reply, State, WallMillis};
@@ -73,7 +73,12 @@ impl<P: Platform> Admission<P> {
             NewNode { name: ask.name.clone(), address: ask.address, links: ask.links.clone(), witness: ask.witness };
         let command = Command::AddNode { node, token: digest, request: ask.request };
         let by = format!("join of {}", ask.name);
-        match self.agent.submit(command, by).await.map_err(|e| e.to_string())?.1 {
+        let mut result = self.agent.submit(command.clone(), by.clone()).await;
+        // The leader may restart meanwhile, as it does after a witness has joined. The request ID makes a repetition safe.
+        if matches!(result, Err(BackendError::Unknown(_))) {
+            result = self.agent.submit(command, by).await;
+        }
+        match result.map_err(|e| e.to_string())?.1 {
             Reply::Node(id) => Ok(id),
             Reply::Rejected(rejected) => Err(rejected.to_string()),
             other @ (Reply::Done

@@ -181,7 +181,9 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
     for (name, node) in [("test", "n2"), ("other", "m2")] {
         let socket = format!("{}/run/pkgctl/api.sock", witnessed(&bench)[name].1);
         bench.agent_up(node);
-        bench.ctl(node, &["cluster", "join", &token_of("w1", &["--socket", &socket])]);
+        let token = token_of("w1", &["--socket", &socket]);
+        // The witness's own restart can interrupt the exchange; the error then says to join again with the same token.
+        bench.until("the node joins", || bench.try_ctl(node, &["cluster", "join", &token]).0 == 0);
     }
     bench.run_package(&["n1", "n2"]);
     let (owner, watch) = (bench.owner(), bench.watch());
