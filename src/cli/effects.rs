@@ -89,7 +89,7 @@ pub(super) async fn verify_empty(
         let name = &view.name;
         let why = match client.get::<Forecast>(&format!("/v1/plan?move={name}")).await {
             _ if is_owned_since(view, since) => {
-                format!("package '{name}' was restarted on {node}; `pkgctl history {name}` shows what failed elsewhere")
+                format!("package '{name}' was restarted on {node}; `pkgctl history {name}` shows why")
             }
             Err(refused) => refused.message,
             Ok(_) => format!("package '{name}' has not moved; see `pkgctl why {name}`"),

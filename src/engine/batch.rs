@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::command::Entry;
+use super::planner::Observations;
+use super::preflight::update_outage;
 use super::{Command, LogIndex, Reply, State, WallMillis, apply};
 use crate::package::{Package, PackageName};
 
@@ -99,6 +101,9 @@ fn cycle(start: &Package, pending: &BTreeMap<&PackageName, &Package>) -> Option<
 }
 
 fn define(state: &mut State, definition: Package) -> Result<(), String> {
+    if let Some(why) = update_outage(state, &Observations::default(), &definition) {
+        return Err(format!("cannot update package '{}': {why}", definition.name));
+    }
     let replaces = state.packages.get(&definition.name).map(|entry| entry.revision);
     submit(state, Command::DefinePackage { definition, replaces })
 }

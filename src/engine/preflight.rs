@@ -2,14 +2,16 @@
 //!
 //! Moves, drains, failback and preemption all use it. A failover does not, so an outdated readiness report cannot prevent one.
 
-use super::dependencies::{bases, colocated_bases, companions, dependents};
+use super::dependencies::{bases, colocated_bases, companions, dependents, is_leaving};
+use super::forecast::{Supposition, forecast};
 use super::occupancy::Occupancy;
 use super::placement::{Barred, Obstacle, Placement, Ruled, eligible, place_among, stays, unreached};
+use super::planner::Observations;
 use super::retry::is_over;
 use super::state::{Desired, PackageEntry};
 use super::switchover::Origin;
-use super::{Level, NodeId, State, WallMillis};
-use crate::package::Millis;
+use super::{Command, Level, NodeId, State, WallMillis};
+use crate::package::{Millis, Package};
 
 /// The longest time for which a package keeps its capacity on the node that it has left.
 const RESERVATION_MAX: Millis = Millis(10 * 60_000);
@@ -29,6 +31,26 @@ pub fn targets(state: &State, entry: &PackageEntry, barred: &Barred) -> Placemen
         }
     }
     Placement { candidates: passed, ruled_out }
+}
+
+/// Why the constraints of a new definition would leave a running package without a node, if they would.
+pub(crate) fn update_outage(state: &State, seen: &Observations, new: &Package) -> Option<String> {
+    let entry = state.packages.get(&new.name).filter(|entry| entry.definition.wishes != new.wishes)?;
+    let update = Supposition::Said(Command::DefinePackage { definition: new.clone(), replaces: Some(entry.revision) });
+    // An invalid definition is refused when it is applied.
+    let changes = forecast(state, seen, &update, "").ok()?.packages;
+    let is_running = |one: &PackageEntry| one.owner.is_some() && is_in_service(state, one) && !is_leaving(state, one);
+    let mut stopped = changes.into_iter().filter(|change| change.to.is_none());
+    let stopped = stopped.find(|change| state.packages.get(&change.package).is_some_and(is_running))?;
+    Some(format!("it would stop package '{}' ({})", stopped.package, stopped.why))
+}
+
+/// Why the dependents of a package could not start again after it has restarted on its owner.
+pub(crate) fn restart_outage(state: &State, barred: &Barred, entry: &PackageEntry) -> Option<String> {
+    let owner = entry.owner.as_ref()?.node;
+    let preflight = Preflight { state, barred, backoff_at: None };
+    let obstacle = preflight.check_dependents(entry, owner, Occupancy::of(state), None).err()?;
+    Some(format!("it {obstacle}"))
 }
 
 /// The inputs that all checks of one decision share.
@@ -62,12 +84,32 @@ impl<'s> Preflight<'_, 's> {
         if self.backoff_at.is_some_and(|now| is_reserved(state, entry, node, occupancy, now)) {
             return Err(Obstacle::Full { what: "it is reserved until another switchover has completed".to_owned() });
         }
+        let is_left_behind = |one: &&PackageEntry| {
+            state.maintenance.of(&one.definition.name).is_some()
+                && one.owner.as_ref().is_some_and(|owner| owner.node != node)
+        };
+        if let Some(companion) = companions(state, entry).iter().copied().find(is_left_behind) {
+            let name = &companion.definition.name;
+            return Err(Obstacle::Unfit { why: format!("would separate it from '{name}', which is in maintenance") });
+        }
+        let occupancy = with_restarting(state, occupancy);
+        occupancy.on(node).bears(entry, state.capacities.get(&node))?;
+        self.check_dependents(entry, node, occupancy, failed)
+    }
+
+    /// Whether every dependent that stops with the package can start again once the package runs on `node`.
+    fn check_dependents(
+        &self,
+        entry: &'s PackageEntry,
+        node: NodeId,
+        mut occupancy: Occupancy<'s>,
+        failed: Option<&PackageEntry>,
+    ) -> Result<(), Obstacle> {
+        let state = self.state;
         let is_failed = |one: &PackageEntry| failed.is_some_and(|failed| failed.definition.name == one.definition.name);
         let mut affected = dependents(state, entry);
         affected.retain(|one| is_in_service(state, one) || is_failed(one));
         affected.sort_by_cached_key(|one| bases(state, one).len());
-        let mut occupancy = with_restarting(state, occupancy);
-        occupancy.on(node).bears(entry, state.capacities.get(&node))?;
         occupancy.put(entry, node);
         affected.iter().for_each(|one| occupancy.take(&one.definition.name));
         for dependent in affected {

@@ -155,3 +155,36 @@ fn every_node_resources_are_updated_standbys_first_until_one_fails() {
     bench.ctl("n1", &["restart", "testpkg1"]);
     assert_eq!(starts(), [format!("{owner} new"), format!("{standby} new")]);
 }
+
+#[lab]
+fn constraints_and_dependents_are_checked_before_an_update_a_restart_or_a_move() {
+    let Some(bench) = cluster(&["n1", "n2"]) else { return };
+    let db = sleeper("db", "1001");
+    start(&bench, "testpkg1", &db);
+    start(&bench, "app", &format!("with = [\"testpkg1\"]\n{}", sleeper("app", "1002")));
+    expect(init(&bench, "cache", &sleeper("cache", "1003"), &[]), 0, "is stored");
+    let pids = || ["1001", "1002"].map(|word| pid(&bench, "n1", word));
+    let before = pids();
+
+    expect(init(&bench, "testpkg1", &format!("after = [\"cache\"]\n{db}"), &["--update"]), 4, "would stop package");
+    let file = bench.lab.scratch().join("testpkg1.toml");
+    expect(bench.try_ctl("n2", &["apply", file.to_str().unwrap()]), 2, "would stop package");
+
+    bench.ctl("n1", &["maintenance", "on", "app"]);
+    expect(bench.try_ctl("n2", &["move", "testpkg1"]), 4, "'app', which is in maintenance");
+    bench.ctl("n1", &["maintenance", "off", "app"]);
+    assert_eq!(pids(), before);
+
+    // The drain cannot move the packages, so a restart must bring the dependent back on the drained node.
+    bench.ctl("n1", &["stop", "app", "--node", "n2"]);
+    expect(bench.try_ctl("n2", &["node", "drain", "n1"]), 1, "still running on n1");
+    bench.ctl("n2", &["restart", "testpkg1"]);
+    assert!(pids().iter().zip(before).all(|(now, before)| now.is_some() && *now != before));
+    bench.ctl("n2", &["node", "undrain", "n1"]);
+
+    // `app` keeps running beside a package that it must avoid, but could not start there again.
+    bench.ctl("n1", &["run", "cache", "--node", "n1"]);
+    let apart = format!("apart_from = [\"app\"]\n{}", sleeper("cache", "1003"));
+    expect(init(&bench, "cache", &apart, &["--update"]), 0, "is updated");
+    expect(bench.try_ctl("n2", &["restart", "testpkg1"]), 4, "dependent package 'app' down");
+}

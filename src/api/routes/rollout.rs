@@ -6,12 +6,14 @@ use axum::http::StatusCode;
 
 use super::body::{Body, By, Called, name};
 use super::packages::change;
+use super::plan::observations;
 use super::preflight::start_blocker;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
 use crate::api::types::operations::{RestartRequest, RolloutStatus};
 use crate::engine::dependencies::bases;
+use crate::engine::preflight::{restart_outage, update_outage};
 use crate::engine::rollout::{Progress, Target};
 use crate::engine::state::{Desired, PackageEntry, Phase, State as ClusterState};
 use crate::engine::{Command, Level, LogIndex, Rejected};
@@ -27,6 +29,7 @@ pub async fn restart<D: Backend>(
 ) -> Result<Json<Changed>, ApiError> {
     let package = name(&given)?;
     backend.linearize().await?;
+    let barred = backend.local().barred();
     let starts = backend.read(|state| {
         let entry = state.packages.get(&package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
         if entry.owner.is_none() || entry.desired == Desired::Halted {
@@ -34,24 +37,34 @@ pub async fn restart<D: Backend>(
             return Err(ApiError::new(StatusCode::CONFLICT, "rejected", text));
         }
         let is_checked = !request.force && state.maintenance.of(&package).is_none();
+        if let Some(why) = restart_outage(state, &barred, entry).filter(|_| is_checked) {
+            return Err(refusal("restart", &package, &why));
+        }
         Ok(if is_checked { starts(state, entry, &entry.definition, true) } else { Vec::new() })
     })?;
     preflight(&backend, "restart", &package, starts).await?;
     change(&backend, Command::RestartPackage { package }, by).await
 }
 
-/// Refuses a definition for a running package that its owner could not start.
+/// Refuses a definition that its owner could not start, or that would leave a running package down.
 pub(super) async fn check_update<D: Backend>(backend: &D, new: &Package, replaces: LogIndex) -> Result<(), ApiError> {
     let is_behind = backend.read(|state| state.applied < replaces);
     if is_behind {
         backend.catch_up().await?;
     }
+    let (local, wall) = (backend.local(), backend.wall());
     let starts = backend.read(|state| {
-        let entry = state.packages.get(&new.name).filter(|entry| entry.revision == replaces)?;
+        let Some(entry) = state.packages.get(&new.name).filter(|entry| entry.revision == replaces) else {
+            return Ok(Vec::new());
+        };
         let stops = !restart_needed(&entry.definition, new).is_empty();
-        changes_resources(&entry.definition, new).then(|| starts(state, entry, new, stops))
-    });
-    preflight(backend, "update", &new.name, starts.unwrap_or_default()).await
+        let outage = update_outage(state, &observations(state, &local, wall), new);
+        if let Some(why) = outage.or_else(|| restart_outage(state, &local.barred(), entry).filter(|_| stops)) {
+            return Err(refusal("update", &new.name, &why));
+        }
+        Ok(if changes_resources(&entry.definition, new) { starts(state, entry, new, stops) } else { Vec::new() })
+    })?;
+    preflight(backend, "update", &new.name, starts).await
 }
 
 /// The definitions that must be able to start, each on its node. A package that is not running has nothing to lose.
@@ -82,13 +95,15 @@ async fn preflight<D: Backend>(
         let other = definition.name.clone();
         let Some(why) = start_blocker(backend, definition, &node).await else { continue };
         let context = if other == *package { String::new() } else { format!("'{other}' would restart too, and ") };
-        let text = format!(
-            "cannot {action} package '{package}': {context}{node} {why}; nothing was changed; use --force to {action} \
-             it anyway"
-        );
-        return Err(ApiError::new(StatusCode::CONFLICT, "rejected", text));
+        return Err(refusal(action, package, &format!("{context}{node} {why}")));
     }
     Ok(())
+}
+
+fn refusal(action: &str, package: &PackageName, why: &str) -> ApiError {
+    let text =
+        format!("cannot {action} package '{package}': {why}; nothing was changed; use --force to {action} it anyway");
+    ApiError::new(StatusCode::CONFLICT, "rejected", text)
 }
 
 /// `GET /v1/packages/P/rollout`.

@@ -44,7 +44,10 @@ pub(super) fn releasing(step: &mut Step, package: &PackageName, holder: &NodeNam
     match outcome {
         ReleaseOutcome::Stopped => {
             let is_moving = |one: &PackageEntry| one.owner.as_ref().is_some_and(|owner| owner.moving_to.is_some());
-            let is_switchover = origin.is_some() || is_moving(entry) || bases(state, entry).into_iter().any(is_moving);
+            let is_interrupted =
+                |base: &PackageEntry| is_moving(base) || state.rollout_progress(&base.definition.name).is_some();
+            let is_switchover =
+                origin.is_some() || is_moving(entry) || bases(state, entry).into_iter().any(is_interrupted);
             // An owner that stops without a reason in the state is shutting down.
             let restarts = is_switchover
                 && reason_to_stop(state, owner.node, entry).is_some()
