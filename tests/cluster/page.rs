@@ -146,9 +146,9 @@ fn a_failover_is_watched_a_package_moved_and_a_loss_foreseen_in_a_browser() {
 
 #[lab]
 fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
-    let Some(bench) = Bench::unhurried(&["n1", "n2"]).map(Bench::grown) else { return };
-    let address = served(&bench, "n1");
-    let Some(browser) = Browser::open(&bench, "n1", &address) else { return };
+    let Some(bench) = Bench::unhurried(&["n1", "n2", "n3"]).map(Bench::grown) else { return };
+    let address = served(&bench, "n3");
+    let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
     browser.shows("#headline", "The only package is running");
     let act = |button: &str, preview: &str, confirm: &str, result: &str| {
         let before = bench.cluster()["cluster"]["warnings"].clone();
@@ -185,9 +185,10 @@ fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
 
 #[lab]
 fn a_restart_is_previewed_and_carried_out_in_a_browser() {
-    let Some(bench) = Bench::unhurried(&["n1"]).map(Bench::grown) else { return };
-    let address = served(&bench, "n1");
-    let Some(browser) = Browser::open(&bench, "n1", &address) else { return };
+    let Some(bench) = Bench::unhurried(&["n1", "n2"]).map(Bench::grown) else { return };
+    // Not on the owner: Chromium aborts its requests when the addresses of its machine change.
+    let address = served(&bench, "n2");
+    let Some(browser) = Browser::open(&bench, "n2", &address) else { return };
     browser.shows("#headline", "The only package is running");
     let before = bench.program_pid();
     browser.run("location.hash = '#package/testpkg1'");
