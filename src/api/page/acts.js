@@ -15,7 +15,7 @@ import { count, duration, plain } from "./words.js";
  * @property {PackageView} [view] The package that it may move.
  * @property {string} title The question.
  * @property {string} verb What the button says that does it.
- * @property {string} [plan] The query that foresees it.
+ * @property {string} [plan] The query that previews it.
  * @property {string} [note] What the preview says besides the forecast.
  * @property {string} path Where it is sent.
  * @property {unknown} body With what.

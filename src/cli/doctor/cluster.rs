@@ -51,7 +51,7 @@ fn quorum(survey: &Survey) -> Option<Finding> {
                 "{} cannot reach a leader, so failover is impossible and standbys were not checked",
                 survey.status.node
             ),
-            "restore a majority of the voters, or the network between them; if they are lost for good, see \
+            "restore a majority of the voters, or the network between them; if they are permanently lost, see \
              docs/guides/standalone.md"
                 .to_owned(),
         )
