@@ -56,7 +56,7 @@ pub(super) async fn restore<D: Backend>(
     // Rehearsing a thousand definitions would occupy a worker that Raft needs.
     let plan = blocking::run("restore", move || settings.restore(&state, tokens_above)).await;
     let plan = plan.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", e.to_string()))?;
-    let plan = plan.map_err(|why| ApiError::new(StatusCode::CONFLICT, "rejected", why))?;
+    let plan = plan.map_err(ApiError::conflict)?;
     let changed = !plan.commands.is_empty();
     for command in plan.commands.into_iter().filter(|_| !dry_run) {
         let Json(_) = change(&backend, command, by.clone()).await?;

@@ -235,9 +235,10 @@ pub(super) fn choose(
     force: bool,
 ) -> Result<Choice, ApiError> {
     let entry = state.packages.get(package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
-    let conflict = |text: String| ApiError::new(StatusCode::CONFLICT, "rejected", text);
     let owner = entry.owner.as_ref().ok_or_else(|| {
-        conflict(format!("cannot move package '{package}': it has no owner; start it with `pkgctl run {package}`"))
+        ApiError::conflict(format!(
+            "cannot move package '{package}': it has no owner; start it with `pkgctl run {package}`"
+        ))
     })?;
     let from = node_name(state, owner.node);
     let mut placement = if force { place(state, entry, barred) } else { targets(state, entry, barred) };
@@ -249,7 +250,7 @@ pub(super) fn choose(
         let why = why_not(&from, to, &entry.definition.nodes, &placement);
         let is_forceable = place(state, entry, barred).candidates.iter().any(is_wanted);
         let remedy = if is_forceable { "; use --force to try anyway".to_owned() } else { remedy(entry, to) };
-        return Err(conflict(format!("package '{package}' {why}{remedy}")));
+        return Err(ApiError::conflict(format!("package '{package}' {why}{remedy}")));
     };
     let why = Reason::Asked { from: from.clone(), to: target.name.clone(), by: by.to_owned() };
     let command = Command::MovePackage { package: package.clone(), token: owner.token, to: target.node, why };

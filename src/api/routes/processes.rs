@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 use serde::Deserialize;
 
 use super::body::{Body, Called, QueryParams, Root, name};
@@ -15,10 +14,6 @@ use crate::engine::state::{PackageEntry, ResourceReport, ResourceState, State as
 use crate::engine::{Level, NodeId, Rejected};
 use crate::package::parse::signal;
 use crate::package::{NodeName, On, PackageName, Resource, ResourceName};
-
-fn conflict(text: String) -> ApiError {
-    ApiError::new(StatusCode::CONFLICT, "rejected", text)
-}
 
 /// `POST /v1/packages/P/reload`.
 pub async fn reload<D: Backend>(
@@ -65,12 +60,12 @@ fn reload_targets(
         targets.extend(nodes.map(|(id, node)| (resource.name.clone(), id, node.clone())));
     }
     if targets.is_empty() && !request.local {
-        return Err(conflict(format!(
+        return Err(ApiError::conflict(format!(
             "cannot reload package '{package}': it is not running; see `pkgctl status {package}`"
         )));
     }
     match targets.iter().find(|(_, _, node)| node != me && state.level < Level::THIRD) {
-        Some((_, _, node)) => Err(conflict(format!(
+        Some((_, _, node)) => Err(ApiError::conflict(format!(
             "cannot reload on {node} from this node until all members run {}; use --local on {node}",
             Level::THIRD.release()
         ))),
@@ -93,7 +88,7 @@ fn select<'s>(
     let names: Vec<&str> = all.map(|resource| resource.name.as_str()).collect();
     let named = wanted.map(|name| format!(" named '{name}'")).unwrap_or_default();
     let choices = if names.is_empty() { String::new() } else { format!("; choose from: {}", names.join(", ")) };
-    Err(conflict(format!("package '{package}' has no program, script, OCF agent or unit{named}{choices}")))
+    Err(ApiError::conflict(format!("package '{package}' has no program, script, OCF agent or unit{named}{choices}")))
 }
 
 /// The nodes that report a resource as up, standbys first.
@@ -131,8 +126,8 @@ pub async fn namespace<D: Backend>(
         let others: Vec<String> = nodes.filter(|node| node != me.as_str()).collect();
         Ok::<_, ApiError>((resources[0].name.clone(), others))
     })?;
-    backend.namespace(&package, &resource).await.map_err(conflict)?.map(Json).ok_or_else(|| {
-        conflict(match nodes.is_empty() {
+    backend.namespace(&package, &resource).await.map_err(ApiError::conflict)?.map(Json).ok_or_else(|| {
+        ApiError::conflict(match nodes.is_empty() {
             true => format!("resource '{resource}' of '{package}' is not running; see `pkgctl status {package}`"),
             false => format!(
                 "resource '{resource}' of '{package}' runs on {}, not on {me}; run the command there",

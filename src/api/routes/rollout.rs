@@ -2,7 +2,6 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 
 use super::body::{Body, By, Called, name};
 use super::packages::change;
@@ -34,7 +33,7 @@ pub async fn restart<D: Backend>(
         let entry = state.packages.get(&package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
         if entry.owner.is_none() || entry.desired == Desired::Halted {
             let text = format!("cannot restart package '{package}': it is not running; use `pkgctl run {package}`");
-            return Err(ApiError::new(StatusCode::CONFLICT, "rejected", text));
+            return Err(ApiError::conflict(text));
         }
         let is_checked = !request.force && state.maintenance.of(&package).is_none();
         if let Some(why) = restart_outage(state, &barred, entry).filter(|_| is_checked) {
@@ -103,7 +102,7 @@ async fn preflight<D: Backend>(
 fn refusal(action: &str, package: &PackageName, why: &str) -> ApiError {
     let text =
         format!("cannot {action} package '{package}': {why}; nothing was changed; use --force to {action} it anyway");
-    ApiError::new(StatusCode::CONFLICT, "rejected", text)
+    ApiError::conflict(text)
 }
 
 /// `GET /v1/packages/P/rollout`.

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use axum::http::StatusCode;
 use futures::future::join_all;
 
 use crate::api::backend::Backend;
@@ -57,7 +56,7 @@ fn judge(all: &[(NodeName, SocketAddr)], answers: &[bool], then: &str) -> Result
          leave` on it, then {then}",
         there.join(", ")
     );
-    Err(ApiError::new(StatusCode::CONFLICT, "rejected", text))
+    Err(ApiError::conflict(text))
 }
 
 #[cfg(test)]

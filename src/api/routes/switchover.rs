@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
@@ -114,7 +113,7 @@ impl<'a, D: Backend> Evacuation<'a, D> {
                          nothing was changed",
                         one.package
                     );
-                    return Err(ApiError::new(StatusCode::CONFLICT, "rejected", text));
+                    return Err(ApiError::conflict(text));
                 }
             }
             Ok(())
