@@ -96,11 +96,18 @@ impl<P: Platform> Hands<P> {
             return self.program_down(place, libc::SIGKILL, Millis(0)).await.map(|()| String::new());
         }
         let stopped = async {
-            let Some(instance) = instance.filter(|instance| !instance.is_verified()) else {
-                return resource::stop(self, target).await;
-            };
-            let (instance, was_open) = reinspect(inspector, instance).await;
+            let Some(instance) = instance else { return resource::stop(self, target).await };
+            let was_verified = instance.is_verified();
+            let (before, was_open) = if was_verified { (instance, true) } else { reinspect(inspector, instance).await };
             let detail = resource::stop(self, target).await?;
+            // A service that was still starting can have escaped during the stop.
+            let suspect =
+                instances.update(&place, |one| one.clone()).filter(|one| !(was_verified && one.is_verified()));
+            let after = match suspect {
+                Some(suspect) => Some(reinspect(inspector, suspect).await.0),
+                None => None,
+            };
+            let instance = after.filter(|after| after.escape().is_some()).unwrap_or(before);
             // A stop command needs the leash, and reports a detail only if it did not complete.
             let forced = self.clean_up(inspector, instance, !was_open || !detail.is_empty()).await?;
             Ok(forced.unwrap_or(detail))

@@ -59,9 +59,10 @@ pub(crate) fn arguments(pid: Pid) -> Vec<String> {
     words(pid, "cmdline").collect()
 }
 
-/// The `PKG_*=value` entries of the environment that the process started with.
+/// The `PKG_*=value` entries of the environment that the process started with, and `SERVICE_RESULT`, which systemd sets for
+/// stop commands.
 pub(crate) fn package_variables(pid: Pid) -> Vec<String> {
-    words(pid, "environ").filter(|entry| entry.starts_with("PKG_")).collect()
+    words(pid, "environ").filter(|entry| entry.starts_with("PKG_") || entry.starts_with("SERVICE_RESULT=")).collect()
 }
 
 /// The target of a link in /proc/PID, such as `exe` or `ns/pid`.

@@ -17,6 +17,8 @@ const PROBATION: Duration = Duration::from_secs(10);
 const LAUNCHES_MAX: usize = 32;
 /// Set for health checks, whose processes are not part of the service.
 pub const CHECK_VARIABLE: &str = "PKG_CHECK";
+/// Set for stop commands, for the same reason.
+pub(crate) const STOP_VARIABLE: &str = "PKG_STOP";
 /// These keep init scripts, `pg_ctlcluster` and `apachectl` from handing the service to systemd.
 const NO_REDIRECT: [&str; 4] =
     ["SYSTEMCTL_SKIP_REDIRECT", "_SYSTEMCTL_SKIP_REDIRECT", "SYSTEMD_NO_WRAP", "APACHE_STARTED_BY_SYSTEMD"];
@@ -92,12 +94,18 @@ impl Instance {
     /// The variables to set to 1 for its next command.
     pub fn variables(&self) -> impl Iterator<Item = &'static str> + use<> {
         let no_redirect = self.must_be_contained.then_some(NO_REDIRECT).into_iter().flatten();
-        no_redirect.chain(self.operation.is_none().then_some(CHECK_VARIABLE))
+        let stop = (self.operation == Some(Verb::Stop)).then_some(STOP_VARIABLE);
+        no_redirect.chain(self.operation.is_none().then_some(CHECK_VARIABLE)).chain(stop)
     }
 
     /// Whether an escape found now fails the start.
     pub fn is_on_probation(&self, now_us: u64) -> bool {
-        self.must_be_contained && self.is_younger_than(PROBATION, now_us)
+        self.must_be_contained && self.is_new(now_us)
+    }
+
+    /// Whether the service may still be launching its processes.
+    pub(crate) fn is_new(&self, now_us: u64) -> bool {
+        self.is_younger_than(PROBATION, now_us)
     }
 
     /// Whether it is starting, or started less than `age` ago.

@@ -14,13 +14,14 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpid};
 
-use super::members::is_check;
+use super::members::{is_check, is_stop_command};
 use super::table::is_marked;
 use crate::host::clock::monotonic_us;
 use crate::host::process::signal_all;
 use crate::host::{procfs, sched};
 use crate::package::kind::Verb;
 use crate::resource::inspector::Instances;
+use crate::resource::instance::Instance;
 use crate::resource::launch::Launch;
 
 const DIRECTORIES: [&str; 5] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/bin"];
@@ -114,7 +115,9 @@ fn examine(pid: Pid, instances: &Instances) -> Option<Progress> {
         return None;
     }
     let fails_start = instances.with(|all| {
-        let mut running = all.values_mut().filter(|one| one.operation != Some(Verb::Stop));
+        // A stop can interrupt a service that is still starting. Other requests during a stop are not for the service.
+        let is_starting = |one: &Instance| one.is_new(monotonic_us()) && !is_stop_command(&variables);
+        let mut running = all.values_mut().filter(|one| one.operation != Some(Verb::Stop) || is_starting(one));
         let instance = running.find(|one| is_marked(&variables, &one.place.package, &one.node, &one.resource))?;
         instance.record_launch(launch);
         Some(instance.is_on_probation(monotonic_us()))

@@ -10,7 +10,7 @@ use crate::host::units::bond::Binding;
 use crate::host::units::cgroup;
 use crate::host::units::tag::Tag;
 use crate::package::kind::Hold;
-use crate::resource::instance::{CHECK_VARIABLE, Instance, Observation};
+use crate::resource::instance::{CHECK_VARIABLE, Instance, Observation, STOP_VARIABLE};
 use crate::resource::launch::Launch;
 
 /// The processes of an instance, without health checks and pkgctl's own.
@@ -85,4 +85,9 @@ fn in_leash(table: &Table, mut all: BTreeSet<Pid>, main: Option<Pid>, hold: Hold
 /// Whether these `PKG_*` variables are those of a health check.
 pub(super) fn is_check(variables: &[String]) -> bool {
     variables.iter().any(|entry| entry.split('=').next() == Some(CHECK_VARIABLE))
+}
+
+/// Whether these variables are those of the stop command of a script or unit.
+pub(super) fn is_stop_command(variables: &[String]) -> bool {
+    variables.iter().any(|entry| matches!(entry.split('=').next(), Some(STOP_VARIABLE | "SERVICE_RESULT")))
 }
