@@ -19,7 +19,7 @@ use super::consensus::Consensus;
 use super::peers::{PeerCall, PeerError, Peers};
 use super::record::Member;
 use crate::engine::codec::{decode, encode};
-use crate::engine::command::Entry;
+use crate::engine::command::{Command, Entry};
 use crate::engine::{Level, LogIndex, NodeId, Reply};
 use crate::package::Millis;
 
@@ -180,8 +180,14 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
                 return Err(ProposeError::Fatal { why });
             }
             let leader = hint.take().or(status.leader);
+            let is_leader_silent = status.leader_heard.is_some_and(|ago| ago.duration() > self.profile().election().1);
             let refused = match leader {
                 Some((id, _)) if id == self.node() => self.write(entry.clone(), left).await,
+                // Sent during a network outage, a registration would wait for TCP's backoff after the network returns. It is
+                // useless until then, because a node learns of its session from the leader.
+                Some(_) if is_leader_silent && matches!(entry.command, Command::Register { .. }) => {
+                    Err(ProposeError::NotLeader { leader: None })
+                }
                 Some((id, address)) => self.forward(id, address, &entry, left).await,
                 None => Err(ProposeError::NotLeader { leader: None }),
             };
