@@ -34,7 +34,7 @@ use crate::engine::supervisor::{Finding, Settled};
 use crate::engine::{Command, LogIndex, NodeId, Nonce, Reply, SessionId, Token, VoterTime};
 use crate::keeper_protocol::link::KeeperEvent;
 use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView, ToKeeper, UPGRADES, Welcome};
-use crate::package::{On, PackageName, ResourceName};
+use crate::package::{Millis, On, PackageName, ResourceName};
 use crate::raft::{Committed, Consensus, ProposeError, RaftStatus, Role};
 use crate::resource::inspector::Inspection;
 
@@ -574,13 +574,18 @@ impl<P: Platform> EventLoop<P> {
 
     fn publish(&self) {
         let keeper = self.present_keeper();
+        let mut lease = keeper.map(|k| k.lease.clone()).unwrap_or_default();
+        // A frozen keeper cannot report that its lease has expired.
+        if self.platform.now().since(self.keeper_heard) > lease.left.duration() + super::leading::KEEPER_SILENCE_MAX {
+            lease.left = Millis(0);
+        }
         let local = Local {
             node: self.me,
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             keeper_version: keeper.map(|k| k.program.clone()),
             keeper_waits: self.keeper_waits.clone(),
             scheduling: keeper.map(|k| k.scheduling.clone()),
-            lease: keeper.map(|k| k.lease.clone()).unwrap_or_default(),
+            lease,
             silent: self.silent.keys().copied().collect(),
             arriving: self.tenures.arriving(self.platform.now()),
             unleased: self.tenures.unleased(self.platform.now()),

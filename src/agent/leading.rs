@@ -31,7 +31,7 @@ const ASK_WITHIN: std::time::Duration = std::time::Duration::from_secs(3);
 const RAFT_CHANGE: &str = "change Raft's members";
 
 /// A keeper says how its lease stands about once a second; one that has not for so long is dead or frozen.
-const KEEPER_SILENCE_MAX: std::time::Duration = std::time::Duration::from_millis(2500);
+pub(super) const KEEPER_SILENCE_MAX: std::time::Duration = std::time::Duration::from_millis(2500);
 
 /// A keeper that gets no lease for so long is heard by no majority. Longer than a restart of it takes.
 const MUTE_AFTER: std::time::Duration = std::time::Duration::from_secs(5);

@@ -120,17 +120,29 @@ fn the_surviving_node_reports_the_loss_of_quorum_and_its_return_after_a_reboot()
     assert_eq!(quorum_events(&bench, "n1"), ["quorum_lost", "quorum_restored"]);
 }
 
-#[lab]
-fn an_owner_reports_a_dead_keeper_whose_session_cannot_expire() {
+/// In a cluster of two, the owner's session cannot expire without the owner's keeper.
+fn assert_keeper_failure_is_reported(fail: impl FnOnce(&Bench)) {
     let Some(bench) = Bench::founded_with(&["n1", "n2"], "default", logging_quorum) else { return };
     bench.join("n2");
     bench.run_package(&["n1"]);
-    // A directory in place of its socket prevents the keeper from restarting.
-    let socket = bench.lab.place("n1").disk.join("run/pkgctl/keeper.sock");
-    fs::remove_file(&socket).unwrap();
-    fs::create_dir(&socket).unwrap();
-    bench.kill_role("n1", "keeper");
+    fail(&bench);
     bench.until("the loss is reported", || quorum_events(&bench, "n1") == ["quorum_lost"]);
     let text = fs::read_to_string(log_file(bench.lab.place("n1"))).unwrap();
     assert!(text.contains("cannot renew its lease") && text.contains("testpkg1"), "{text}");
+}
+
+#[lab]
+fn an_owner_reports_a_dead_keeper_whose_session_cannot_expire() {
+    assert_keeper_failure_is_reported(|bench| {
+        // A directory in place of its socket prevents the keeper from restarting.
+        let socket = bench.lab.place("n1").disk.join("run/pkgctl/keeper.sock");
+        fs::remove_file(&socket).unwrap();
+        fs::create_dir(&socket).unwrap();
+        bench.kill_role("n1", "keeper");
+    });
+}
+
+#[lab]
+fn an_owner_reports_a_frozen_keeper_whose_session_cannot_expire() {
+    assert_keeper_failure_is_reported(|bench| drop(bench.freeze_role("n1", "keeper")));
 }
