@@ -66,6 +66,14 @@ impl<'s> Occupancy<'s> {
 }
 
 impl<'s> Load<'s> {
+    /// The packages that are on `node` or moving there.
+    pub(crate) fn of(state: &'s State, node: NodeId) -> Self {
+        let mut load = Self::default();
+        let is_there = |entry: &&PackageEntry| entry.desired == Desired::Running && seat(entry) == Some(node);
+        state.packages.values().filter(is_there).for_each(|entry| load.put(entry));
+        load
+    }
+
     /// One more.
     pub fn put(&mut self, entry: &'s PackageEntry) {
         let Package { name, wishes, .. } = &entry.definition;

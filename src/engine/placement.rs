@@ -10,6 +10,7 @@ use super::dependencies::{companions, parted, stranded};
 use super::everywhere::{self, LocalHealth};
 use super::maintenance::{Directive, NodeMaintenance};
 use super::occupancy::Occupancy;
+use super::preflight::with_restarting;
 use super::state::{Eligibility, PackageEntry, State};
 use super::{NodeId, SessionId};
 use crate::package::{NodeName, PackageName, Preference};
@@ -262,36 +263,43 @@ pub fn place_among<'s>(
             Preference::Free => (1000 - load.room(entry, state.capacities.get(node)).min(1000), load.count(name)),
         }
     };
-    placement
-        .candidates
-        .sort_by_cached_key(|to| (to.unreached.is_some(), readiness(state, entry, to), to.stranded, order(to)));
+    let origin = state.expected_origin(entry);
+    let restarting = origin.map(|_| with_restarting(state, occupancy));
+    let readiness = |to: &Candidate| {
+        let displaces = |all: &Occupancy<'s>| all.on(to.node).bears(entry, state.capacities.get(&to.node)).is_err();
+        let strands = restarting.as_ref().is_some_and(|all| to.stranded > 0 || displaces(all));
+        readiness(state, entry, origin, to, strands)
+    };
+    placement.candidates.sort_by_cached_key(|to| (to.unreached.is_some(), readiness(to), to.stranded, order(to)));
     placement
 }
 
 /// How promising a start on a node is, best first. It only orders the candidates, so a failover tries all of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Readiness {
-    /// The package ran here until a switchover that has failed.
+    /// The package ran here until a switchover. Another node is untested, and may be the origin of another package.
     Origin,
     Ready,
     /// The package may return to this drained node.
     DrainedOrigin,
-    CompanionUnready,
+    /// Another package could not run as a result.
+    HarmsOthers,
     /// The node reports an unmet requirement, or has failed during this switchover.
     Unready,
 }
 
-fn readiness(state: &State, entry: &PackageEntry, to: &Candidate) -> Readiness {
-    let origin = state.origin(entry);
+/// `strands`: a switchover to this node would leave a companion, or another restarting package, without its place.
+fn readiness(state: &State, entry: &PackageEntry, origin: Option<NodeId>, to: &Candidate, strands: bool) -> Readiness {
     let is_unready = |entry: &PackageEntry| state.unready(&entry.definition.name, to.node).is_some();
-    if is_unready(entry) || origin.is_some_and(|(_, origin)| origin.has_failed_on(entry, &to.name)) {
+    let is_drained = stays(state, to.node).is_err();
+    if is_unready(entry) || state.origin(entry).is_some_and(|(_, origin)| origin.has_failed_on(entry, &to.name)) {
         Readiness::Unready
-    } else if entry.failing_since.is_some() && origin.is_some_and(|(node, _)| node == to.node) {
+    } else if origin == Some(to.node) && (entry.failing_since.is_some() || !is_drained) {
         Readiness::Origin
-    } else if stays(state, to.node).is_err() {
+    } else if is_drained {
         Readiness::DrainedOrigin
-    } else if companions(state, entry).into_iter().any(is_unready) {
-        Readiness::CompanionUnready
+    } else if strands || companions(state, entry).into_iter().any(is_unready) {
+        Readiness::HarmsOthers
     } else {
         Readiness::Ready
     }

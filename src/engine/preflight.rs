@@ -1,6 +1,7 @@
 //! The check before every voluntary stop: a package is moved only if it, and every package that depends on it, can run afterwards.
 //!
-//! Moves, drains, failback and preemption all use it. A failover does not, so an outdated readiness report cannot prevent one.
+//! Moves, drains, failback, preemption, restarts and updates all use it. A failover does not, so an outdated readiness report
+//! cannot prevent one.
 
 use super::dependencies::{bases, colocated_bases, companions, dependents, is_leaving};
 use super::forecast::{Supposition, forecast};
@@ -8,7 +9,7 @@ use super::occupancy::Occupancy;
 use super::placement::{Barred, Obstacle, Placement, Ruled, eligible, place_among, stays, unreached};
 use super::planner::Observations;
 use super::retry::is_over;
-use super::state::{Desired, PackageEntry};
+use super::state::{Desired, PackageEntry, Phase};
 use super::switchover::Origin;
 use super::{Command, Level, NodeId, State, WallMillis};
 use crate::package::{Millis, Package};
@@ -43,6 +44,14 @@ pub(crate) fn update_outage(state: &State, seen: &Observations, new: &Package) -
     let mut stopped = changes.into_iter().filter(|change| change.to.is_none());
     let stopped = stopped.find(|change| state.packages.get(&change.package).is_some_and(is_running))?;
     Some(format!("it would stop package '{}' ({})", stopped.package, stopped.why))
+}
+
+/// Why a running package could not start its resources on its owner. One that is not running has nothing to lose.
+pub(crate) fn start_outage(state: &State, entry: &PackageEntry) -> Option<String> {
+    entry.report.as_ref().filter(|report| report.phase == Phase::Running)?;
+    let owner = entry.owner.as_ref()?.node;
+    let why = state.unready(&entry.definition.name, owner)?;
+    Some(format!("{} cannot start the package: {why}", state.name_of(owner)))
 }
 
 /// Why the dependents of a package could not start again after it has restarted on its owner.
@@ -111,7 +120,7 @@ impl<'s> Preflight<'_, 's> {
         affected.retain(|one| is_in_service(state, one) || is_failed(one));
         affected.sort_by_cached_key(|one| bases(state, one).len());
         occupancy.put(entry, node);
-        affected.iter().for_each(|one| occupancy.take(&one.definition.name));
+        // Each keeps its place until its turn: one that is displaced would have no node to return to if its start fails.
         for dependent in affected {
             let next = self.next_node(dependent, &occupancy).map_err(|why| Obstacle::Unfit {
                 why: format!("would leave the dependent package '{}' down: {why}", dependent.definition.name),
@@ -122,7 +131,7 @@ impl<'s> Preflight<'_, 's> {
     }
 
     /// Whether anything reported by the nodes would fail the start.
-    fn can_start(&self, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
+    pub(super) fn can_start(&self, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
         let name = &entry.definition.name;
         let duplicate = || entry.definition.resources.iter().find_map(|resource| self.state.duplicate(name, resource));
         match self.state.unready(name, node).map(str::to_owned).or_else(duplicate) {
@@ -143,10 +152,15 @@ impl<'s> Preflight<'_, 's> {
             let together = first.filter(|_| seats.all(|seat| seat == first));
             return runs_on(together.ok_or("the packages that it must run with would be on different nodes")?);
         }
+        let current = current_node(self.state, entry);
+        let restarts_there = |node: &NodeId| self.state.level >= Level::THIRD && stays(self.state, *node).is_ok();
+        if let Some(node) = current.filter(restarts_there).and_then(|node| runs_on(node).ok()) {
+            return Ok(node);
+        }
         let placement = place_among(self.state, entry, self.barred, occupancy);
         let preferred = placement.candidates.first().map_or_else(|| Err(placement.reasons()), |to| runs_on(to.node));
         // It returns to a drained node if no other is ready.
-        let drained = current_node(self.state, entry).filter(|node| stays(self.state, *node).is_err());
+        let drained = current.filter(|node| stays(self.state, *node).is_err());
         preferred.or_else(|why| drained.and_then(|node| runs_on(node).ok()).ok_or(why))
     }
 
@@ -210,7 +224,7 @@ fn is_in_service(state: &State, entry: &PackageEntry) -> bool {
 }
 
 /// The occupancy with capacity reserved for the dependents of switchovers in progress.
-fn with_restarting<'s>(state: &'s State, occupancy: &Occupancy<'s>) -> Occupancy<'s> {
+pub(super) fn with_restarting<'s>(state: &'s State, occupancy: &Occupancy<'s>) -> Occupancy<'s> {
     let is_dependent = |entry: &&PackageEntry| entry.definition.wishes.bases().next().is_some();
     let mut all: Vec<_> =
         state.packages.values().filter(is_dependent).filter(|one| is_in_service(state, one)).collect();

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::dependencies::{colocated_bases, companions};
+use super::dependencies::{bases, colocated_bases, companions};
 use super::retry::{Failures, is_over};
 use super::state::{Eligibility, PackageEntry};
-use super::{NodeId, SessionId, State, WallMillis};
+use super::{Level, NodeId, SessionId, State, WallMillis};
 use crate::package::{Millis, Need, NodeName, PackageName, Thing, needs};
 
 /// After a failed switchover, automatic moves avoid the target for this long. The time doubles with each further failure.
@@ -48,12 +48,35 @@ impl State {
         self.switchovers.get(package)?.unready.get(&node).map(String::as_str)
     }
 
+    /// Replaces the report of `node`.
+    pub(crate) fn set_readiness(&mut self, package: &PackageName, node: NodeId, problem: Option<String>) {
+        self.change_switchovers(package, |state| match problem {
+            Some(problem) => drop(state.unready.insert(node, problem)),
+            None => drop(state.unready.remove(&node)),
+        });
+    }
+
     /// The node to which the package returns if it cannot start elsewhere.
     pub(crate) fn origin(&self, entry: &PackageEntry) -> Option<(NodeId, Origin)> {
         let origin = self.switchovers.get(&entry.definition.name)?.origin?;
         let node = self.sessions.get(&origin.session)?.node;
         let eligibility = entry.eligibility.get(&self.nodes.get(&node)?.name)?;
         matches!(eligibility, Eligibility::Eligible | Eligibility::Failed { .. }).then_some((node, origin))
+    }
+
+    /// Whether the package has to stop because one that it depends on is being moved, updated or restarted.
+    pub(crate) fn is_interrupted(&self, entry: &PackageEntry) -> bool {
+        let interrupts = |base: &PackageEntry| {
+            base.owner.as_ref().is_some_and(|owner| owner.moving_to.is_some())
+                || self.rollout_progress(&base.definition.name).is_some()
+        };
+        self.level >= Level::THIRD && bases(self, entry).into_iter().any(interrupts)
+    }
+
+    /// The node that is the package's origin, or will be once it has stopped for a package that it depends on.
+    pub(super) fn expected_origin(&self, entry: &PackageEntry) -> Option<NodeId> {
+        let stopping = || entry.owner.as_ref().filter(|_| self.is_interrupted(entry)).map(|owner| owner.node);
+        self.origin(entry).map(|(node, _)| node).or_else(stopping)
     }
 
     /// Whether the node is being removed or is shutting down, which no package can return from.

@@ -49,7 +49,7 @@ pub async fn define<D: Backend>(
     let package = name(&given)?;
     let definition = checked(&package, request.definition)?;
     if let Some(replaces) = request.replaces.filter(|_| !options.force) {
-        super::rollout::check_update(&backend, &definition, replaces).await?;
+        super::rollout::check_update(&backend, &definition, replaces, &by).await?;
     }
     let command = Command::DefinePackage { definition, replaces: request.replaces };
     change(&backend, command, by).await

@@ -6,15 +6,14 @@ use axum::extract::State;
 use super::body::{Body, By, Called, name};
 use super::packages::change;
 use super::plan::observations;
-use super::preflight::start_blocker;
+use super::preflight::{Survey, affected};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
 use crate::api::types::operations::{RestartRequest, RolloutStatus};
-use crate::engine::dependencies::bases;
-use crate::engine::preflight::{restart_outage, update_outage};
+use crate::engine::preflight::{restart_outage, start_outage, update_outage};
 use crate::engine::rollout::{Progress, Target};
-use crate::engine::state::{Desired, PackageEntry, Phase, State as ClusterState};
+use crate::engine::state::{Desired, PackageEntry, State as ClusterState};
 use crate::engine::{Command, Level, LogIndex, Rejected};
 use crate::package::text::changes_resources;
 use crate::package::{NodeName, Package, PackageName, restart_needed};
@@ -28,75 +27,68 @@ pub async fn restart<D: Backend>(
 ) -> Result<Json<Changed>, ApiError> {
     let package = name(&given)?;
     backend.linearize().await?;
-    let barred = backend.local().barred();
-    let starts = backend.read(|state| {
+    let checked = backend.read(|state| {
         let entry = state.packages.get(&package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
         if entry.owner.is_none() || entry.desired == Desired::Halted {
             let text = format!("cannot restart package '{package}': it is not running; use `pkgctl run {package}`");
             return Err(ApiError::conflict(text));
         }
-        let is_checked = !request.force && state.maintenance.of(&package).is_none();
-        if let Some(why) = restart_outage(state, &barred, entry).filter(|_| is_checked) {
-            return Err(refusal("restart", &package, &why));
-        }
-        Ok(if is_checked { starts(state, entry, &entry.definition, true) } else { Vec::new() })
+        Ok((!request.force && state.maintenance.of(&package).is_none()).then(|| entry.definition.clone()))
     })?;
-    preflight(&backend, "restart", &package, starts).await?;
+    if let Some(definition) = checked
+        && let Some(why) = outage(&backend, &definition, true, &by).await?
+    {
+        return Err(refusal("restart", &package, &why));
+    }
     change(&backend, Command::RestartPackage { package }, by).await
 }
 
 /// Refuses a definition that its owner could not start, or that would leave a running package down.
-pub(super) async fn check_update<D: Backend>(backend: &D, new: &Package, replaces: LogIndex) -> Result<(), ApiError> {
+pub(super) async fn check_update<D: Backend>(
+    backend: &D,
+    new: &Package,
+    replaces: LogIndex,
+    by: &By,
+) -> Result<(), ApiError> {
     let is_behind = backend.read(|state| state.applied < replaces);
     if is_behind {
         backend.catch_up().await?;
     }
     let (local, wall) = (backend.local(), backend.wall());
-    let starts = backend.read(|state| {
+    let (starts, stops) = backend.read(|state| {
         let Some(entry) = state.packages.get(&new.name).filter(|entry| entry.revision == replaces) else {
-            return Ok(Vec::new());
+            return Ok((false, false));
         };
-        let stops = !restart_needed(&entry.definition, new).is_empty();
-        let outage = update_outage(state, &observations(state, &local, wall), new);
-        if let Some(why) = outage.or_else(|| restart_outage(state, &local.barred(), entry).filter(|_| stops)) {
-            return Err(refusal("update", &new.name, &why));
+        match update_outage(state, &observations(state, &local, wall), new) {
+            Some(why) => Err(refusal("update", &new.name, &why)),
+            None => Ok((changes_resources(&entry.definition, new), !restart_needed(&entry.definition, new).is_empty())),
         }
-        Ok(if changes_resources(&entry.definition, new) { starts(state, entry, new, stops) } else { Vec::new() })
     })?;
-    preflight(backend, "update", &new.name, starts).await
+    let why = if starts || stops { outage(backend, new, stops, by).await? } else { None };
+    why.map_or(Ok(()), |why| Err(refusal("update", &new.name, &why)))
 }
 
-/// The definitions that must be able to start, each on its node. A package that is not running has nothing to lose.
-fn starts(
-    state: &ClusterState,
-    entry: &PackageEntry,
-    new: &Package,
-    with_dependents: bool,
-) -> Vec<(Package, NodeName)> {
-    let running_on = |entry: &PackageEntry| {
-        entry.report.as_ref().filter(|report| report.phase == Phase::Running)?;
-        Some(state.nodes.get(&entry.owner.as_ref()?.node)?.name.clone())
-    };
-    let Some(owner) = running_on(entry) else { return Vec::new() };
-    let depends = |other: &&PackageEntry| bases(state, other).iter().any(|base| base.definition.name == new.name);
-    let dependents = state.packages.values().filter(|_| with_dependents).filter(depends);
-    let dependents = dependents.filter_map(|other| Some((other.definition.clone(), running_on(other)?)));
-    std::iter::once((new.clone(), owner)).chain(dependents).collect()
-}
-
-async fn preflight<D: Backend>(
+/// Why starting `definition` on its owner would leave a package down. If it `stops` first, its dependents restart too.
+async fn outage<D: Backend>(
     backend: &D,
-    action: &str,
-    package: &PackageName,
-    starts: Vec<(Package, NodeName)>,
-) -> Result<(), ApiError> {
-    for (definition, node) in starts {
-        let other = definition.name.clone();
-        let Some(why) = start_blocker(backend, definition, &node).await else { continue };
-        let context = if other == *package { String::new() } else { format!("'{other}' would restart too, and ") };
-        return Err(refusal(action, package, &format!("{context}{node} {why}")));
-    }
-    Ok(())
+    definition: &Package,
+    stops: bool,
+    by: &By,
+) -> Result<Option<String>, ApiError> {
+    let name = &definition.name;
+    let (affected, owner) = backend.read(|state| {
+        let owner = state.packages.get(name).and_then(|entry| state.nodes.get(&entry.owner.as_ref()?.node));
+        (affected(state, |entry| entry.definition.name == *name), owner.map(|node| node.name.clone()))
+    });
+    let is_asked =
+        |other: &PackageName, node: &NodeName| if other == name { owner.as_ref() == Some(node) } else { stops };
+    let survey = Survey::take(backend, &affected, Some(definition), is_asked, by).await?;
+    let barred = backend.local().barred();
+    Ok(backend.read(|state| {
+        let state = survey.applied_to(state);
+        let entry = state.packages.get(name)?;
+        start_outage(&state, entry).or_else(|| if stops { restart_outage(&state, &barred, entry) } else { None })
+    }))
 }
 
 fn refusal(action: &str, package: &PackageName, why: &str) -> ApiError {

@@ -1,35 +1,21 @@
 //! Moves that an operator requests: `move`, `node drain` and `node leave`.
-//!
-//! Each first asks the nodes whether they are ready and records the answers, so that the request and the planner decide on the same
-//! facts with `engine::preflight`.
-
-use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::body::{Body, By, Called, QueryParams, name};
 use super::cluster::Leaving;
 use super::packages::{change, choose};
 use super::plan::observations;
+use super::preflight::{Affected, Survey, affected, is_on};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, MoveRequest, Moving};
-use crate::engine::dependencies::dependents;
 use crate::engine::forecast::{Supposition, forecast, pending};
-use crate::engine::placement::eligible;
-use crate::engine::state::{Desired, PackageEntry, Phase, State as ClusterState};
-use crate::engine::{Command, Level, NodeId, Token};
-use crate::package::{Finding, NodeName, Package, PackageName};
+use crate::engine::{Command, Level, NodeId};
+use crate::package::{NodeName, PackageName};
 
-/// Packages that are examined at the same time.
-const SURVEY_CONCURRENCY: usize = 8;
-/// After this time, the background reports stand in for the missing answers.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Attempts to move one package. A target may begin to shut down just after it was chosen.
 const CHOICES_MAX: usize = 8;
 
@@ -65,7 +51,7 @@ pub(super) async fn switch<D: Backend>(
     backend.linearize().await?;
     let mut affected = backend.read(|state| affected(state, |entry| entry.definition.name == package));
     let is_asked = |other: &PackageName, node: &NodeName| *other != package || to.is_none_or(|to| to == node);
-    let survey = if force { Survey::default() } else { Survey::take(&backend, &affected, is_asked, &by).await? };
+    let survey = if force { Survey::default() } else { Survey::take(&backend, &affected, None, is_asked, &by).await? };
     let barred = backend.local().barred();
     let chosen = backend.read(|state| choose(&survey.applied_to(state), &package, to, &barred, &by.0, force))?;
     let Json(changed) = change(&backend, chosen.command, by).await?;
@@ -88,7 +74,8 @@ impl<'a, D: Backend> Evacuation<'a, D> {
     /// Asks the nodes whether they are ready, unless `force` is set.
     pub(super) async fn prepare(backend: &'a D, node: NodeId, force: bool, by: &'a By) -> Result<Self, ApiError> {
         let affected = backend.read(|state| affected(state, |entry| is_on(entry, node)));
-        let survey = if force { Survey::default() } else { Survey::take(backend, &affected, |_, _| true, by).await? };
+        let survey =
+            if force { Survey::default() } else { Survey::take(backend, &affected, None, |_, _| true, by).await? };
         Ok(Self { backend, by, node, force, affected, survey })
     }
 
@@ -107,7 +94,7 @@ impl<'a, D: Backend> Evacuation<'a, D> {
             for one in forecast(state, &observations(state, &local, wall), &supposed, &self.by.0)?.packages {
                 let Some(to) = one.to else { continue };
                 let found = state.node_named(&to).and_then(|node| self.survey.0.get(&(one.package.clone(), node)));
-                if let Some(problem) = found {
+                if let Some(Some(problem)) = found {
                     let text = format!(
                         "package '{}' would move to {to}, which cannot start it: {problem}. Use --force to try anyway; \
                          nothing was changed",
@@ -182,20 +169,6 @@ impl<'a, D: Backend> Evacuation<'a, D> {
     }
 }
 
-/// The packages that a request may stop, with their fencing tokens before it.
-type Affected = BTreeMap<PackageName, Token>;
-
-fn is_on(entry: &PackageEntry, node: NodeId) -> bool {
-    entry.owner.as_ref().is_some_and(|owner| owner.node == node)
-}
-
-/// The selected packages and their dependents, as far as they have an owner.
-fn affected(state: &ClusterState, is_selected: impl Fn(&PackageEntry) -> bool) -> Affected {
-    let selected = state.packages.values().filter(|entry| is_selected(entry));
-    let all = selected.flat_map(|entry| dependents(state, entry).into_iter().chain([entry]));
-    all.filter_map(|entry| Some((entry.definition.name.clone(), entry.owner.as_ref()?.token))).collect()
-}
-
 /// Adds what has become, or will become, of the affected packages.
 fn with_effects<D: Backend, T>(backend: &D, affected: &Affected, answer: T) -> WithEffects<T> {
     let mut effects = WithEffects { answer, restarting: Vec::new(), stopping: Vec::new() };
@@ -214,78 +187,4 @@ fn with_effects<D: Backend, T>(backend: &D, affected: &Affected, answer: T) -> W
         }
     });
     effects
-}
-
-/// Unmet requirements that the nodes have just reported, and that a cluster below level 3 cannot record.
-#[derive(Default)]
-struct Survey(BTreeMap<(PackageName, NodeId), String>);
-
-impl Survey {
-    /// Asks the nodes that could be given one of the packages.
-    async fn take<D: Backend>(
-        backend: &D,
-        affected: &Affected,
-        is_asked: impl Fn(&PackageName, &NodeName) -> bool,
-        by: &By,
-    ) -> Result<Self, ApiError> {
-        let barred = backend.local().barred();
-        let questions: Vec<Package> = backend.read(|state| {
-            let question = |entry: &PackageEntry| {
-                // The resources of an owner that is starting or stopping would be in their own way.
-                let is_steady = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
-                let can_answer = |node: NodeId| {
-                    let is_up = state.session_of(node).is_some_and(|session| barred.get(session).is_none());
-                    is_up && (is_steady || !is_on(entry, node))
-                };
-                let mut definition = entry.definition.clone();
-                definition.nodes.retain(|node| {
-                    is_asked(&entry.definition.name, node)
-                        && eligible(entry, node).is_ok()
-                        && state.node_named(node).is_some_and(can_answer)
-                });
-                (entry.desired == Desired::Running && !definition.nodes.is_empty()).then_some(definition)
-            };
-            affected.keys().filter_map(|name| question(state.packages.get(name)?)).collect()
-        });
-        let ask = |definition: Package| {
-            let backend = backend.clone();
-            async move { (definition.name.clone(), backend.examine(definition).await) }
-        };
-        let answers = stream::iter(questions).map(ask).buffer_unordered(SURVEY_CONCURRENCY);
-        let answers: Vec<_> = answers.take_until(tokio::time::sleep(SURVEY_TIMEOUT)).collect().await;
-        let mut survey = Self::default();
-        for (package, mut nodes) in answers {
-            nodes.retain(|answer| answer.unasked.is_none());
-            for answer in nodes {
-                let news = backend.read(|state| {
-                    let (entry, node) = (state.packages.get(&package)?, state.node_named(&answer.node)?);
-                    let problem = first_blocker(state, entry, &answer.findings);
-                    (problem.as_deref() != state.unready(&package, node)).then_some((node, problem, state.level))
-                });
-                let Some((node, problem, level)) = news else { continue };
-                if level >= Level::THIRD {
-                    let command = Command::ReportReadiness { package: package.clone(), node, problem };
-                    backend.submit(command, by.0.clone()).await?;
-                } else if let Some(problem) = problem {
-                    survey.0.insert((package.clone(), node), problem);
-                }
-            }
-        }
-        Ok(survey)
-    }
-
-    fn applied_to<'s>(&self, state: &'s ClusterState) -> Cow<'s, ClusterState> {
-        let mut state = Cow::Borrowed(state);
-        for ((package, node), problem) in &self.0 {
-            state.to_mut().change_switchovers(package, |state| drop(state.unready.insert(*node, problem.clone())));
-        }
-        state
-    }
-}
-
-fn first_blocker(state: &ClusterState, entry: &PackageEntry, findings: &[Finding]) -> Option<String> {
-    let provided = state.provided_by_bases(entry);
-    let is_provided =
-        |finding: &Finding| provided.iter().any(|need| need.resource == finding.resource && need.key == finding.key);
-    findings.iter().find(|finding| finding.prevents_start && !is_provided(finding)).map(Finding::with_remedy)
 }

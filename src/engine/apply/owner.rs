@@ -4,6 +4,7 @@
 use super::step::{Line, Step, clip};
 use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
 use crate::engine::event::{ResourceStep, forced_stop};
+use crate::engine::occupancy::Load;
 use crate::engine::reason::Reason;
 use crate::engine::retry::Failures;
 use crate::engine::state::{Eligibility, Ownership, Phase, PhaseReport, ResourceReport, Switchover};
@@ -27,6 +28,12 @@ pub(super) fn switch(
     if live_session_of(step, to).is_none() {
         let why = "its keeper is not up".to_owned();
         return Err(Rejected::NotEligible { package: package.clone(), node: name, why });
+    }
+    // Another move may have taken the place since this one was decided.
+    if step.state.level >= Level::THIRD
+        && let Err(obstacle) = Load::of(step.state, to).bears(step.package(package)?, step.state.capacities.get(&to))
+    {
+        return Err(Rejected::NotEligible { package: package.clone(), node: name, why: format!("it {obstacle}") });
     }
     if let Some(owner) = &mut step.package_mut(package)?.owner {
         owner.moving_to = Some(Switchover { to, why: why.clipped() });

@@ -28,10 +28,7 @@ pub(super) fn report_readiness(
         (Some(_), None) => Some(Line::new("ready", format!("{name} no longer reports an unmet requirement"))),
         (Some(_), Some(_)) | (None, None) => None,
     };
-    step.state.change_switchovers(package, |state| match problem {
-        Some(problem) => drop(state.unready.insert(node, problem)),
-        None => drop(state.unready.remove(&node)),
-    });
+    step.state.set_readiness(package, node, problem);
     line.into_iter().for_each(|line| step.record(line.package(package).node(Some(name.clone()))));
     Ok(Reply::Done)
 }
@@ -43,11 +40,7 @@ pub(super) fn releasing(step: &mut Step, package: &PackageName, holder: &NodeNam
     let (Some(owner), origin) = (&entry.owner, state.origin(entry)) else { return };
     match outcome {
         ReleaseOutcome::Stopped => {
-            let is_moving = |one: &PackageEntry| one.owner.as_ref().is_some_and(|owner| owner.moving_to.is_some());
-            let is_interrupted =
-                |base: &PackageEntry| is_moving(base) || state.rollout_progress(&base.definition.name).is_some();
-            let is_switchover =
-                origin.is_some() || is_moving(entry) || bases(state, entry).into_iter().any(is_interrupted);
+            let is_switchover = origin.is_some() || owner.moving_to.is_some() || state.is_interrupted(entry);
             // An owner that stops without a reason in the state is shutting down.
             let restarts = is_switchover
                 && reason_to_stop(state, owner.node, entry).is_some()

@@ -94,7 +94,7 @@ pub(super) fn make_room<'s>(
     let (state, priority) = (draft.state, |name: &PackageName| state_priority(draft.state, name));
     let options = full.filter(|ruled| !entry.failures.contains_key(&ruled.name)).filter_map(|ruled| {
         let node = state.node_named(&ruled.name).filter(|node| unreached(state, entry, *node).is_none())?;
-        let is_ready = state.unready(&entry.definition.name, node).is_none();
+        let is_ready = draft.preflight().can_start(entry, node).is_ok();
         Some((ruled, node, in_the_way(draft, entry, node).filter(|_| is_ready)?))
     });
     // Where the least important ones have to go, and the fewest.

@@ -122,9 +122,10 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
         if candidates.iter().any(moves) {
             continue;
         }
-        // A package that is not served here, or is about to stop anyway, has nothing to lose.
+        // A package that is not served here, or is about to stop and cannot return, has nothing to lose.
+        let can_return = state.level >= Level::THIRD && !state.is_going_away(owner.node);
         let is_voluntary = !only_reached
-            && owner.moving_to.is_none()
+            && (owner.moving_to.is_none() || can_return)
             && owner.gives_way.is_none()
             && !state.ending.get(&owner.session).is_some_and(|ending| ending.stops);
         let is_drained = is_voluntary && stays(state, owner.node).is_err();

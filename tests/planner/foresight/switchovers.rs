@@ -9,6 +9,8 @@ use pkgctl::package::Failback;
 use super::*;
 
 const MINUTE: u64 = 60_000;
+/// Seeds beyond the default range that have left a package down.
+const REGRESSION_SEEDS: [u64; 8] = [939, 1159, 1518, 1724, 1995, 2265, 2275, 2415];
 
 impl World {
     fn running(&self) -> BTreeSet<PackageName> {
@@ -141,8 +143,9 @@ fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
     }
     let seeds = std::env::var(SEEDS_VARIABLE).ok().and_then(|wanted| wanted.parse().ok()).unwrap_or(SEEDS);
     let failure = |seed| Some(format!("{SEED_VARIABLE}={seed}: {}", run_routine_operations(seed, false).err()?));
-    let failed: Vec<String> = (0..seeds).filter_map(failure).collect();
-    assert!(failed.is_empty(), "{} of {seeds} seeds failed\n{}", failed.len(), failed.join("\n"));
+    let seeds: BTreeSet<u64> = (0..seeds).chain(REGRESSION_SEEDS).collect();
+    let failed: Vec<String> = seeds.iter().copied().filter_map(failure).collect();
+    assert!(failed.is_empty(), "{} of {} seeds failed\n{}", failed.len(), seeds.len(), failed.join("\n"));
 }
 
 #[test]
@@ -259,4 +262,40 @@ fn a_waiting_package_does_not_take_the_place_to_which_a_failed_move_returns() {
         world.rest().unwrap();
         assert_eq!(world.places(), expected);
     }
+}
+
+#[test]
+fn a_dependent_restarts_on_its_node_when_its_base_moves() {
+    let mut world = World::with(&["", "after = ['p1']"]);
+    for (number, to) in [(2, 3), (1, 2)] {
+        assert!(world.request_move(&name(number), NodeId(to)));
+        world.rest().unwrap();
+    }
+    assert_eq!(world.places(), [2, 3]);
+}
+
+#[test]
+fn a_companion_does_not_displace_a_dependent() {
+    let mut world = World::with(&["", "with = ['p1']", "after = ['p2']\napart_from = ['p2']"]);
+    assert!(!world.request_move(&name(1), NodeId(2)));
+    world.drain(1);
+    assert_eq!(world.places(), [3, 3, 2]);
+}
+
+#[test]
+fn a_move_is_rejected_if_another_one_has_taken_its_place() {
+    let mut world = World::with(&["", "apart_from = ['p1']"]);
+    let token = world.state.packages[&name(2)].last_token;
+    assert!(world.request_move(&name(1), NodeId(3)));
+    let reply = world.say(Command::MovePackage { package: name(2), token, to: NodeId(3), why: "stale".into() });
+    assert!(matches!(reply, Reply::Rejected(_)), "{reply:?}");
+}
+
+#[test]
+fn a_move_that_loses_its_target_is_not_redirected_to_a_node_that_fails_the_preflight() {
+    let mut world = World::with(&["", "with = ['p1']\nnodes = ['n1', 'n2']"]);
+    assert!(world.request_move(&name(1), NodeId(2)));
+    world.say(Command::DrainNode { node: node(2), until: None });
+    world.drain(1);
+    assert_eq!((world.places(), world.running().len()), (vec![1, 1], 2));
 }
