@@ -158,7 +158,7 @@ fn a_cluster_of_0_1_0_is_upgraded_node_by_node_while_its_package_runs() {
 
 #[lab]
 fn a_cluster_of_0_2_0_is_upgraded_node_by_node_while_its_package_runs() {
-    rolling_upgrade("0.2.0", 2, &[UNFENCED]);
+    rolling_upgrade("0.2.0", 2, &[UNFENCED, SECRET_FILE, HTTP_RANGE]);
 }
 
 /// A setting of a `program` resource, and the release that introduced it.
@@ -169,6 +169,13 @@ struct Setting {
 
 const CHECK: Setting = Setting { line: "check = { command = [\"/bin/true\"] }", since: "0.2.0" };
 const UNFENCED: Setting = Setting { line: "unfenced = true", since: "0.3.0" };
+const SECRET_FILE: Setting = Setting { line: "environment = { A = { file = \"/etc/passwd\" } }", since: "0.3.0" };
+const HTTP_RANGE: Setting =
+    Setting { line: "check = { http = \"http://127.0.0.1/\", status = \"2xx\" }", since: "0.3.0" };
+
+/// Commands that need level 3, when given on a node that does not own the package.
+const LEVEL_3_COMMANDS: [&[&str]; 3] =
+    [&["maintenance", "on", "--all", "--keep-running"], &["restart", "testpkg1"], &["reload", "testpkg1"]];
 
 /// Defines a package with that setting on n3, which is upgraded first.
 fn define_with(bench: &Bench, setting: &Setting) -> (i32, String) {
@@ -182,6 +189,10 @@ fn assert_refused(bench: &Bench, settings: &[Setting]) {
     for setting in settings {
         let (code, said) = define_with(bench, setting);
         assert!(code == 4 && said.contains(&format!("{} or later on every member", setting.since)), "{code}: {said}");
+    }
+    for words in LEVEL_3_COMMANDS {
+        let (code, said) = bench.try_ctl("n3", words);
+        assert!(code == 4 && said.contains("pkgctl 0.3.0"), "{words:?}: {code}: {said}");
     }
 }
 

@@ -99,6 +99,19 @@ fn a_missing_program_is_noticed_in_the_background_and_force_overrides_the_prefli
     fails(&bench, &["move", "db"], 4, "--force");
     bench.ctl("n1", &["move", "db", "--force"]);
     assert!(runs_on(&bench, "db", "n2") && view(&bench, "app")["owner"].is_null());
+
+    bench.ctl("n1", &["move", "db"]);
+    bench.until("the dependent runs again", || runs_on(&bench, "app", "n1"));
+    let (drill, token) = (["drill", "db", "--yes-i-know", "db", "--target", "60s"], view(&bench, "db")["token"].take());
+    fails(&bench, &drill, 4, "would leave the dependent package 'app' down");
+    assert_eq!(view(&bench, "db")["token"], token);
+    bench.ctl("n1", &[&drill[..], &["--force"]].concat());
+    assert!(runs_on(&bench, "db", "n1") && view(&bench, "db")["token"].as_u64() > token.as_u64());
+    bench.until("the dependent runs after the drill", || runs_on(&bench, "app", "n1"));
+    fails(&bench, &["node", "leave"], 1, "would leave the dependent package 'app' down");
+    assert!(runs_on(&bench, "db", "n1") && runs_on(&bench, "app", "n1"));
+    bench.ctl("n1", &["node", "leave", "--force"]);
+    assert!(runs_on(&bench, "db", "n2") && view(&bench, "app")["owner"].is_null());
 }
 
 #[lab]
