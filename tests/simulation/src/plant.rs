@@ -39,6 +39,8 @@ pub enum Plant {
     Nameless,
     /// Changes of keys lose their guard: whoever owned the package once may write.
     Unguarded,
+    /// An operator's move skips the preflight. Only routine operations find it.
+    NoPreflight,
 }
 
 impl Plant {
@@ -59,6 +61,7 @@ impl Plant {
             Self::SealsAtOnce,
             Self::Nameless,
             Self::Unguarded,
+            Self::NoPreflight,
         ];
         Rule::ALL.into_iter().map(Self::Rule).chain(others).collect()
     }

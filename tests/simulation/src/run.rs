@@ -37,6 +37,8 @@ pub struct Options {
     pub plot: Option<Plot>,
     /// Whether operators give the cluster another lease time again and again.
     pub tunes: bool,
+    /// Whether [`crate::routine`] operations replace the storms.
+    pub routine: bool,
     /// Whether every line of the log is printed.
     pub log: bool,
 }
@@ -45,11 +47,12 @@ impl Options {
     /// What is typed to run that seed again, with everything that happens in it.
     pub fn again(self, seed: u64) -> String {
         // Named one by one, so that a new option cannot be left out.
-        let Self { plant, plot, tunes, log: _ } = self;
+        let Self { plant, plot, tunes, routine, log: _ } = self;
         let mut words = format!("cargo run --release --bin pkgctl-sim -- --seeds 1 --first {seed}");
         words.extend(plant.map(|plant| format!(" --plant {plant}")));
         words.extend(plot.map(|plot| format!(" --plot {plot}")));
         words.extend(tunes.then_some(" --tunes"));
+        words.extend(routine.then_some(" --routine"));
         words + " --log"
     }
 }
@@ -172,7 +175,11 @@ async fn whole(seed: u64, options: Options) -> Outcome {
         tunes: options.tunes,
     };
     let told = {
-        let (story, failing) = (std::pin::pin!(story.tell()), std::pin::pin!(failing(&world)));
+        let story = match options.routine {
+            true => Either::Left(crate::routine::play(&world, shape.members)),
+            false => Either::Right(story.tell()),
+        };
+        let (story, failing) = (std::pin::pin!(story), std::pin::pin!(failing(&world)));
         match select(story, failing).await {
             Either::Left((told, _)) => told,
             Either::Right((why, _)) => Err(why),

@@ -96,7 +96,8 @@ fn not_at_rest(state: &State) -> Option<String> {
     stale.map(|node| format!("the keeper of node {node} does not promise leases"))
 }
 
-fn not_running(world: &World, state: &State, entry: &PackageEntry) -> Option<String> {
+/// Why a package that has an eligible node is not up and settled on its owner.
+pub(crate) fn not_running(world: &World, state: &State, entry: &PackageEntry) -> Option<String> {
     let name = &entry.definition.name;
     let eligible = entry.eligibility.values().any(|e| *e == Eligibility::Eligible);
     let wanted = match entry.desired {

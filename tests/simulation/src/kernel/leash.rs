@@ -119,6 +119,7 @@ pub async fn run(
     machine: Arc<Machine>,
     place: Place,
     leash: Arc<Leash>,
+    fails: bool,
     to: async_channel::Sender<Inbox>,
 ) {
     let character = character(&world);
@@ -131,7 +132,7 @@ pub async fn run(
     let begins = now() + character.starts_after.as_nanos() as u64;
     let end = match wait(&world, &machine, &leash, late, Some(begins).filter(|_| !character.hangs), None).await {
         Some(end) => end,
-        None if character.fails => {
+        None if fails || character.fails => {
             tell(ProgramEvent::Failed { why: "it could not be executed".to_owned() });
             wait(&world, &machine, &leash, late, None, None).await.unwrap_or(End::Killed)
         }

@@ -7,10 +7,11 @@
 pub mod element;
 pub mod leash;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pkgctl::keeper::protocol::Place;
+use pkgctl::package::PackageName;
 
 use self::element::Element;
 use self::leash::Leash;
@@ -24,4 +25,9 @@ pub struct Kernel {
     pub permits: BTreeMap<Place, u64>,
     /// Lease elements of addresses.
     pub elements: BTreeMap<Place, Element>,
+    /// Packages whose programs cannot be executed on this machine.
+    pub broken: BTreeSet<PackageName>,
 }
+
+/// A program that no machine can execute.
+pub const MISSING_PROGRAM: &str = "/usr/sbin/missing";

@@ -55,6 +55,14 @@ fn a_write_under_a_token_that_is_over_is_found() {
     is_found_within(4, "Unguarded", None);
 }
 
+#[test]
+fn a_move_without_the_preflight_is_found() {
+    let options = Options { plant: Some(Plant::NoPreflight), routine: true, ..Options::default() };
+    // The rollback repairs most unchecked moves, so few seeds find it. Seed 39 is the first.
+    let failure = (39..80).find_map(|seed| run(seed, options).failure).expect("no seed finds it");
+    assert!(failure.contains("a healthy package is down"), "{failure}");
+}
+
 /// Rules that no storm finds soon, each with the plot that was arranged for it and the first of its eight seeds. Two more show in tests/lease_model/seeded.rs alone: where
 /// they are missing here, an agent that gives back what it cannot start stands in for them.
 const ARRANGED: [(&str, Plot, u64); 10] = [

@@ -50,6 +50,14 @@ fn whatever_the_lease_time_is_given_meanwhile() {
 }
 
 #[test]
+fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
+    let options = Options { routine: true, ..Options::default() };
+    for seed in 0..6 {
+        assert_eq!(run(seed, options).failure, None, "again: {}", options.again(seed));
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     let runs = std::thread::scope(|scope| {
         [4, 4, 5].map(|seed| scope.spawn(move || run(seed, Options::default()))).map(|run| run.join().unwrap())
@@ -61,7 +69,7 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 fn a_seed_is_run_again_with_every_option_that_decides_what_happens() {
-    let options = Options { plant: Some(Plant::LostFsync), plot: None, tunes: true, log: false };
+    let options = Options { plant: Some(Plant::LostFsync), plot: None, tunes: true, routine: false, log: false };
     assert!(options.again(7).ends_with(" --seeds 1 --first 7 --plant LostFsync --tunes --log"), "{}", options.again(7));
     assert!(Options::default().again(8).ends_with(" --seeds 1 --first 8 --log"));
 }
