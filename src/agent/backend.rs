@@ -201,6 +201,10 @@ impl<P: Platform> Backend for Agent<P> {
         Err(BackendError::Unavailable(format!("cannot read the log on {name} from this node: {why}")))
     }
 
+    async fn own_log(&self, package: &PackageName, window: LogWindow) -> std::io::Result<LogPart> {
+        self.masked_log(package, window).await
+    }
+
     fn log_file(&self, package: &PackageName) -> PathBuf {
         PathBuf::from(self.platform.log_file(package))
     }

@@ -1,6 +1,5 @@
 //! Collects each node's versions, disk space, settings, file checksums and logs for `pkgctl doctor`.
 
-use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
@@ -8,7 +7,6 @@ use futures::future::join_all;
 use super::Agent;
 use super::ask::{AgentRequest, AgentResponse};
 use super::platform::Platform;
-use crate::api::routes::read_log;
 use crate::api::types::LogWindow;
 use crate::api::types::diagnostics::{HostDiagnostics, NodeDiagnostics};
 use crate::engine::level::ProgramVersion;
@@ -83,7 +81,7 @@ impl<P: Platform> Agent<P> {
 
     async fn log_tail(&self, package: &PackageName, tail: u64) -> String {
         let path = self.platform.log_file(package);
-        let log = match read_log(Path::new(&path), LogWindow { offset: None, tail: Some(tail) }).await {
+        let log = match self.masked_log(package, LogWindow { offset: None, tail: Some(tail) }).await {
             Ok(part) => String::from_utf8_lossy(&part.bytes).into_owned(),
             Err(error) => return format!("cannot read {path}: {error}"),
         };

@@ -16,7 +16,7 @@
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
 //! - `readiness`: periodic checks that this node could start its packages.
 //! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
-//! - `secrets`: values from files in the environment of commands.
+//! - `secrets`: values from files in the environment of commands. `log`: package logs with secrets masked.
 //! - `rollout`: reports the stages of updates and restarts. `processes`: `reload` and `exec`.
 //! - `diagnostics`: each node's report for `pkgctl doctor`.
 //! - `fencing`: runs fence agents on this node or on other members.
@@ -43,6 +43,7 @@ mod leadership;
 mod leading;
 mod lifecycle;
 mod links;
+mod log;
 mod ops;
 mod parts;
 mod probes;
@@ -72,7 +73,6 @@ use self::ops::{Hands, Ops};
 use self::platform::Platform;
 use self::programs::Programs;
 use self::view::LocalView;
-use crate::api::routes::read_log;
 use crate::engine::lease::Rules;
 use crate::engine::level::ProgramVersion;
 use crate::engine::{NodeId, WallMillis, codec};
@@ -208,8 +208,7 @@ impl<P: Platform> Agent<P> {
             Ok(AgentRequest::Examine(package)) => AgentResponse::Examined(self.examine_here(*package).await),
             Ok(AgentRequest::Diagnose { logs }) => AgentResponse::Diagnosed(Box::new(self.diagnose_here(logs).await)),
             Ok(AgentRequest::Log { package, window }) => {
-                let path = self.platform.log_file(&package);
-                let part = read_log(std::path::Path::new(&path), window).await;
+                let part = self.masked_log(&package, window).await;
                 part.map_or_else(|e| AgentResponse::No { why: e.to_string() }, AgentResponse::Log)
             }
             Ok(AgentRequest::Reload { package, resource, signal }) => {

@@ -175,6 +175,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
         window: LogWindow,
     ) -> impl Future<Output = Result<LogPart, BackendError>> + Send;
 
+    /// A part of a package's log on this node. An agent masks the package's secrets in it.
+    fn own_log(
+        &self,
+        package: &PackageName,
+        window: LogWindow,
+    ) -> impl Future<Output = std::io::Result<LogPart>> + Send {
+        let path = self.log_file(package);
+        async move { super::routes::read_log(&path, window).await }
+    }
+
     /// The log file of a package on this node.
     fn log_file(&self, package: &PackageName) -> PathBuf;
 }

@@ -178,10 +178,7 @@ fn pasted_words(definition: &Package) -> Vec<String> {
     for resource in &definition.resources {
         found.extend(resource.kind.spec().passed_on().into_iter().filter_map(|word| {
             let what = pasted::odd(word)?;
-            Some(format!(
-                "the value '{word}' in resource {} contains {what}; retype it if that is unintended",
-                resource.name
-            ))
+            Some(format!("a value in resource {} contains {what}; retype it if that is unintended", resource.name))
         }));
     }
     found

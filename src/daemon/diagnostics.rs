@@ -15,6 +15,7 @@ use crate::api::routes::read_log;
 use crate::api::types::LogWindow;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::config::{Config, FILE_LIMIT, Places};
+use crate::host::secrets;
 use crate::host::units::bond::DROP_IN;
 use crate::package::kind::{Verb, Verbs};
 use crate::package::{Package, Thing, needs};
@@ -61,9 +62,7 @@ pub(super) async fn notify_settings(places: &Places) -> Option<toml::Value> {
 }
 
 pub(super) async fn read_files(paths: Vec<String>) -> Vec<String> {
-    let read = |path: String| async move {
-        attempt(&path.clone(), move || bounded::read_text(Path::new(&path), FILE_LIMIT)).await.ok()
-    };
+    let read = |path: String| async move { secrets::read(&path).await.ok() };
     futures::future::join_all(paths.into_iter().map(read).collect::<Vec<_>>()).await.into_iter().flatten().collect()
 }
 

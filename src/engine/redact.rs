@@ -1,7 +1,8 @@
-//! Removes secrets from text that leaves the cluster in a bug report.
+//! Removes secrets from bug reports and package logs.
 //!
-//! pkgctl cannot know which arguments or variables are secret, so it removes all values that are passed to programs, and the
-//! parts of them that a program is likely to print separately.
+//! pkgctl cannot know which arguments or variables are secret. A bug report therefore loses all values that are passed to
+//! programs, and the parts of them that a program is likely to print separately. That would make a log useless to an
+//! operator, so a log loses only the values that come from files or are named as secrets.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,6 +13,7 @@ use toml::Value;
 
 use super::State;
 use super::fence::secret::{MASK, is_secret, secrets_of, strike};
+use crate::package::{Package, PackageName};
 
 /// Shorter values, such as `1` or `on`, occur everywhere. They are removed only if their name marks them as secret.
 const LENGTH_MIN: usize = 4;
@@ -26,20 +28,15 @@ pub(crate) struct Redactor {
     secrets: BTreeSet<String>,
     /// Settings of the form `{ file = PATH }` refer to these.
     files: BTreeSet<String>,
+    /// Values that are not named as secrets are kept.
+    is_selective: bool,
 }
 
 impl Redactor {
     /// Collects the secrets in package definitions, fence devices and `local`, the node's own sensitive settings.
     pub(crate) fn new(state: &State, local: &[Value]) -> Self {
         let mut redactor = Self::default();
-        for resource in state.packages.values().flat_map(|entry| &entry.definition.resources) {
-            for (key, value) in resource.kind.spec().values() {
-                if matches!(key, "command" | "environment" | "parameters") {
-                    redactor.add_setting(key, &value, false);
-                }
-            }
-            resource.check.iter().for_each(|check| redactor.add_setting("check", &check.value(), true));
-        }
+        state.packages.values().for_each(|entry| redactor.add_package(&entry.definition));
         for (name, value) in state.fence_devices.values().flat_map(|device| &device.options) {
             redactor.secrets.extend(secrets_of(name, value));
             redactor.add_value(name, value);
@@ -50,6 +47,26 @@ impl Redactor {
             redactor.secrets.remove(name);
         }
         redactor
+    }
+
+    /// Collects the secrets that are masked in a package's log. During an update, two definitions are in use.
+    pub(crate) fn for_log(state: &State, package: &PackageName) -> Self {
+        let mut redactor = Self { is_selective: true, ..Self::default() };
+        let stored = state.packages.get(package).map(|entry| &entry.definition);
+        let previous = state.rollout_progress(package).map(|progress| &progress.from);
+        stored.into_iter().chain(previous).for_each(|definition| redactor.add_package(definition));
+        redactor
+    }
+
+    fn add_package(&mut self, package: &Package) {
+        for resource in &package.resources {
+            for (key, value) in resource.kind.spec().values() {
+                if matches!(key, "command" | "environment" | "parameters") {
+                    self.add_setting(key, &value, false);
+                }
+            }
+            resource.check.iter().for_each(|check| self.add_setting("check", &check.value(), true));
+        }
     }
 
     /// The files that contain further secrets, for the caller to read and pass to [`Self::add_secret`].
@@ -84,6 +101,14 @@ impl Redactor {
     }
 
     fn add_value(&mut self, name: &str, value: &str) {
+        if self.is_selective {
+            // A preceding argument does not name this value if it is a path or has a value of its own.
+            let is_named = !name.contains(['/', '=', ' ']);
+            let mut found = secrets_of(if is_named { name } else { "" }, value);
+            found.extend(labelled(value).into_iter().map(|at| value[at].to_owned()));
+            found.iter().filter(|secret| secret.len() >= LENGTH_MIN).for_each(|secret| self.insert(secret));
+            return;
+        }
         if value.len() >= LENGTH_MIN || (is_secret(name) && !value.starts_with('-')) {
             self.insert(value);
         }
@@ -113,6 +138,30 @@ impl Redactor {
         let decoded = percent_decode_str(secret).decode_utf8_lossy().into_owned();
         let escaped = secret.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
         self.secrets.extend([secret.to_owned(), decoded, escaped]);
+    }
+
+    /// The length of the longest known secret, in bytes.
+    pub(crate) fn longest(&self) -> usize {
+        self.secrets.iter().map(String::len).max().unwrap_or(0)
+    }
+
+    /// Returns `log[window]` with the known secrets masked, including those that cross an edge of the window.
+    pub(crate) fn mask(&self, log: &[u8], window: Range<usize>) -> Vec<u8> {
+        let mut is_hidden = vec![false; log.len()];
+        for secret in self.secrets.iter().map(String::as_bytes) {
+            for (at, _) in log.windows(secret.len()).enumerate().filter(|(_, bytes)| *bytes == secret) {
+                is_hidden[at..at + secret.len()].fill(true);
+            }
+        }
+        let mut masked = Vec::with_capacity(window.len());
+        for at in window.clone() {
+            if !is_hidden[at] {
+                masked.push(log[at]);
+            } else if at == window.start || !is_hidden[at - 1] {
+                masked.extend(MASK.as_bytes());
+            }
+        }
+        masked
     }
 
     /// Removes the known secrets, quoted program output, and values that are labelled as secrets.

@@ -7,8 +7,16 @@ use toml::Value;
 use super::parse::{ALL_NODES, parse_definition};
 use super::{On, Package, Resource};
 
+/// Without it, a change to a secret would leave the difference empty.
+const MASKED_CHANGE: &str = "  # a masked value has changed";
+
 /// The definition as a file, with every default written out. [`parse`] reads the same definition back.
 pub fn to_toml(package: &Package) -> String {
+    render(package, |_, _| false)
+}
+
+/// `is_marked` selects the settings, by resource index and key, that get the comment [`MASKED_CHANGE`].
+fn render(package: &Package, is_marked: impl Fn(usize, &str) -> bool) -> String {
     let mut out = String::new();
     line(&mut out, "name", package.name.as_str());
     if !package.description.is_empty() {
@@ -17,7 +25,15 @@ pub fn to_toml(package: &Package) -> String {
     let listed = package.nodes.iter().map(|n| n.as_str().to_owned());
     line(&mut out, "nodes", if package.wishes.all_nodes { vec![ALL_NODES.to_owned()] } else { listed.collect() });
     package.wishes.values().into_iter().for_each(|(key, value)| line(&mut out, key, value));
-    package.resources.iter().for_each(|resource| write_resource(&mut out, resource));
+    for (at, resource) in package.resources.iter().enumerate() {
+        out.push_str("\n[[resource]]\n");
+        for (key, value) in settings(resource) {
+            line(&mut out, key, value);
+            if is_marked(at, key) {
+                out.insert_str(out.len() - 1, MASKED_CHANGE);
+            }
+        }
+    }
     out
 }
 
@@ -33,17 +49,16 @@ pub fn check(package: &Package) -> Vec<String> {
     }
 }
 
-fn write_resource(out: &mut String, resource: &Resource) {
-    out.push_str("\n[[resource]]\n");
-    line(out, "kind", resource.kind.word());
-    line(out, "name", resource.name.as_str());
+fn settings(resource: &Resource) -> Vec<(&'static str, Value)> {
+    let mut settings = vec![("kind", resource.kind.word().into()), ("name", resource.name.as_str().into())];
     if !resource.on.is_owner() {
-        line(out, "on", resource.on.word());
+        settings.push(("on", resource.on.word().into()));
     }
-    resource.kind.spec().values().into_iter().for_each(|(key, value)| line(out, key, value));
-    line(out, "start_timeout", resource.start_timeout.to_string());
-    line(out, "stop_timeout", resource.stop_timeout.to_string());
-    resource.check.iter().for_each(|check| line(out, "check", check.value()));
+    settings.extend(resource.kind.spec().values());
+    settings.push(("start_timeout", resource.start_timeout.to_string().into()));
+    settings.push(("stop_timeout", resource.stop_timeout.to_string().into()));
+    settings.extend(resource.check.iter().map(|check| ("check", check.value())));
+    settings
 }
 
 fn line(out: &mut String, key: &str, value: impl Into<Value>) {
@@ -51,9 +66,19 @@ fn line(out: &mut String, key: &str, value: impl Into<Value>) {
     let _ = writeln!(out, "{key} = {}", value.into());
 }
 
-/// What an update changes, line by line, as a unified difference of the two files.
+/// Whether a setting differs only in values that are masked.
+fn is_masked_change(was: &Resource, is: &Resource, key: &str) -> bool {
+    let value = |resource: &Resource| settings(resource).into_iter().find(|(name, _)| *name == key);
+    value(was) != value(is) && value(&was.clone().masked()) == value(&is.clone().masked())
+}
+
+/// What an update changes, as a unified difference of the two files. Values that may be secret are masked.
 pub fn diff(old: &Package, new: &Package) -> String {
-    let (old, new) = (to_toml(old), to_toml(new));
+    let is_marked = |at: usize, key: &str| {
+        let is = &new.resources[at];
+        old.resources.iter().any(|was| was.name == is.name && is_masked_change(was, is, key))
+    };
+    let (old, new) = (to_toml(&old.clone().masked()), render(&new.clone().masked(), is_marked));
     let mut options = diffy::DiffOptions::new();
     options.set_context_len(2).set_original_filename("stored").set_modified_filename("new");
     let patch = options.create_patch(&old, &new);

@@ -58,7 +58,7 @@ pub async fn log<D: Backend>(
     loop {
         let part = match elsewhere {
             Some(node) => backend.log_of(node, package.clone(), window).await?,
-            None => read_log(&path, window).await.map_err(|e| failed(&path, &e))?,
+            None => backend.own_log(&package, window).await.map_err(|e| failed(&path, &e))?,
         };
         if !part.bytes.is_empty() || left == 0 {
             let mut headers = HeaderMap::new();
