@@ -16,7 +16,7 @@ use super::print::Out;
 use super::show::{is_admin, stored};
 use crate::api::types::PackageDetail;
 use crate::config::FILE_LIMIT;
-use crate::package::{PackageName, diff, to_toml};
+use crate::package::{PackageName, diff, parse, restart_needed, to_toml};
 
 /// `pkgctl edit`.
 #[derive(Debug, Parser)]
@@ -28,8 +28,18 @@ pub struct Edit {
     pub restart: bool,
 }
 
+/// All arguments of `pkgctl edit`.
+#[derive(Debug, Parser)]
+pub struct EditOptions {
+    #[command(flatten)]
+    pub(super) edit: Edit,
+    /// Update a running package even if its node could not start the new definition
+    #[arg(long)]
+    pub(super) force: bool,
+}
+
 /// Edits a definition. If the edited file is not stored, it is kept and the error names it.
-pub(super) async fn edit(client: &Client, out: &Out, verb: &Edit) -> Result<(), Failed> {
+pub(super) async fn edit(client: &Client, out: &Out, verb: &Edit, force: bool) -> Result<(), Failed> {
     let name = &verb.package;
     let before = stored(client, name).await?;
     if !is_admin(client).await? {
@@ -51,21 +61,28 @@ pub(super) async fn edit(client: &Client, out: &Out, verb: &Edit) -> Result<(), 
         return Ok(());
     }
     let result = match edited {
-        Ok(()) => store(client, out, verb, &before, &file).await,
+        Ok(()) => store(client, out, &update(name, &file, verb.restart), &before, force).await,
         Err(failed) => Err(failed),
     };
     result.map_err(|mut failed| {
         if file.exists() {
             let _ = dir.keep();
-            let (file, restart) = (file.display(), if verb.restart { " --restart" } else { "" });
-            failed.message +=
-                &format!("\nYour edit is saved in {file}; to store it: pkgctl init {name} -f {file} --update{restart}");
+            let restart = if verb.restart || needs_restart(&before, &file) { " --restart" } else { "" };
+            let (file, force) = (file.display(), if force { " --force" } else { "" });
+            failed.message += &format!(
+                "\nYour edit is saved in {file}; to store it: pkgctl init {name} -f {file} --update{restart}{force}"
+            );
         }
         failed
     })
 }
 
-async fn store(client: &Client, out: &Out, verb: &Edit, before: &PackageDetail, file: &Path) -> Result<(), Failed> {
+fn needs_restart(before: &PackageDetail, file: &Path) -> bool {
+    let edited = init::read(file, FILE_LIMIT).ok().and_then(|text| parse("", &text).ok());
+    before.view.owner.is_some() && edited.is_some_and(|new| !restart_needed(&before.definition, &new).is_empty())
+}
+
+async fn store(client: &Client, out: &Out, verb: &Init, before: &PackageDetail, force: bool) -> Result<(), Failed> {
     let name = &verb.package;
     let now = stored(client, name).await?;
     if now.view.revision != before.view.revision {
@@ -77,7 +94,7 @@ async fn store(client: &Client, out: &Out, verb: &Edit, before: &PackageDetail, 
         );
         return Err(Failed::rejected(message).with_code(Some("revision_moved".to_owned())));
     }
-    init::init(client, out, &update(name, file, verb.restart)).await
+    init::init_with(client, out, verb, force).await
 }
 
 /// The arguments of `pkgctl init PACKAGE -f FILE --update [--restart]`.

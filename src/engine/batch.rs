@@ -18,6 +18,9 @@ pub(crate) struct Batch {
     pub define: Vec<Package>,
     /// Packages to delete.
     pub delete: Vec<PackageName>,
+    /// Accept updates that would leave a running package down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// The result of [`plan`].
@@ -39,7 +42,7 @@ pub(crate) fn plan(mut state: State, batch: &Batch) -> BatchPlan {
         let done = order.len();
         for (name, definition) in pending.clone() {
             let waits = definition.wishes.bases().any(|base| pending.contains_key(base));
-            if !waits && define(&mut state, definition.clone()).is_ok() {
+            if !waits && define(&mut state, definition.clone(), batch.force).is_ok() {
                 pending.remove(name);
                 order.push(name.clone());
             }
@@ -49,7 +52,7 @@ pub(crate) fn plan(mut state: State, batch: &Batch) -> BatchPlan {
             order.extend(deletions.extract_if(.., |name| delete(&mut state, name).is_ok()).cloned());
         }
         if order.len() == done {
-            return BatchPlan { order, problems: problems(state, &pending, &deletions) };
+            return BatchPlan { order, problems: problems(state, &pending, &deletions, batch.force) };
         }
     }
 }
@@ -59,6 +62,7 @@ fn problems(
     mut state: State,
     pending: &BTreeMap<&PackageName, &Package>,
     deletions: &BTreeSet<&PackageName>,
+    force: bool,
 ) -> BTreeMap<PackageName, String> {
     let mut problems = BTreeMap::new();
     for name in deletions {
@@ -69,7 +73,7 @@ fn problems(
         alone.wishes.after.retain(|base| !pending.contains_key(base));
         alone.wishes.with.retain(|base| !pending.contains_key(base));
         let found: Vec<String> =
-            cycle(definition, pending).into_iter().chain(define(&mut state, alone).err()).collect();
+            cycle(definition, pending).into_iter().chain(define(&mut state, alone, force).err()).collect();
         if !found.is_empty() {
             problems.insert((*name).clone(), found.join("\n"));
         }
@@ -100,9 +104,9 @@ fn cycle(start: &Package, pending: &BTreeMap<&PackageName, &Package>) -> Option<
     None
 }
 
-fn define(state: &mut State, definition: Package) -> Result<(), String> {
-    if let Some(why) = update_outage(state, &Observations::default(), &definition) {
-        return Err(format!("cannot update package '{}': {why}", definition.name));
+fn define(state: &mut State, definition: Package, force: bool) -> Result<(), String> {
+    if !force && let Some(why) = update_outage(state, &Observations::default(), &definition) {
+        return Err(format!("cannot update package '{}': {why}; use --force to update it anyway", definition.name));
     }
     let replaces = state.packages.get(&definition.name).map(|entry| entry.revision);
     submit(state, Command::DefinePackage { definition, replaces })

@@ -88,7 +88,7 @@ fn edit_stores_a_valid_edit_and_keeps_every_other() {
         fs::remove_dir_all(path.parent().unwrap()).unwrap();
     };
     kept("sed -i s/command/comand/", 2, "comand", "comand");
-    kept("sed -i s/1000/2000/", 4, "--restart", "2000");
+    kept("sed -i s/1000/2000/", 4, "--update --restart", "2000");
     kept("f() { echo '# note' >>\"$1\"; false; }; f", 1, "editor", "# note");
     assert_eq!(revision(), first);
     fs::write(Path::new(&dir).join("web.toml"), sleeper("web", "priority = 7")).unwrap();
@@ -100,6 +100,10 @@ fn edit_stores_a_valid_edit_and_keeps_every_other() {
     let stored = bench.ctl("n1", &["show", "web"]);
     assert!(stored.contains("2000") && stored.contains("priority = 7") && !stored.contains("mine"), "{stored}");
     assert_eq!(fs::read_dir(&tmp).unwrap().count(), 0);
+
+    assert_eq!(edit("sed -i s/sleep/slep/", &["--restart"]).0, 4);
+    let (code, output) = edit("sed -i s/sleep/slep/", &["--restart", "--force"]);
+    assert!(code == 1 && output.contains("was restored") && output.contains("--restart --force"), "{output}");
 }
 
 #[lab]
@@ -155,6 +159,8 @@ fn apply_orders_changes_and_restarts_or_deletes_only_on_request() {
     directory(&bench, &[new.clone(), ("db.toml", db.1.replace("/bin/sleep", "/bin/slep"))]);
     let (code, output) = bench.try_ctl("n1", &["apply", &dir, "--restart"]);
     assert!(code == 2 && output.contains("/bin/slep does not exist"), "{output}");
+    let (code, output) = bench.try_ctl("n1", &["apply", &format!("{dir}/db.toml"), "--restart", "--force"]);
+    assert!(code == 1 && output.contains("was restored"), "{output}");
     directory(&bench, &[new.clone(), ("db.toml", db.1.replace("1000", "2000"))]);
     assert!(bench.ctl("n1", &["apply", &dir, "--dry-run"]).contains("requires --restart"));
     assert_eq!(bench.try_ctl("n1", &["apply", &dir]).0, 4);

@@ -34,8 +34,18 @@ pub struct Apply {
     pub prune: bool,
 }
 
-pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply) -> Result<(), Failed> {
-    let plan = plan::plan(client, out, verb).await?;
+/// All arguments of `pkgctl apply`.
+#[derive(Debug, Parser)]
+pub struct ApplyOptions {
+    #[command(flatten)]
+    pub(super) apply: Apply,
+    /// Update running packages even if their nodes could not start the new definitions
+    #[arg(long)]
+    pub(super) force: bool,
+}
+
+pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply, force: bool) -> Result<(), Failed> {
+    let plan = plan::plan(client, out, verb, force).await?;
     if verb.dry_run {
         plan.steps.iter().for_each(|step| preview(out, step, verb));
     } else {
@@ -43,7 +53,7 @@ pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply) -> Result<()
             refuse_restarts(&plan).map_err(|failed| failed.with_found(&summary(&plan, verb, 0)))?;
         }
         for (done, step) in plan.steps.iter().enumerate() {
-            execute(client, &out.nested(), step, verb).await.map_err(|failed| {
+            execute(client, &out.nested(), step, verb, force).await.map_err(|failed| {
                 let progress = format!(
                     "apply stopped at package '{}' after {done} of {} changes; run it again to continue",
                     step.name,
@@ -94,9 +104,9 @@ fn refuse_restarts(plan: &Plan) -> Result<(), Failed> {
     )))
 }
 
-async fn execute(client: &Client, out: &Out, step: &Step, verb: &Apply) -> Result<(), Failed> {
+async fn execute(client: &Client, out: &Out, step: &Step, verb: &Apply, force: bool) -> Result<(), Failed> {
     match &step.file {
-        Some(file) => init::init(client, out, &update(&step.name, file, verb.restart)).await,
+        Some(file) => init::init_with(client, out, &update(&step.name, file, verb.restart), force).await,
         None => init::delete(client, out, &Delete { package: step.name.clone() }).await,
     }
 }

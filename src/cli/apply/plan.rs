@@ -56,7 +56,7 @@ pub(super) struct Plan {
     pub unlisted: Vec<PackageName>,
 }
 
-pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Plan, Failed> {
+pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply, force: bool) -> Result<Plan, Failed> {
     let Files { mut valid, invalid, mut problems } = files::load(&verb.path)?;
     let is_directory = verb.path.is_dir();
     if verb.prune && !is_directory {
@@ -67,11 +67,11 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
         Err(failed) if problems.is_empty() => return Err(failed),
         Err(_) => return Err(refusal(&problems)),
     };
-    let (mut batch, mut unchanged) = (Batch::default(), Vec::new());
+    let (mut batch, mut unchanged) = (Batch { force, ..Batch::default() }, Vec::new());
     for (name, file) in &mut valid {
         let is_stored = |file: &PackageFile| stored.get(name).is_some_and(|old| old.definition == file.definition);
         if !is_stored(file) {
-            let found = check_on_nodes(client, out, file, &stored).await?;
+            let found = check_on_nodes(client, out, file, &stored, force).await?;
             // The nodes can recommend timeouts, which a previous run has stored too.
             if !is_stored(file) {
                 problems.extend(found);
@@ -139,6 +139,7 @@ async fn check_on_nodes(
     out: &Out,
     file: &mut PackageFile,
     stored: &Stored,
+    force: bool,
 ) -> Result<Vec<String>, Failed> {
     let name = file.definition.name.clone();
     let request = CheckRequest { definition: Some(file.definition.clone()) };
@@ -148,7 +149,7 @@ async fn check_on_nodes(
     // Another change in the batch may resolve a conflict with a stored package, so the batch plan decides those.
     let taken = conflicts(&file.definition, stored.values().map(|old| &old.definition));
     let taken: Vec<Finding> = taken.iter().map(Conflict::finding).collect();
-    let restarted = stored.get(&name).filter(|old| !restarts(old, file).is_empty());
+    let restarted = stored.get(&name).filter(|old| !force && !restarts(old, file).is_empty());
     let owner = restarted.and_then(|old| old.view.owner.as_ref());
     let mut found: BTreeMap<&Finding, (Vec<&str>, bool)> = BTreeMap::new();
     for node in &nodes {
