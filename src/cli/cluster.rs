@@ -237,7 +237,16 @@ pub(super) async fn give_up(client: &Client, out: &Out, verb: &ClusterRemove) ->
         return Ok(());
     }
     let asking = client.after_change();
-    match timeout(CHANGE_WITHIN, watch(&asking, out, &shown, |status| removing(status, name))).await {
+    let is_cancelled = Cell::new(false);
+    let look = |status: Option<&Status>| {
+        let current = status.filter(|status| status.applied >= changed.index);
+        is_cancelled.set(node_named(current, name).is_some_and(|node| !node.leaving));
+        removing(status, name)
+    };
+    match timeout(CHANGE_WITHIN, watch(&asking, out, &shown, look)).await {
+        Ok(Ok(())) if is_cancelled.get() => {
+            return Err(Failed::outcome(format!("the removal of {name} was cancelled by a later request")));
+        }
         Ok(removed) => removed?,
         Err(_) => {
             return Err(Failed::waiting(format!(

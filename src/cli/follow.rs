@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use futures::FutureExt;
+use tokio::time::{sleep, timeout};
 
 use super::client::Client;
 use super::exit::Failed;
@@ -17,6 +18,8 @@ use crate::package::{Package, PackageName};
 const SLACK: Duration = Duration::from_secs(30);
 /// How long one question for changes may wait.
 const STEP_MS: u64 = 1000;
+/// How long a running package may be unavailable to clients, while a service settles or the leader finds a better node.
+const UNAVAILABLE_GRACE: Duration = Duration::from_secs(5);
 
 /// What a look at the package says about the outcome.
 pub enum GoalStatus {
@@ -26,6 +29,8 @@ pub enum GoalStatus {
     Reached(String),
     /// It came to something else: the sentence for it.
     Missed(String),
+    /// It runs, but serves no clients. This is a failure only if it lasts.
+    Unavailable(String),
 }
 
 /// Whether the package was given to its owner by a later entry than this one.
@@ -80,6 +85,7 @@ async fn watch(
 ) -> Result<PackageView, Failed> {
     let mut shown = String::new();
     let mut seen = LogIndex(0);
+    let mut grace = None;
     loop {
         let detail: PackageDetail = client.get(path).await?;
         detail.events.iter().for_each(&mut on_event);
@@ -95,6 +101,11 @@ async fn watch(
                 return Ok(detail.view);
             }
             GoalStatus::Missed(text) => return Err(Failed::outcome(text)),
+            GoalStatus::Unavailable(text) => {
+                if grace.get_or_insert_with(|| Box::pin(sleep(UNAVAILABLE_GRACE))).now_or_never().is_some() {
+                    return Err(Failed::outcome(text));
+                }
+            }
         }
         let next: Progress = client.get(&format!("/v1/changes?after={seen}&within_ms={STEP_MS}")).await?;
         seen = next.applied;

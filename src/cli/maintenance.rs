@@ -3,14 +3,17 @@
 use std::pin::pin;
 
 use clap::{ArgGroup, Parser, Subcommand};
+use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::sleep;
 
 use super::client::Client;
 use super::exit::Failed;
+use super::forced::ForcedStops;
 use super::print::{Out, when};
+use super::{effects, rollout};
 use crate::api::routes::TermRequest;
 use crate::api::types::keep_running::KeepRunning;
-use crate::api::types::{Changed, Progress, WorkedOn};
+use crate::api::types::{Changed, Progress, Status, WorkedOn};
 use crate::engine::LogIndex;
 use crate::engine::maintenance::Scope;
 use crate::package::{Millis, NodeName, PackageName};
@@ -32,6 +35,8 @@ end of --keep-running.";
 const KEEP_RUNNING: &str = "/v1/maintenance/keep-running";
 /// The longest single request for a change of the state.
 const POLL_MS: u64 = 1000;
+/// Packages that are queried for a deferred update at the same time.
+const CONCURRENT_QUERIES: usize = 8;
 
 /// `pkgctl maintenance`.
 #[derive(Debug, Parser)]
@@ -46,7 +51,7 @@ pub struct MaintenanceArgs {
 pub enum MaintenanceVerb {
     /// Enter maintenance mode: keep monitoring, but do not start, stop, restart or move anything
     On(Begin),
-    /// Leave maintenance mode
+    /// Leave maintenance mode, and wait for the updates that it deferred
     Off(End),
 }
 
@@ -75,6 +80,9 @@ pub struct End {
     /// How long to wait for every owner to acknowledge the end of --keep-running
     #[arg(long, value_name = "TIME", default_value = "30s")]
     timeout: Millis,
+    /// Do not wait for deferred updates
+    #[arg(long)]
+    no_wait: bool,
 }
 
 /// What is worked on.
@@ -153,13 +161,38 @@ async fn on(client: &Client, out: &Out, begin: &Begin) -> Result<(), Failed> {
 
 async fn off(client: &Client, out: &Out, end: &End) -> Result<(), Failed> {
     let scope = end.target.scope();
+    let deferred = if end.no_wait { Vec::new() } else { deferred_updates(client, &scope).await? };
     let changed: Changed = client.call("DELETE", &path(&scope), &serde_json::json!({})).await?;
     if scope == Scope::Everything {
         wait_for_owners(client, out, changed.index, false, end.timeout).await?;
     }
     out.say(&format!("maintenance has ended for {scope}"));
-    out.value(&changed);
-    Ok(())
+    let (mut forced, mut result) = (ForcedStops::default(), Ok(()));
+    for (name, began) in &deferred {
+        // Maintenance of another scope can still cover the package.
+        if rollout::status(&client.after_change(), name).await?.maintenance.is_none() {
+            let updated = rollout::wait(client, out, ("update", name, *began), &mut forced).await;
+            result = effects::both(result, updated.map(|_| out.say(&format!("package '{name}' is updated"))));
+        }
+    }
+    effects::conclude(out, result, &forced.added_to(changed))
+}
+
+/// The updates that maintenance suspends, each with the log entry that requested it.
+async fn deferred_updates(client: &Client, scope: &Scope) -> Result<Vec<(PackageName, LogIndex)>, Failed> {
+    let names = match scope {
+        Scope::Package(name) => vec![name.clone()],
+        Scope::Everything | Scope::Node(_) => {
+            client.get::<Status>("/v1/status").await?.packages.into_iter().map(|view| view.name).collect()
+        }
+    };
+    let deferred = async |name: PackageName| {
+        let status = rollout::status(client, &name).await?;
+        let is_deferred = status.step.is_some() && status.maintenance.is_some();
+        Ok::<_, Failed>(status.began.filter(|_| is_deferred).map(|began| (name, began)))
+    };
+    let found: Vec<_> = stream::iter(names).map(deferred).buffered(CONCURRENT_QUERIES).try_collect().await?;
+    Ok(found.into_iter().flatten().collect())
 }
 
 /// Waits until every owner has confirmed that `--keep-running` was turned `on` or off by the entry at `index`.

@@ -68,9 +68,10 @@ pub fn running(view: &PackageView) -> GoalStatus {
     let token = view.token.map(|t| t.to_string()).unwrap_or_default();
     match view.state {
         // What of it runs on every node may be ill on all of them.
-        StateWord::Running if view.unreached => {
-            GoalStatus::Reached(format!("package '{}' runs on {owner} (token {token}), but {}", view.name, view.reason))
-        }
+        StateWord::Running if view.unreached => GoalStatus::Unavailable(format!(
+            "package '{}' runs on {owner} (token {token}), but {}; see `pkgctl status {}`",
+            view.name, view.reason, view.name
+        )),
         StateWord::Running => GoalStatus::Reached(format!("package '{}' runs on {owner} (token {token})", view.name)),
         StateWord::Awaiting => GoalStatus::Missed(format!(
             "package '{}' is {}. It will then start automatically",

@@ -45,6 +45,8 @@ fn a_package_leaves_an_interface_that_lost_its_link_for_one_that_has_it_and_stay
     on(&bench, "n2", "ip link set wire down");
     bench.until("status says that nobody reaches it", is_unreached);
     assert!(runs_on("n2"));
+    let (code, said) = bench.try_ctl("n3", &["run", "testpkg1"]);
+    assert!(code == 1 && said.contains("but n2 cannot serve clients"), "{code}: {said}");
     on(&bench, "n2", "ip link set wire up");
     bench.until("status says nothing of it any more", || !is_unreached());
     assert_eq!((bench.token(), bench.program_pid()), (token, pid), "nothing was stopped for it");

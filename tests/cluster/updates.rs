@@ -99,8 +99,13 @@ fn an_update_during_maintenance_takes_effect_afterwards_even_if_the_agent_restar
     bench.agent_up("n1");
     assert_eq!(pids(), before);
     bench.ctl("n2", &["maintenance", "off", "testpkg1"]);
-    bench.until("the new program runs", || pids()[2].is_some());
+    assert!(pids()[2].is_some(), "the command waits for the update");
     assert_eq!(pids()[..2], [before[0], None]);
+
+    bench.ctl("n1", &["maintenance", "on", "--all"]);
+    let broken = body("renamed", "1004") + &program("new", &["/bin/false"]);
+    expect(init(&bench, "testpkg1", &broken, RESTART), 0, "when maintenance ends");
+    expect(bench.try_ctl("n2", &["maintenance", "off", "--all"]), 1, "was restored");
 }
 
 #[lab]
@@ -169,6 +174,7 @@ fn constraints_and_dependents_are_checked_before_an_update_a_restart_or_a_move()
     expect(init(&bench, "testpkg1", &format!("after = [\"cache\"]\n{db}"), &["--update"]), 4, "would stop package");
     let file = bench.lab.scratch().join("testpkg1.toml");
     expect(bench.try_ctl("n2", &["apply", file.to_str().unwrap()]), 2, "would stop package");
+    expect(bench.try_ctl("n2", &["apply", file.to_str().unwrap(), "--force", "--dry-run"]), 0, "1 to update");
 
     bench.ctl("n1", &["maintenance", "on", "app"]);
     expect(bench.try_ctl("n2", &["move", "testpkg1"]), 4, "'app', which is in maintenance");
