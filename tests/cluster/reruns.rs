@@ -91,4 +91,11 @@ fn kv_save_does_not_mistake_a_file_name_for_a_directory_of_keys() {
     }
     assert!(bench.ctl("n1", &["kv", "save", "/app"]).contains("app/a"));
     assert!(bench.ctl("n1", &["kv", "save", "none", "-o", "-"]).contains("the backup is empty"));
+
+    // An empty backup replaces only another empty one.
+    let save = |dir: &str| bench.try_ctl("n1", &["kv", "save", dir, "-o", file.to_str().unwrap()]).0;
+    assert_eq!(["typo", "typo", "app"].map(save), [0; 3]);
+    let backup = std::fs::read(&file).unwrap();
+    assert_eq!(save("typo"), 2);
+    assert_eq!(std::fs::read(&file).unwrap(), backup);
 }

@@ -8,7 +8,9 @@ use super::verbs::Save;
 use super::{Client, Failed, Out, below, directory};
 use crate::api::types::Failure;
 use crate::api::types::kv::{KvItem, KvSaved};
+use crate::bounded;
 use crate::cli::print::count;
+use crate::config::FILE_LIMIT;
 use crate::engine::LogIndex;
 use crate::engine::kv::Range;
 use crate::net::http::{Call, Lines, Method};
@@ -109,6 +111,13 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
                 output_hint(given)
             )));
         }
+        if let Some(path) = output.as_deref().filter(|path| has_contents(path)) {
+            return Err(Failed::usage(format!(
+                "refusing to replace {}: {}. Nothing was written; to save an empty backup, specify a new file",
+                path.display(),
+                empty(&dir)
+            )));
+        }
         out.progress(&empty(&dir));
     }
     let head = saved.file_head(dir);
@@ -122,6 +131,15 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
             Ok(())
         }
     }
+}
+
+/// Whether the file exists, and is neither empty nor an empty backup of keys.
+fn has_contents(path: &Path) -> bool {
+    let is_empty_backup = |text: String| {
+        let head = serde_json::from_str::<Head>(text.lines().next().unwrap_or_default());
+        head.is_ok_and(|head| head.keys == 0 && head.settings.is_none())
+    };
+    path.metadata().is_ok_and(|file| file.len() > 0) && !bounded::read_text(path, FILE_LIMIT).is_ok_and(is_empty_backup)
 }
 
 fn output_hint(given: &str) -> String {
