@@ -77,10 +77,38 @@ fn doctor_finds_what_would_prevent_a_failover() {
         assert_eq!(json(&bench, undo).0, 0, "{undo}");
     }
 
+    // A constraint that is added later is violated, and then leaves no standby.
+    let file = bench.lab.scratch().join("second.toml");
+    let store = |settings: &str| {
+        let resource = "[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \"3000\"]\n";
+        fs::write(&file, format!("name = \"second\"\nnodes = [\"n1\", \"n2\"]\n{settings}\n{resource}")).unwrap();
+        bench.ctl("n1", &["apply", file.to_str().unwrap()]);
+    };
+    store("");
+    bench.ctl("n1", &["run", "second", "--node", "n1"]);
+    bench.ctl("n1", &["stop", "testpkg1", "--node", "n2"]);
+    store("apart_from = [\"testpkg1\"]");
+    expect(&bench, 1, &[("problem placement", "'second' must run apart from 'testpkg1', but both are on n1")]);
+    bench.ctl("n1", &["run", "second", "--node", "n2"]);
+    bench.until("the packages are apart", || {
+        let view = &json(&bench, "status second").1["view"];
+        view["owner"] == "n2" && view["state"] == "running"
+    });
+    bench.ctl("n1", &["run", "testpkg1"]);
+    expect(&bench, 1, &[("problem standby", "if n1 failed"), ("problem standby", "if n2 failed")]);
+    bench.ctl("n1", &["halt", "second"]);
+
     let file = bench.lab.scratch().join("unfenced.toml");
     fs::write(&file, text + "unfenced = true\n").unwrap();
     bench.ctl("n1", &["apply", file.to_str().unwrap(), "--restart"]);
     expect(&bench, 1, &[("problem guarantee", "no fence device for n1, n2")]);
+    let agent = bench.lab.scratch().join("fence_partial");
+    let metadata = "<resource-agent name='x'><parameters/><actions><action name='off'/><action name='status'/></actions></resource-agent>";
+    script(&agent, &format!("cat >/dev/null; [ $(uname -n) != n3 ] && echo \"{metadata}\""));
+    for line in [&format!("fence set n1 --agent {}", agent.display()), "fence test n1"] {
+        let (code, output) = json(&bench, line);
+        assert!(code == 1 && output["message"].as_str().unwrap().contains("n3 cannot fence n1"), "{line}: {output}");
+    }
     for node in ["n1", "n2"] {
         bench.ctl("n1", &["fence", "set", node, "--agent", "/bin/true", "--unchecked"]);
     }

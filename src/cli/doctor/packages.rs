@@ -1,4 +1,4 @@
-//! Findings about packages: their state, standbys, prerequisites and guarantees.
+//! Findings about packages: their state, placement, standbys, prerequisites and guarantees.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,33 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
             let remedy = format!("see `pkgctl status {name}` and `pkgctl logs {name}`");
             findings.push(Finding::problem("package", format!("'{name}' is {}", view.headline()), remedy));
         }
+        findings.extend(placement(survey, view));
         findings.extend(readiness(survey, view));
         findings.extend(guarantee(survey, view));
     }
     findings.extend(standbys(survey));
     findings
+}
+
+/// After an update adds `apart_from`, two packages stay together until another node can take one of them.
+fn placement(survey: &Survey, view: &PackageView) -> Vec<Finding> {
+    let (name, Some(owner)) = (&view.name, &view.owner) else { return Vec::new() };
+    let avoids = |one, other| survey.apart_from.get(one).is_some_and(|avoided| avoided.contains(other));
+    let neighbours = survey.status.packages.iter().filter(|other| other.owner == view.owner).map(|other| &other.name);
+    // A mutual constraint is reported once.
+    let violated = neighbours.filter(|other| avoids(name, *other) && (name < *other || !avoids(*other, name)));
+    let finding = |other| {
+        let message = format!(
+            "'{name}' must run apart from '{other}', but both are on {owner}; they would fail together, and neither \
+             could start there again"
+        );
+        Finding::problem(
+            "placement",
+            message,
+            format!("make another node eligible for one of them; see `pkgctl why {name}`"),
+        )
+    };
+    violated.map(finding).collect()
 }
 
 /// Packages that would run nowhere after the loss of a node, as in `pkgctl plan --worst`.

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::Finding;
 use crate::api::types::diagnostics::NodeDiagnostics;
-use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceView, Status, WorkedOn};
+use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceView, PackageDetail, Status, WorkedOn};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::status::outside;
@@ -30,6 +30,8 @@ pub(super) struct Survey {
     pub losses: BTreeMap<NodeName, Forecast>,
     /// The live check of each package that should be running.
     pub checks: BTreeMap<PackageName, Vec<Examined>>,
+    /// The `apart_from` setting of each package that should be running.
+    pub apart_from: BTreeMap<PackageName, BTreeSet<PackageName>>,
     /// Queries that failed.
     pub gaps: Vec<Finding>,
 }
@@ -45,13 +47,21 @@ impl Survey {
         let mut gaps = Vec::new();
         let nodes = get(client, &format!("/v1/diagnostics?logs={logs}"), "the nodes", &mut gaps).await;
         let (mut maintenance, mut fences) = (Vec::new(), Vec::new());
-        let (mut losses, mut checks) = (BTreeMap::new(), BTreeMap::new());
+        let (mut losses, mut checks, mut apart_from) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         if !status.stale {
             maintenance = get(client, "/v1/maintenance", "maintenance mode", &mut gaps).await;
             fences = get(client, "/v1/fences", "the fence devices", &mut gaps).await;
             for owner in status.packages.iter().filter_map(|view| view.owner.as_ref()).collect::<BTreeSet<_>>() {
                 let (path, what) = (format!("/v1/plan?lose={owner}"), format!("the loss of {owner}"));
                 losses.insert(owner.clone(), get(client, &path, &what, &mut gaps).await);
+            }
+            for name in active(&status).map(|view| &view.name) {
+                match client.get::<PackageDetail>(&format!("/v1/packages/{name}")).await {
+                    Ok(stored) => {
+                        apart_from.insert(name.clone(), stored.definition.wishes.apart_from.into_iter().collect());
+                    }
+                    Err(failed) => gaps.push(gap(&format!("the constraints of package '{name}'"), &failed)),
+                }
             }
             let check = async |view: &PackageView| {
                 let path = format!("/v1/packages/{}/check", view.name);
@@ -65,7 +75,7 @@ impl Survey {
                 }
             }
         }
-        Ok(Self { status, cluster, nodes, maintenance, fences, losses, checks, gaps })
+        Ok(Self { status, cluster, nodes, maintenance, fences, losses, checks, apart_from, gaps })
     }
 
     pub(super) fn is_down(&self, name: &NodeName) -> bool {
