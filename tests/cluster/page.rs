@@ -195,9 +195,16 @@ fn a_restart_is_previewed_and_carried_out_in_a_browser() {
     browser.press("Restart");
     browser.shows("#act", "testpkg1 stops and starts again on n1");
     assert_eq!(bench.program_pid(), before, "a preview changes nothing");
+    // The first request for each kind of progress fails.
+    browser.run(
+        "const real = fetch; window.failing = ['v1/changes', '/rollout']; window.fetch = (path, how) => { \
+         const at = failing.findIndex((part) => path.includes(part)); if (at < 0) return real(path, how); \
+         failing.splice(at, 1); return Promise.reject(new TypeError('Failed to fetch')); }",
+    );
     browser.press("Restart package");
     browser.shows("#act", "done: testpkg1 is running on n1");
     assert_ne!(bench.program_pid(), before);
+    assert_eq!(browser.run("return failing"), json!([]));
 }
 
 #[lab]

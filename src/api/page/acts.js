@@ -1,6 +1,6 @@
 // What an operator can do: first what it would come to, then how it goes, then what came of it.
 
-import { get, packagePath, Refusal, tell } from "./api.js";
+import { get, packagePath, poll, Refusal, tell } from "./api.js";
 import { byId, fill, h } from "./dom.js";
 import { pastOf } from "./history.js";
 import { count, duration, plain } from "./words.js";
@@ -55,7 +55,7 @@ export function may(asker, name) {
 export function buttons(view, asker, more) {
   const { name, owner, state } = view;
   if (!may(asker, name)) return null;
-  const runs = (/** @type {PackageView} */ now) => now.state === "running";
+  const runs = (/** @type {PackageView} */ now) => now.state === "running" && !now.unreached;
   /** @type {Act} */
   const run = {
     view,
@@ -237,13 +237,15 @@ async function perform(act, forecast, body, choices, dialog) {
   const step = (/** @type {string} */ words, kind = "") =>
     steps.append(h("li", { class: kind }, h("small", {}, duration(performance.now() - began)), " ", words));
   step("requested");
+  let isAccepted = false;
   try {
     const { index } = await tell(act.path, act.body, act.method);
+    isAccepted = true;
     const result = await act.finish(index, step, forecast);
     if (result) step(`done: ${result}`, "done");
     else step("Still in progress. The operation continues in the background.");
   } catch (error) {
-    const unsure = error instanceof Refusal ? "Request refused" : "Could not confirm success";
+    const unsure = error instanceof Refusal && !isAccepted ? "Request refused" : "Could not confirm success";
     steps.append(h("li", {}, refusal(error, unsure)));
   }
   close.focus();
@@ -261,9 +263,9 @@ export function until(name, done, starts = false) {
     const deadline = performance.now() + PATIENCE_MS;
     let [said, after] = ["", index - 1];
     while (performance.now() < deadline) {
-      ({ applied: after } = await get(`v1/changes?after=${after}&within_ms=1000`));
+      ({ applied: after } = await poll(`v1/changes?after=${after}&within_ms=1000`));
       /** @type {PackageView} */
-      const view = await get(packagePath(name, "/view"));
+      const view = await poll(packagePath(name, "/view"));
       const words = `${name} is ${plain(view.state)}${view.owner ? ` on ${view.owner}` : ""}`;
       if (done(view)) return words;
       if (view.state === "held") throw new Error(`${name} is held: ${view.reason}`);

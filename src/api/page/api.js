@@ -6,7 +6,7 @@
 /** @typedef {{node: string, stale: boolean, headline: {health: string, sentence: string}, cluster: Cluster | null, packages: PackageSummary[]}} Overview */
 /** @typedef {{resource: {name: string, kind: string, on?: string}, state: string, detail: string, guarantee: string}} ResourceView */
 /** @typedef {{name: string, eligible: boolean, permitted: boolean, why: string, since: number | null, failures?: number, resources?: {name: string, state: string, detail: string}[]}} NodeView */
-/** @typedef {{name: string, revision: number, desired: string, state: string, owner: string | null, token: number | null, since: number | null, reason: string, resources: ResourceView[], nodes: NodeView[]}} PackageView */
+/** @typedef {{name: string, revision: number, desired: string, state: string, owner: string | null, token: number | null, since: number | null, reason: string, unreached?: boolean, resources: ResourceView[], nodes: NodeView[]}} PackageView */
 /** @typedef {{what: string, resource?: string, node?: string, began: number, took: number, why?: string}} Phase */
 /** @typedef {{id: number, package: string, kind: string, from?: string, to?: string, since: number, until?: number, away?: number, outcome: string, why: string, by: string, phases: Phase[], left_out?: number}} Incident */
 /** @typedef {{majority: boolean, survives: number, packages: {package: string, from: string | null, to: string | null, why: string}[]}} Forecast */
@@ -18,6 +18,8 @@ const QUIET_MS = 4_000;
 const LATE_MS = 5_000;
 /** Pause after an agent that did not answer. */
 const PAUSE_MS = 1_000;
+/** How long a failed request is retried while an action is followed. */
+const RETRY_MS = 30_000;
 
 /** The request header, and the storage key, of the secret that `pkgctl ui` requires. */
 const SECRET = "x-pkgctl-secret";
@@ -90,6 +92,23 @@ async function ask(path, how = {}, within = QUIET_MS) {
  */
 export async function get(path) {
   return (await ask(path)).json();
+}
+
+/**
+ * Like `get`, but retries network and server errors: an action can move an address or the leadership while it is followed.
+ * @param {string} path
+ * @returns {Promise<any>}
+ */
+export async function poll(path) {
+  const deadline = performance.now() + RETRY_MS;
+  for (;;) {
+    try {
+      return await get(path);
+    } catch (error) {
+      if ((error instanceof Refusal && error.status < 500) || performance.now() > deadline) throw error;
+      await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+    }
+  }
 }
 
 /**

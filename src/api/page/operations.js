@@ -1,7 +1,7 @@
 // Buttons for routine operations: drain, maintenance and restart.
 
 import { button, may, PATIENCE_MS, until } from "./acts.js";
-import { get, packagePath } from "./api.js";
+import { get, packagePath, poll } from "./api.js";
 import { h } from "./dom.js";
 
 /** @typedef {import("./api.js").Asker} Asker */
@@ -41,8 +41,8 @@ function restartButton({ name, owner }) {
       const deadline = performance.now() + PATIENCE_MS;
       let [said, after] = ["", index - 1];
       while (performance.now() < deadline) {
-        ({ applied: after } = await get(`v1/changes?after=${after}&within_ms=1000`));
-        const rollout = await get(packagePath(name, "/rollout"));
+        ({ applied: after } = await poll(`v1/changes?after=${after}&within_ms=1000`));
+        const rollout = await poll(packagePath(name, "/rollout"));
         if (rollout.began !== index) throw new Error("the restart was superseded by another change");
         if (rollout.failure) throw new Error(rollout.failure);
         if (!rollout.step) return until(name, (now) => now.state === "running", true)(index, step, forecast);
@@ -74,7 +74,7 @@ function drainButton({ name }, path) {
         step(result);
       }
       /** @type {ClusterNode[]} */
-      const nodes = (await get("v1/status")).cluster.nodes;
+      const nodes = (await poll("v1/status")).cluster.nodes;
       const left = nodes.find((one) => one.name === name)?.owns ?? [];
       if (left.length > 0) throw new Error(`${name} is drained, but still owns ${left.join(", ")}`);
       return `${name} is drained and owns no packages`;
