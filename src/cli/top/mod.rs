@@ -15,7 +15,7 @@ use ratatui::crossterm::event::{self, Event, KeyEventKind};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use self::screen::{Act, Detail, News, Screen, Wish};
+use self::screen::{Act, Detail, Effect, News, Screen};
 use super::client::Client;
 use super::exit::Failed;
 use super::print::Out;
@@ -72,10 +72,10 @@ async fn show(
     requests.push(follow(client, String::new()).boxed_local());
     loop {
         terminal.draw(|frame| draw::draw(frame, &screen, now))?;
-        let wish = tokio::select! {
+        let effect = tokio::select! {
             event = keys.recv() => match event {
                 Some(Event::Key(key)) if key.kind == KeyEventKind::Press => screen.press(key),
-                Some(_) => Wish::Nothing,
+                Some(_) => Effect::Nothing,
                 None => return Ok(()),
             },
             Some(news) = requests.next() => {
@@ -89,15 +89,15 @@ async fn show(
             }
             at = tick.tick() => {
                 now = WallMillis(began.0 + u64::try_from((at - first_tick).as_millis()).unwrap_or(0));
-                Wish::Nothing
+                Effect::Nothing
             }
         };
-        match wish {
-            Wish::Nothing => {}
-            Wish::Leave => return Ok(()),
-            Wish::Look(name) => requests.push(look(client, name).boxed_local()),
-            Wish::Foresee(act) => requests.push(foresee(client, act).boxed_local()),
-            Wish::Perform(act) => requests.push(perform(client, act).boxed_local()),
+        match effect {
+            Effect::Nothing => {}
+            Effect::Leave => return Ok(()),
+            Effect::Look(name) => requests.push(look(client, name).boxed_local()),
+            Effect::Preview(act) => requests.push(preview(client, act).boxed_local()),
+            Effect::Perform(act) => requests.push(perform(client, act).boxed_local()),
         }
     }
 }
@@ -141,9 +141,9 @@ async fn look(client: &Client, name: PackageName) -> News {
     }
 }
 
-async fn foresee(client: &Client, act: Act) -> News {
+async fn preview(client: &Client, act: Act) -> News {
     let forecast = client.get::<Forecast>(&format!("/v1/plan?{}", act.query())).await;
-    News::Foreseen { act, forecast: forecast.map_err(|failed| failed.message) }
+    News::Previewed { act, forecast: forecast.map_err(|failed| failed.message) }
 }
 
 async fn perform(client: &Client, act: Act) -> News {

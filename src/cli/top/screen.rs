@@ -98,7 +98,7 @@ pub enum News {
     /// A package.
     Package(Detail),
     /// What an act would do, or why it cannot be done.
-    Foreseen {
+    Previewed {
         /// Which one.
         act: Act,
         /// What would come of it.
@@ -110,7 +110,7 @@ pub enum News {
 
 /// What is to be done next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum Effect {
     /// Nothing.
     Nothing,
     /// End.
@@ -118,7 +118,7 @@ pub enum Wish {
     /// Ask for a package.
     Look(PackageName),
     /// Ask what an act would do.
-    Foresee(Act),
+    Preview(Act),
     /// Do it.
     Perform(Act),
 }
@@ -192,13 +192,13 @@ impl Screen {
     }
 
     /// Takes what the agent says.
-    pub fn hear(&mut self, news: News) -> Wish {
+    pub fn hear(&mut self, news: News) -> Effect {
         match news {
             News::Overview { overview, .. } => {
                 (self.overview, self.lost) = (*overview, None);
                 self.step(0);
                 if let Cover::Package(detail) = &self.cover {
-                    return Wish::Look(detail.view.name.clone());
+                    return Effect::Look(detail.view.name.clone());
                 }
             }
             News::Same { .. } => self.lost = None,
@@ -214,35 +214,35 @@ impl Screen {
                 }
             }
             // A late answer to an earlier question is no question any more.
-            News::Foreseen { act, forecast } if self.asked.as_ref() == Some(&act) => {
+            News::Previewed { act, forecast } if self.asked.as_ref() == Some(&act) => {
                 self.cover = Cover::Question(act, forecast);
             }
-            News::Foreseen { .. } => {}
+            News::Previewed { .. } => {}
             News::Said(text) => self.said = Some(text),
         }
-        Wish::Nothing
+        Effect::Nothing
     }
 
     /// Takes a key.
-    pub fn press(&mut self, key: KeyEvent) -> Wish {
+    pub fn press(&mut self, key: KeyEvent) -> Effect {
         if key.modifiers.contains(KeyModifiers::CONTROL) && key.code == KeyCode::Char('c') {
-            return Wish::Leave;
+            return Effect::Leave;
         }
         (self.said, self.asked) = (None, None);
         if self.types {
             self.write(key.code);
-            return Wish::Nothing;
+            return Effect::Nothing;
         }
-        let wish = match std::mem::replace(&mut self.cover, Cover::None) {
-            Cover::Question(act, Ok(_)) if key.code == KeyCode::Char('y') => Wish::Perform(act),
-            Cover::Question(..) | Cover::Help => Wish::Nothing,
+        let effect = match std::mem::replace(&mut self.cover, Cover::None) {
+            Cover::Question(act, Ok(_)) if key.code == KeyCode::Char('y') => Effect::Perform(act),
+            Cover::Question(..) | Cover::Help => Effect::Nothing,
             Cover::Package(detail) => self.press_on_package(key.code, detail),
             Cover::None => self.press_on_list(key.code),
         };
-        if let Wish::Foresee(act) = &wish {
+        if let Effect::Preview(act) = &effect {
             self.asked = Some(act.clone());
         }
-        wish
+        effect
     }
 
     fn write(&mut self, key: KeyCode) {
@@ -255,13 +255,13 @@ impl Screen {
         self.step(0);
     }
 
-    fn press_on_list(&mut self, key: KeyCode) -> Wish {
+    fn press_on_list(&mut self, key: KeyCode) -> Effect {
         match key {
             KeyCode::Esc if !self.filter.is_empty() => {
                 self.filter.clear();
                 self.step(0);
             }
-            KeyCode::Char('q') | KeyCode::Esc => return Wish::Leave,
+            KeyCode::Char('q') | KeyCode::Esc => return Effect::Leave,
             KeyCode::Char('/') => self.types = true,
             KeyCode::Char('?') => self.cover = Cover::Help,
             KeyCode::Down | KeyCode::Char('j') => self.step(1),
@@ -270,41 +270,41 @@ impl Screen {
             KeyCode::PageUp => self.step(-PAGE.cast_signed()),
             KeyCode::Home => self.step(isize::MIN),
             KeyCode::End => self.step(isize::MAX),
-            KeyCode::Enter => return self.chosen.clone().map_or(Wish::Nothing, Wish::Look),
-            key => return self.chosen.clone().map_or(Wish::Nothing, |name| act(key, name)),
+            KeyCode::Enter => return self.chosen.clone().map_or(Effect::Nothing, Effect::Look),
+            key => return self.chosen.clone().map_or(Effect::Nothing, |name| act(key, name)),
         }
-        Wish::Nothing
+        Effect::Nothing
     }
 
-    fn press_on_package(&mut self, key: KeyCode, detail: Box<Detail>) -> Wish {
+    fn press_on_package(&mut self, key: KeyCode, detail: Box<Detail>) -> Effect {
         let name = detail.view.name.clone();
         let numbered = match key {
             KeyCode::Char(digit @ '1'..='9') => detail.view.nodes.get(digit as usize - '1' as usize),
             _ => None,
         };
         if let Some(node) = numbered {
-            return Wish::Foresee(Act::Move(name, Some(node.name.clone())));
+            return Effect::Preview(Act::Move(name, Some(node.name.clone())));
         }
         match (key, act(key, name)) {
             (KeyCode::Char('q') | KeyCode::Esc | KeyCode::Enter | KeyCode::Left | KeyCode::Backspace, _) => {
-                Wish::Nothing
+                Effect::Nothing
             }
-            (_, Wish::Nothing) => {
+            (_, Effect::Nothing) => {
                 self.cover = Cover::Package(detail);
-                Wish::Nothing
+                Effect::Nothing
             }
-            (_, wish) => wish,
+            (_, effect) => effect,
         }
     }
 }
 
-fn act(key: KeyCode, name: PackageName) -> Wish {
+fn act(key: KeyCode, name: PackageName) -> Effect {
     match key {
-        KeyCode::Char('r') => Wish::Foresee(Act::Run(name)),
-        KeyCode::Char('s') => Wish::Foresee(Act::Stop(name)),
-        KeyCode::Char('h') => Wish::Foresee(Act::Halt(name)),
-        KeyCode::Char('m') => Wish::Foresee(Act::Move(name, None)),
-        _ => Wish::Nothing,
+        KeyCode::Char('r') => Effect::Preview(Act::Run(name)),
+        KeyCode::Char('s') => Effect::Preview(Act::Stop(name)),
+        KeyCode::Char('h') => Effect::Preview(Act::Halt(name)),
+        KeyCode::Char('m') => Effect::Preview(Act::Move(name, None)),
+        _ => Effect::Nothing,
     }
 }
 
@@ -338,7 +338,7 @@ pub mod tests {
         .unwrap()
     }
 
-    pub fn press(screen: &mut Screen, keys: &str) -> Wish {
+    pub fn press(screen: &mut Screen, keys: &str) -> Effect {
         let code = |letter| match letter {
             '\n' => KeyCode::Enter,
             '<' => KeyCode::Esc,
@@ -365,22 +365,22 @@ pub mod tests {
     #[test]
     fn nothing_is_done_before_its_forecast_was_seen_and_affirmed() {
         let mut screen = Screen::new(overview(&["a"]));
-        let Wish::Foresee(act) = press(&mut screen, "m") else { panic!("it was not foreseen") };
-        let foreseen = |forecast| News::Foreseen { act: act.clone(), forecast };
+        let Effect::Preview(act) = press(&mut screen, "m") else { panic!("it was not previewed") };
+        let previewed = |forecast| News::Previewed { act: act.clone(), forecast };
         for key in ["n", "\n"] {
-            screen.hear(foreseen(Ok(Forecast::default())));
-            assert_eq!(press(&mut screen, key), Wish::Nothing);
-            assert!(matches!(press(&mut screen, "m"), Wish::Foresee(_)));
+            screen.hear(previewed(Ok(Forecast::default())));
+            assert_eq!(press(&mut screen, key), Effect::Nothing);
+            assert!(matches!(press(&mut screen, "m"), Effect::Preview(_)));
         }
         press(&mut screen, "h");
-        screen.hear(foreseen(Ok(Forecast::default())));
+        screen.hear(previewed(Ok(Forecast::default())));
         assert_eq!(screen.cover, Cover::None, "what was asked before is no question any more");
         press(&mut screen, "m");
-        screen.hear(foreseen(Ok(Forecast::default())));
-        assert_eq!(press(&mut screen, "y"), Wish::Perform(act.clone()));
+        screen.hear(previewed(Ok(Forecast::default())));
+        assert_eq!(press(&mut screen, "y"), Effect::Perform(act.clone()));
         press(&mut screen, "m");
-        screen.hear(foreseen(Err("n2 is silent".to_owned())));
-        assert_eq!(press(&mut screen, "y"), Wish::Nothing, "what is refused cannot be affirmed");
-        assert_eq!(press(&mut screen, "q"), Wish::Leave);
+        screen.hear(previewed(Err("n2 is silent".to_owned())));
+        assert_eq!(press(&mut screen, "y"), Effect::Nothing, "what is refused cannot be affirmed");
+        assert_eq!(press(&mut screen, "q"), Effect::Leave);
     }
 }
