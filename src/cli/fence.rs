@@ -14,7 +14,7 @@ use super::confirm::Typed;
 use super::exit::Failed;
 use super::print::{Out, cell};
 use super::standalone;
-use crate::api::types::{Changed, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView, Progress, Status};
+use crate::api::types::{Changed, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView, Progress};
 use crate::bounded;
 use crate::config::FILE_LIMIT;
 use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceSaid};
@@ -188,26 +188,8 @@ async fn set(client: &Client, out: &Out, verb: &FenceSetArgs) -> Result<(), Fail
         _ => out.say(&format!("{node} has a fence device now; test it with `pkgctl fence test {node}`")),
     }
     set.missing.iter().for_each(|(member, why)| out.warn(&format!("{member} cannot run {}: {why}", verb.agent)));
-    if let Some(unable) = required_members(client, node, set.missing.keys().collect()).await? {
-        return Err(Failed::outcome(format!(
-            "the device is stored, but {unable} cannot fence {node}; install {} there, then run `pkgctl fence test {node}`",
-            verb.agent
-        ))
-        .with_found(&set));
-    }
     out.value(&set);
     Ok(())
-}
-
-/// Lists those of `members` that must be able to fence `node`, if any. A witness often has no access to fence devices.
-async fn required_members(client: &Client, node: &NodeName, members: Vec<&NodeName>) -> Result<Option<String>, Failed> {
-    if members.is_empty() {
-        return Ok(None);
-    }
-    let nodes = client.get::<Status>("/v1/status").await?.cluster.into_iter().flat_map(|cluster| cluster.nodes);
-    let required = nodes.filter(|member| !member.witness && member.name != *node && members.contains(&&member.name));
-    let names: Vec<String> = required.map(|member| member.name.to_string()).collect();
-    Ok((!names.is_empty()).then(|| names.join(", ")))
 }
 
 /// The options of command line and file; every problem at once.
@@ -335,19 +317,17 @@ async fn test(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
         out.say(&format!("\n{}: {said}", test.from));
     }
     // A node never fences itself.
-    let has_passed = |test: &&FenceTest| {
-        test.monitor.expect("monitor", 0).is_ok()
-            && matches!(test.status, FenceSaid::Ran { code: CODE_ON | CODE_OFF, .. })
-    };
-    let (passed, failed): (Vec<_>, Vec<_>) = tests.iter().filter(|test| test.from != *node).partition(has_passed);
-    if passed.is_empty() {
-        return Err(Failed::outcome(format!("no other member can fence {node}")).with_found(&tests));
+    let others: Vec<&FenceTest> = tests.iter().filter(|test| test.from != *node).collect();
+    let well = |test: &&&FenceTest| test.monitor.expect("monitor", 0).is_ok();
+    match (others.iter().filter(well).count(), others.len()) {
+        (0, _) => {
+            return Err(Failed::outcome(format!("no other member can fence {node}")).with_found(&tests));
+        }
+        (some, all) if some < all => {
+            out.warn(&format!("{} of {all} other members cannot fence {node}", all - some));
+        }
+        (_, _) => {}
     }
-    if let Some(unable) = required_members(client, node, failed.iter().map(|test| &test.from).collect()).await? {
-        let text = format!("{unable} cannot fence {node}; check the fence agent there, and its access to the device");
-        return Err(Failed::outcome(text).with_found(&tests));
-    }
-    failed.iter().for_each(|test| out.warn(&format!("the witness {} cannot fence {node}", test.from)));
     out.value(&tests);
     Ok(())
 }

@@ -7,7 +7,6 @@ use super::exit::Failed;
 use super::follow::{GoalStatus, is_owned_since, owner_name};
 use super::forced::ForcedStops;
 use super::print::Out;
-use super::run::running;
 use crate::api::types::{StopRequest, Stopped};
 use crate::engine::LogIndex;
 use crate::engine::command::StopScope;
@@ -56,14 +55,6 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
         (Some(node), false) => StopScope::Node(node.clone()),
         (None, false) => StopScope::Owner,
     };
-    let stops_owner = match &scope {
-        StopScope::Node(node) if !verb.no_wait => {
-            let before: Option<PackageView> = client.get_if_any(&format!("/v1/packages/{package}/view")).await?;
-            before.is_some_and(|view| view.owner.as_ref() == Some(node))
-        }
-        StopScope::Node(_) | StopScope::Everywhere => false,
-        StopScope::Owner => true,
-    };
     let request = StopRequest { scope: scope.clone() };
     let stopped: Stopped = client.call("POST", &format!("/v1/packages/{package}/stop"), &request).await?;
     if verb.no_wait {
@@ -72,30 +63,9 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
         return Ok(());
     }
     let mut forced = ForcedStops::default();
-    let expects_takeover = stops_owner && stopped.node.is_some();
-    let judge = |view: &PackageView| {
-        let failed = failed_takeover(view).filter(|_| expects_takeover);
-        failed.unwrap_or_else(|| goal_status(view, &scope, &stopped))
-    };
-    let view = forced.follow(client, out, package, stopped.index, judge).await?;
+    let view = forced.follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped)).await?;
     out.value(&forced.added_to(view));
     Ok(())
-}
-
-/// Stopping the owner requests a takeover, unless the operator has left no standby enabled.
-fn failed_takeover(view: &PackageView) -> Option<GoalStatus> {
-    if view.unreached {
-        return Some(running(view));
-    }
-    let is_down = view.state == StateWord::Halted || view.failed_everywhere();
-    let has_failed_standby = view.nodes.iter().any(|node| node.why.starts_with("failed"));
-    (view.desired == Desired::Running && is_down && has_failed_standby).then(|| {
-        GoalStatus::Missed(format!(
-            "package '{name}' is stopped, but the takeover failed: {}; `pkgctl run {name}` re-enables all its nodes",
-            view.reason,
-            name = view.name
-        ))
-    })
 }
 
 fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped) -> GoalStatus {

@@ -30,19 +30,6 @@ fn what_has_failed_on_every_node_is_tried_again_until_it_runs() {
 
     std::fs::write(bench.lab.scratch().join("ready"), "").unwrap();
     bench.until("it runs, and nobody has said a word", || bench.package()["view"]["state"] == "running");
-
-    // `stop` fails if the standby cannot start, and succeeds if no standby is enabled.
-    let owner = bench.owner();
-    let standby = if owner == "n1" { "n2" } else { "n1" };
-    bench.ctl("n1", &["run", "testpkg1"]);
-    std::fs::remove_file(bench.lab.scratch().join("ready")).unwrap();
-    let (code, said) = bench.try_ctl("n1", &["stop", "testpkg1", "--node", &owner]);
-    assert!(code == 1 && said.contains("the takeover failed"), "{code}: {said}");
-    bench.ctl("n1", &["stop", "testpkg1", "--node", standby]);
-    std::fs::write(bench.lab.scratch().join("ready"), "").unwrap();
-    bench.ctl("n1", &["run", "testpkg1", "--node", &owner]);
-    assert!(bench.ctl("n1", &["stop", "testpkg1"]).contains("no node has taken over"));
-
     bench.ctl("n2", &["stop", "testpkg1", "--everywhere"]);
     assert_eq!(bench.package()["view"]["state"], "halted");
 }

@@ -111,7 +111,8 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
                 output_hint(given)
             )));
         }
-        if let Some(path) = output.as_deref().filter(|path| has_contents(path)) {
+        // The directory may be misspelt.
+        if let Some(path) = output.as_deref().filter(|path| !dir.is_empty() && has_contents(path)) {
             return Err(Failed::usage(format!(
                 "refusing to replace {}: {}. Nothing was written; to save an empty backup, specify a new file",
                 path.display(),
