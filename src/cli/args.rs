@@ -95,18 +95,10 @@ pub enum VerbArgs {
     /// Edit a package's stored definition in $VISUAL or $EDITOR
     ///
     /// An edit that cannot be stored is kept in a file, which the error names.
-    #[command(name = "edit")]
-    EditWithOptions(super::edit::EditOptions),
-    /// `edit` without `--force`, for programs that construct their arguments
-    #[command(skip)]
     Edit(Edit),
     /// Create and update packages from a directory of package files
     ///
     /// All files are validated before anything is changed. New packages are halted until `pkgctl run`.
-    #[command(name = "apply")]
-    ApplyWithOptions(super::apply::ApplyOptions),
-    /// `apply` without `--force`, for programs that construct their arguments
-    #[command(skip)]
     Apply(Apply),
     /// Check that a package's nodes meet its requirements (read-only)
     Check(CheckArgs),

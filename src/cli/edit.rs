@@ -26,20 +26,13 @@ pub struct Edit {
     /// Allow the update to restart running resources
     #[arg(long)]
     pub restart: bool,
-}
-
-/// All arguments of `pkgctl edit`.
-#[derive(Debug, Parser)]
-pub struct EditOptions {
-    #[command(flatten)]
-    pub(super) edit: Edit,
-    /// Update a running package even if its node could not start the new definition
+    /// Update a running package even if it or a dependent package is not expected to run afterwards
     #[arg(long)]
-    pub(super) force: bool,
+    pub force: bool,
 }
 
 /// Edits a definition. If the edited file is not stored, it is kept and the error names it.
-pub(super) async fn edit(client: &Client, out: &Out, verb: &Edit, force: bool) -> Result<(), Failed> {
+pub(super) async fn edit(client: &Client, out: &Out, verb: &Edit) -> Result<(), Failed> {
     let name = &verb.package;
     let before = stored(client, name).await?;
     if !is_admin(client).await? {
@@ -61,14 +54,14 @@ pub(super) async fn edit(client: &Client, out: &Out, verb: &Edit, force: bool) -
         return Ok(());
     }
     let result = match edited {
-        Ok(()) => store(client, out, &update(name, &file, verb.restart), &before, force).await,
+        Ok(()) => store(client, out, verb, &before, &file).await,
         Err(failed) => Err(failed),
     };
     result.map_err(|mut failed| {
         if file.exists() {
             let _ = dir.keep();
             let restart = if verb.restart || needs_restart(&before, &file) { " --restart" } else { "" };
-            let (file, force) = (file.display(), if force { " --force" } else { "" });
+            let (file, force) = (file.display(), if verb.force { " --force" } else { "" });
             failed.message += &format!(
                 "\nYour edit is saved in {file}; to store it: pkgctl init {name} -f {file} --update{restart}{force}"
             );
@@ -82,7 +75,7 @@ fn needs_restart(before: &PackageDetail, file: &Path) -> bool {
     before.view.owner.is_some() && edited.is_some_and(|new| !restart_needed(&before.definition, &new).is_empty())
 }
 
-async fn store(client: &Client, out: &Out, verb: &Init, before: &PackageDetail, force: bool) -> Result<(), Failed> {
+async fn store(client: &Client, out: &Out, verb: &Edit, before: &PackageDetail, file: &Path) -> Result<(), Failed> {
     let name = &verb.package;
     let now = stored(client, name).await?;
     if now.view.revision != before.view.revision {
@@ -94,7 +87,7 @@ async fn store(client: &Client, out: &Out, verb: &Init, before: &PackageDetail, 
         );
         return Err(Failed::rejected(message).with_code(Some("revision_moved".to_owned())));
     }
-    init::init_with(client, out, verb, force).await
+    init::init_with(client, out, &update(name, file, verb.restart), verb.force).await
 }
 
 /// The arguments of `pkgctl init PACKAGE -f FILE --update [--restart]`.

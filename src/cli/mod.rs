@@ -120,9 +120,7 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         | VerbArgs::List
         | VerbArgs::Show(_)
         | VerbArgs::Edit(_)
-        | VerbArgs::EditWithOptions(_)
         | VerbArgs::Apply(_)
-        | VerbArgs::ApplyWithOptions(_)
         | VerbArgs::Check(_)
         | VerbArgs::Run(_)
         | VerbArgs::Stop(_)
@@ -226,9 +224,7 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
         VerbArgs::Init(_)
             | VerbArgs::InitWithOptions(_)
             | VerbArgs::Edit(_)
-            | VerbArgs::EditWithOptions(_)
             | VerbArgs::Apply(_)
-            | VerbArgs::ApplyWithOptions(_)
             | VerbArgs::Raft(Raft::Add(_))
     ) {
         changed::note(false);
@@ -239,10 +235,8 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
         VerbArgs::InitWithOptions(verb) => init::init_with(&client, out, &verb.init, verb.force).await,
         VerbArgs::List => show::list(&client, out).await,
         VerbArgs::Show(verb) => show::show(&client, out, verb).await,
-        VerbArgs::Edit(verb) => edit::edit(&client, out, verb, false).await,
-        VerbArgs::EditWithOptions(verb) => edit::edit(&client, out, &verb.edit, verb.force).await,
-        VerbArgs::Apply(verb) => apply::apply(&client, out, verb, false).await,
-        VerbArgs::ApplyWithOptions(verb) => apply::apply(&client, out, &verb.apply, verb.force).await,
+        VerbArgs::Edit(verb) => edit::edit(&client, out, verb).await,
+        VerbArgs::Apply(verb) => apply::apply(&client, out, verb).await,
         VerbArgs::Check(verb) => check::check(&client, out, verb).await,
         VerbArgs::Run(verb) => run::run(&client, out, verb).await,
         VerbArgs::Stop(verb) => stop::stop(&client, out, verb).await,

@@ -32,20 +32,13 @@ pub struct Apply {
     /// Delete stored packages that have no file; they must be halted
     #[arg(long)]
     pub prune: bool,
-}
-
-/// All arguments of `pkgctl apply`.
-#[derive(Debug, Parser)]
-pub struct ApplyOptions {
-    #[command(flatten)]
-    pub(super) apply: Apply,
-    /// Update running packages even if their nodes could not start the new definitions
+    /// Update running packages even if they or dependent packages are not expected to run afterwards
     #[arg(long)]
-    pub(super) force: bool,
+    pub force: bool,
 }
 
-pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply, force: bool) -> Result<(), Failed> {
-    let plan = plan::plan(client, out, verb, force).await?;
+pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply) -> Result<(), Failed> {
+    let plan = plan::plan(client, out, verb).await?;
     if verb.dry_run {
         plan.steps.iter().for_each(|step| preview(out, step, verb));
     } else {
@@ -53,7 +46,7 @@ pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply, force: bool)
             refuse_restarts(&plan).map_err(|failed| failed.with_found(&summary(&plan, verb, 0)))?;
         }
         for (done, step) in plan.steps.iter().enumerate() {
-            execute(client, &out.nested(), step, verb, force).await.map_err(|failed| {
+            execute(client, &out.nested(), step, verb).await.map_err(|failed| {
                 let progress = format!(
                     "apply stopped at package '{}' after {done} of {} changes; run it again to continue",
                     step.name,
@@ -104,9 +97,9 @@ fn refuse_restarts(plan: &Plan) -> Result<(), Failed> {
     )))
 }
 
-async fn execute(client: &Client, out: &Out, step: &Step, verb: &Apply, force: bool) -> Result<(), Failed> {
+async fn execute(client: &Client, out: &Out, step: &Step, verb: &Apply) -> Result<(), Failed> {
     match &step.file {
-        Some(file) => init::init_with(client, out, &update(&step.name, file, verb.restart), force).await,
+        Some(file) => init::init_with(client, out, &update(&step.name, file, verb.restart), verb.force).await,
         None => init::delete(client, out, &Delete { package: step.name.clone() }).await,
     }
 }

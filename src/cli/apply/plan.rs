@@ -56,7 +56,7 @@ pub(super) struct Plan {
     pub unlisted: Vec<PackageName>,
 }
 
-pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply, force: bool) -> Result<Plan, Failed> {
+pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Plan, Failed> {
     let Files { mut valid, invalid, mut problems } = files::load(&verb.path)?;
     let is_directory = verb.path.is_dir();
     if verb.prune && !is_directory {
@@ -67,11 +67,11 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply, force: bool) 
         Err(failed) if problems.is_empty() => return Err(failed),
         Err(_) => return Err(refusal(&problems)),
     };
-    let (mut batch, mut unchanged) = (Batch { force, ..Batch::default() }, Vec::new());
+    let (mut batch, mut unchanged) = (Batch { force: verb.force, ..Batch::default() }, Vec::new());
     for (name, file) in &mut valid {
         let is_stored = |file: &PackageFile| stored.get(name).is_some_and(|old| old.definition == file.definition);
         if !is_stored(file) {
-            let found = check_on_nodes(client, out, file, &stored, force).await?;
+            let found = check_on_nodes(client, out, file, &stored, verb.force).await?;
             // The nodes can recommend timeouts, which a previous run has stored too.
             if !is_stored(file) {
                 problems.extend(found);
