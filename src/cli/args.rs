@@ -121,7 +121,8 @@ pub enum VerbArgs {
     Move(Move),
     /// Restart a package on its current node
     ///
-    /// Every-node resources restart one node at a time. Dependent packages stop first and start again afterwards.
+    /// Resources with `on = "every-node"` restart one node at a time. Dependent packages stop first and start again
+    /// afterwards.
     Restart(Restart),
     /// Reload a package's services without stopping them
     ///

@@ -60,7 +60,7 @@ pub enum ClusterArgs {
     Revoke(operators::ClusterRevoke),
     /// Rotate the key that authenticates heartbeat datagrams, without interrupting service
     RotateKey,
-    /// Save packages, keys, fence devices and node settings to a file
+    /// Save package definitions, the key-value store, fence devices and node settings to a file
     Backup(ClusterBackup),
     /// Restore a backup; packages are restored halted, and nothing is overwritten
     Restore(ClusterRestore),

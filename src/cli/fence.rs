@@ -65,6 +65,8 @@ pub enum FenceArgs {
     /// Power on a node
     On(FenceNode),
     /// Confirm manually that a node is off, so that packages waiting for it to be fenced can start
+    ///
+    /// A false confirmation can corrupt data. There is no prompt, except after `raft force-standalone`.
     Confirm(FenceConfirm),
 }
 

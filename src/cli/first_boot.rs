@@ -12,7 +12,7 @@ Examples:
   pkgctl --root . node stop
   pkgctl --root . node start        use this for all later starts
 
-The first node in the list creates the cluster and the others join it. If
+The node whose name sorts first creates the cluster and the others join it. If
 pkgctl's units are installed, systemd runs the node. Optional files:
 conf/election_timeout (seconds; 10 or more selects the wan profile) and
 conf/snapshot_period (log entries).";

@@ -51,7 +51,7 @@ pub struct InitOptions {
     /// The package and its file.
     #[command(flatten)]
     pub init: Init,
-    /// Update a running package even if its node could not start the new definition
+    /// Update a running package even if it or a dependent package is not expected to run afterwards
     #[arg(long, requires = "update")]
     pub force: bool,
 }

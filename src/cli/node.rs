@@ -34,11 +34,14 @@ const QUORUM_LOST: &str =
 /// `pkgctl node …`.
 #[derive(Debug, Subcommand)]
 pub enum NodeArgs {
-    /// Start this node's agent and keeper: with systemd if the units are installed, otherwise from --root or the current directory
+    /// Start this node's agent and keeper
+    ///
+    /// Uses systemd if the units are installed. Otherwise, starts the node whose files are in --root or the current
+    /// directory.
     Start,
     /// Move all packages off this node, then stop its agent and keeper
     Stop,
-    /// Move all packages off this node before a shutdown; the node remains a cluster member
+    /// Drain this node for two minutes before a shutdown; the node remains a cluster member
     #[command(name = "leave")]
     Evacuate(Evacuate),
     /// `node leave` without `--force`, for callers of the library.
@@ -72,7 +75,8 @@ pub struct Drain {
     /// Do not wait for the packages to move
     #[arg(long)]
     pub no_wait: bool,
-    /// Also move packages to nodes that are not ready, and stop packages that no other node can take
+    /// Move packages even to nodes that do not meet their requirements (see `pkgctl check`), and stop packages that
+    /// no other node can take
     #[arg(long)]
     pub force: bool,
 }
@@ -101,7 +105,8 @@ pub struct Leave {
 pub struct Evacuate {
     #[command(flatten)]
     leave: Leave,
-    /// Also move packages to nodes that are not ready, and stop packages that no other node can take
+    /// Move packages even to nodes that do not meet their requirements (see `pkgctl check`), and stop packages that
+    /// no other node can take
     #[arg(long)]
     force: bool,
 }

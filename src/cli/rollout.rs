@@ -23,7 +23,7 @@ use crate::package::{Check, Package, PackageName};
 pub struct Restart {
     /// The package
     pub package: PackageName,
-    /// Restart even if the package could not start again
+    /// Restart even if the package or a dependent package is not expected to start again
     #[arg(long)]
     pub force: bool,
     /// Do not wait for the restart to finish

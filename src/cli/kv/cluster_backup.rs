@@ -37,7 +37,8 @@ pub struct ClusterRestore {
     /// Continue if some items exist with other content, and leave those as they are
     #[arg(long)]
     keep_existing: bool,
-    /// Also issue fencing tokens above this one; needed if another cluster was restored from the same backup
+    /// Issue only fencing tokens higher than TOKEN. If another cluster was restored from the same backup, specify the
+    /// highest token that it issued
     #[arg(long, value_name = "TOKEN")]
     tokens_above: Option<u64>,
 }
