@@ -57,7 +57,8 @@ impl Slice {
         }
         let length = pace.slice.min(horizon(t).since(self.bound));
         let due = if length == pace.slice {
-            self.renewed_at + pace.every
+            // The element is shorter than a slice if the lease time has just been raised.
+            self.renewed_at + pace.every.min(self.bound.since(self.renewed_at) / 2)
         } else if length < 2 * pace.least_gain() {
             self.bound
         } else {

@@ -54,6 +54,15 @@ fn while_acks_come_whole_slices_are_renewed_every_sixth() {
 }
 
 #[test]
+fn an_element_is_renewed_in_time_after_the_lease_time_is_raised() {
+    let slice = open(at(0), at(390), &Pace::of(Millis(400)));
+    let raised = Pace::of(Millis(4000));
+    assert!(at(0) + raised.every > slice.bound());
+    assert_eq!(slice.next(at(10), at(3900), &raised), Next::Wait(at(80)));
+    assert!(matches!(slice.next(at(80), at(3900), &raised), Next::Renew(_)));
+}
+
+#[test]
 fn a_renewal_never_reaches_past_the_horizon_whenever_it_commits() {
     let pace = Pace::of(TTL);
     let t = at(1000);
