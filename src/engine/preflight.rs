@@ -9,6 +9,7 @@ use super::occupancy::Occupancy;
 use super::placement::{Barred, Obstacle, Placement, Ruled, eligible, place_among, stays, unreached};
 use super::planner::Observations;
 use super::retry::is_over;
+use super::rollout::Target;
 use super::state::{Desired, PackageEntry, Phase};
 use super::switchover::Origin;
 use super::{Command, Level, NodeId, State, WallMillis};
@@ -82,6 +83,18 @@ impl<'s> Preflight<'_, 's> {
     ) -> Result<(), Obstacle> {
         let state = self.state;
         self.can_start(entry, node)?;
+        // A new definition that fails would fail again on the target, and delay the rollback.
+        let is_unproven = |one: &&PackageEntry| {
+            let progress = state.rollout_progress(&one.definition.name);
+            progress.is_some_and(|progress| progress.undo.is_some() && progress.pending.first() == Some(&Target::Owner))
+                && is_in_service(state, one)
+        };
+        if !state.rollouts.is_empty()
+            && let Some(updated) = dependents(state, entry).into_iter().chain([entry]).find(is_unproven)
+        {
+            let name = &updated.definition.name;
+            return Err(Obstacle::Unfit { why: format!("cannot take over until the update of '{name}' has ended") });
+        }
         if let (Some(now), Some(member)) = (self.backoff_at, state.nodes.get(&node))
             && companions(state, entry)
                 .into_iter()

@@ -82,6 +82,15 @@ fn an_update_touches_only_what_changed_and_is_undone_if_it_fails() {
     expect(update(&changed, RESTART), 0, "package 'app' runs");
     assert!(matches!(pids(["1001", "1002", "1003"]), [db, None, Some(_)] if db == first[0]));
     assert_eq!(bench.token(), token);
+
+    let (script, started) = (bench.lab.scratch().join("slow"), bench.lab.scratch().join("started"));
+    fs::write(&script, format!("#!/bin/sh\nuntil [ -e {started:?} ]; do sleep 0.1; done\n")).unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let slow = format!("{changed}[[resource]]\nkind = \"script\"\nscript = {script:?}\n");
+    assert_eq!(update(&slow, &["--update", "--no-wait"]).0, 0);
+    expect(bench.try_ctl("n2", &["move", "testpkg1"]), 4, "until the update of 'testpkg1' has ended");
+    fs::write(&started, "").unwrap();
+    bench.until("the move is accepted", || bench.try_ctl("n2", &["move", "testpkg1"]).0 == 0);
 }
 
 #[lab]
