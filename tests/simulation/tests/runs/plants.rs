@@ -72,7 +72,7 @@ const ARRANGED: [(&str, Plot, u64); 10] = [
     ("CurrentIncarnation", Plot::RestartDance, 0),
     ("VoterUpFirst", Plot::MuteDance, 0),
     ("EverySet", Plot::Shrink, 0),
-    ("RetireWait", Plot::Shrink, 8),
+    ("RetireWait", Plot::Shrink, 7),
     ("TakenOnce", Plot::Replays, 0),
     ("ThisLife", Plot::RestartReplays, 0),
     ("ReleasedToken", Plot::Released, 0),
