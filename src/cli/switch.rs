@@ -9,7 +9,7 @@ use super::follow::{GoalStatus, is_owned_since, owner_name};
 use super::forced::ForcedStops;
 use super::print::Out;
 use crate::api::routes::WithEffects;
-use crate::api::types::{MoveRequest, Moving};
+use crate::api::types::{MoveRequest, Moving, PackageDetail};
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::{NodeName, PackageName};
 
@@ -89,8 +89,19 @@ async fn complete(
     let dependents = effects::wait(client, out, forced, started, moving.index).await;
     match forced.follow(client, out, &moving.package, moving.index, |view| goal_status(view, moving)).await {
         Ok(view) => dependents.map(|()| view),
-        Err(failed) => Err(dependents.err().iter().fold(failed, |failed, more| failed.and(&more.message))),
+        Err(failed) => {
+            let more = failure(client, moving).await.into_iter().chain(dependents.err().map(|more| more.message));
+            Err(more.fold(failed, |failed, more| failed.and(&more)))
+        }
     }
+}
+
+/// Why the package failed on the target, if it did.
+async fn failure(client: &Client, moving: &Moving) -> Option<String> {
+    let detail: PackageDetail = client.get(&format!("/v1/packages/{}", moving.package)).await.ok()?;
+    let mut since = detail.events.iter().filter(|event| event.index > moving.index);
+    let failed = since.find(|event| event.what == "failed" && event.node.as_ref() == Some(&moving.to))?;
+    Some(failed.why.to_string())
 }
 
 fn goal_status(view: &PackageView, moving: &Moving) -> GoalStatus {

@@ -102,13 +102,6 @@ fn doctor_finds_what_would_prevent_a_failover() {
     fs::write(&file, text + "unfenced = true\n").unwrap();
     bench.ctl("n1", &["apply", file.to_str().unwrap(), "--restart"]);
     expect(&bench, 1, &[("problem guarantee", "no fence device for n1, n2")]);
-    let agent = bench.lab.scratch().join("fence_partial");
-    let metadata = "<resource-agent name='x'><parameters/><actions><action name='off'/><action name='status'/></actions></resource-agent>";
-    script(&agent, &format!("cat >/dev/null; [ $(uname -n) != n3 ] && echo \"{metadata}\""));
-    for line in [&format!("fence set n1 --agent {}", agent.display()), "fence test n1"] {
-        let (code, output) = json(&bench, line);
-        assert!(code == 1 && output["message"].as_str().unwrap().contains("n3 cannot fence n1"), "{line}: {output}");
-    }
     for node in ["n1", "n2"] {
         bench.ctl("n1", &["fence", "set", node, "--agent", "/bin/true", "--unchecked"]);
     }

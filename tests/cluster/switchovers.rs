@@ -131,6 +131,17 @@ fn a_start_that_fails_is_undone_and_a_failing_companion_moves_with_its_base() {
         bench.ctl("n1", &["node", "undrain", "n1"]);
         bench.ctl("n1", &["run", broken]);
     }
+
+    // No check detects this failure, so the commands report it from the failed start.
+    let flag = bench.lab.scratch().join("db-broken-n2");
+    fs::write(&flag, "").unwrap();
+    fails(&bench, &["move", "db"], 1, "on n2: program");
+    fails(&bench, &["doctor"], 1, "'db' has failed on n2");
+    bench.until("why shows the backoff", || bench.ctl("n1", &["why", "db"]).contains("automatic moves avoid it"));
+    fs::remove_file(&flag).unwrap();
+    bench.ctl("n1", &["run", "db"]);
+    assert!(!bench.try_ctl("n1", &["doctor"]).1.contains("has failed on"));
+
     fs::write(bench.lab.scratch().join("app-broken-n1"), "").unwrap();
     bench.until("both have moved", || both_on("n2"));
 }

@@ -92,7 +92,7 @@ pub(super) async fn of_batch<D: Backend>(
 pub async fn why<D: Backend>(State(backend): State<D>, Called(given): Called) -> Result<Json<Verdict>, ApiError> {
     let package = name(&given)?;
     backend.linearize().await?;
-    let (barred, notes) = (backend.local().barred(), backend.notes());
+    let (barred, notes, now) = (backend.local().barred(), backend.notes(), backend.wall());
     let verdict = backend.read(|state| {
         let entry = state.packages.get(&package)?;
         let view = view(state, &package, &notes)?;
@@ -103,6 +103,10 @@ pub async fn why<D: Backend>(State(backend): State<D>, Called(given): Called) ->
             let why = match candidate.unreached.or(unready) {
                 Some(why) => format!("last resort: {why}"),
                 None if has => "current owner".to_owned(),
+                None if state.is_backing_off(entry, &candidate.name, now) => format!(
+                    "can run the package, but automatic moves avoid it after a failed switchover; `pkgctl run \
+                     {package}` ends the wait"
+                ),
                 None => "can run the package".to_owned(),
             };
             let hazards = state.hazards(&package).filter(|(node, _)| *node == candidate.node);

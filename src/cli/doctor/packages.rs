@@ -18,6 +18,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         }
         findings.extend(placement(survey, view));
         findings.extend(readiness(survey, view));
+        findings.extend(failures(view));
         findings.extend(guarantee(survey, view));
     }
     findings.extend(standbys(survey));
@@ -82,6 +83,22 @@ fn readiness(survey: &Survey, view: &PackageView) -> Vec<Finding> {
         }
     }));
     findings
+}
+
+/// Standbys on which the package has failed. The cause, such as a missing data directory, may be invisible to `pkgctl check`.
+fn failures(view: &PackageView) -> Option<Finding> {
+    let standbys = || view.nodes.iter().filter(|node| view.owner.as_ref().is_some_and(|owner| *owner != node.name));
+    let (name, failed) = (&view.name, list(standbys().filter(|node| node.failures > 0).map(|node| &node.name)));
+    let has_alternative = standbys().any(|node| node.eligible && node.failures == 0);
+    (!failed.is_empty()).then(|| {
+        let message = format!("'{name}' has failed on {failed}, and may fail there again after a failover");
+        let remedy =
+            format!("correct the cause that `pkgctl history {name}` shows, then reset with `pkgctl run {name}`");
+        match has_alternative {
+            true => Finding::advice("standby", message, remedy),
+            false => Finding::problem("standby", message, remedy),
+        }
+    })
 }
 
 /// Resources that lease expiry does not stop, on nodes that cannot be fenced.
