@@ -78,11 +78,7 @@ impl<P: Platform> Backend for Agent<P> {
     }
 
     async fn applied_after(&self, after: LogIndex, within: Duration) -> LogIndex {
-        let next = LogIndex(after.0.saturating_add(1));
-        match self.consensus.applied(next, within).await {
-            Ok(applied) => applied,
-            Err(_) => self.consensus.read(|state| state.applied),
-        }
+        self.consensus.applied_after(after, within).await
     }
 
     fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {

@@ -363,6 +363,17 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
+    /// The last applied entry, once it is later than `after` or the time is up. For long waits: [`Self::applied`] watches
+    /// openraft's metrics, which wake every watcher a hundred times per second.
+    pub(crate) async fn applied_after(&self, after: LogIndex, within: Duration) -> LogIndex {
+        if self.read(|state| state.applied) <= after {
+            let mut progress = self.inner.raft.watch_apply_progress();
+            let later = progress.wait_until(|applied| applied.is_some_and(|id| id.index > after.0));
+            let _ = Rt::timeout(within, later).await;
+        }
+        self.read(|state| state.applied)
+    }
+
     pub(super) fn not_written(&self, error: ClientWriteError<Types<Rt>>) -> ProposeError {
         match error {
             ClientWriteError::ForwardToLeader(forward) => ProposeError::NotLeader { leader: self.hint(&forward) },
