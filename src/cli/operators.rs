@@ -24,7 +24,8 @@ pub struct ClusterClient {
     /// The directory to create for the certificate, its key and client.toml [default: ./pkgctl-NAME]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// viewer is read-only; operator can also run, stop and move packages and read logs; admin has the same access as root [default: admin]
+    /// viewer is read-only; operator can also control stored packages (such as run, halt, move, restart and
+    /// maintenance) and read their logs; admin has the same access as root [default: admin]
     #[arg(long, value_name = "viewer|operator|admin")]
     pub role: Option<Role>,
     /// Restrict the operator role to these packages

@@ -159,7 +159,7 @@ pub enum Rejected {
         package: PackageName,
     },
     /// Somebody owns it.
-    #[error("package '{package}' currently has an owner")]
+    #[error("package '{package}' has not stopped on its owner yet; see `pkgctl status {package}`")]
     Owned {
         /// The package.
         package: PackageName,
