@@ -5,7 +5,7 @@
 
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitCode};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use super::enter::{Entering, answers, enter, of};
 use super::serve::{SAID, can_listen, say};
 use super::server::{Started, detach, end, who};
 use super::settle::Bootstrap;
+use super::supervise::leave;
 use super::{Home, Node, node_list};
 use crate::cli::args::{Args, FirstBoot, StatusArgs, VerbArgs};
 use crate::cli::exit::Failed;
@@ -62,7 +63,14 @@ pub fn start(args: &Args) -> ExitCode {
 pub fn stop(args: &Args) -> ExitCode {
     switched(args, false, async {
         let home = match here(args)? {
-            Ruled::Systemd => return systemctl("stop"),
+            Ruled::Systemd => {
+                // The units move packages only during a system shutdown.
+                let home = Home::of_system();
+                if UnixStream::connect(home.places.api_socket()).is_ok() {
+                    leave(&home, "", std::future::pending()).await;
+                }
+                return systemctl("stop");
+            }
             Ruled::Here(home) => home,
         };
         if let Some(pid) = who(&home)? {
@@ -130,7 +138,7 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
     };
     let home = match &ruled {
         Ruled::Here(home) => home.clone(),
-        Ruled::Systemd => Home { dir: PathBuf::from("/"), places: Places::under(None) },
+        Ruled::Systemd => Home::of_system(),
     };
     is_this_nodes(&home, name)?;
     if home.has_state() {

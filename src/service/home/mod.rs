@@ -53,6 +53,11 @@ struct Node {
 }
 
 impl Home {
+    /// The node that systemd runs.
+    fn of_system() -> Self {
+        Self { dir: PathBuf::from("/"), places: Places::under(None) }
+    }
+
     /// The directory, made if there is none.
     fn open(dir: &Path) -> Result<Self, Failed> {
         let bad = |e: std::io::Error| Failed::usage(format!("cannot use the directory {}: {e}", dir.display()));

@@ -109,7 +109,7 @@ pub(super) async fn supervise(home: &Home, entering: &Entering, log: Log, mut to
         }
     };
     if matches!(over, Over::Told) && !witness {
-        leave(home, times(&mut told, 2)).await;
+        leave(home, " (repeat the signal to stop immediately)", times(&mut told, 2)).await;
     }
     wind_down(home, &mut agent).await;
     match over {
@@ -146,11 +146,11 @@ fn start(home: &Home, witness: bool, log: Log) -> Result<Child, Failed> {
 }
 
 /// Packages move away, unless somebody cannot wait for it.
-async fn leave(home: &Home, impatient: impl Future<Output = ()>) {
+pub(super) async fn leave(home: &Home, hint: &str, impatient: impl Future<Output = ()>) {
     if !home.places.state_dir().join(super::CERTIFICATE).exists() {
         return;
     }
-    say("stopping: moving packages to other nodes first (repeat the signal to stop immediately)");
+    say(&format!("stopping: moving packages to other nodes first{hint}"));
     let leave = of(home, VerbArgs::Node(args::NodeArgs::Leave(Leave { when_stopping: false, ends: true })));
     tokio::select! {
         left = timeout(LEAVE_WITHIN, perform(&leave)) => match left {
