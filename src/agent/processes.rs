@@ -57,14 +57,16 @@ impl<P: Platform> Agent<P> {
         result
     }
 
-    /// The default action of SIGHUP is to terminate, so it is sent to a program without a handler only on request.
+    /// A signal without a handler would terminate the program instead of reloading it.
     fn signal_program(&self, pid: i32, signal: Option<i32>) -> Result<String, String> {
-        if signal.is_none() && !self.platform.handles_signal(pid, libc::SIGHUP) {
-            return Err("the program does not handle SIGHUP, so no signal was sent; choose one with --signal, or use \
-                        `pkgctl restart`"
-                .to_owned());
-        }
         let signal = signal.unwrap_or(libc::SIGHUP);
+        if !self.platform.handles_signal(pid, signal) {
+            return Err(format!(
+                "the program does not handle {}, so no signal was sent; choose another with --signal, or use \
+                 `pkgctl restart`",
+                word(signal)
+            ));
+        }
         self.platform.send_signal(pid, signal).map(|()| format!("sent {} to pid {pid}", word(signal)))
     }
 

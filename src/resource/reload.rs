@@ -23,6 +23,9 @@ pub(crate) async fn run<H: Host>(host: &H, target: &Target, signal: Option<i32>)
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     let command = match (hold, signal) {
         (Hold::Unit(service), None) => words(&["systemctl", "reload", "--", &service.unit]),
+        (Hold::Unit(_), Some(libc::SIGKILL)) => {
+            return Err("SIGKILL would end the service, so no signal was sent; use `pkgctl restart`".to_owned());
+        }
         (Hold::Unit(service), Some(signal)) => {
             let signal = format!("--signal={}", word(signal));
             words(&["systemctl", "kill", "--kill-who=main", &signal, "--", &service.unit])

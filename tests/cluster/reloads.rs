@@ -88,6 +88,8 @@ fn scripts_and_agents_run_their_reload_action_and_a_program_without_a_handler_is
     expect(reload(&["script"]), 0, "control reload");
     expect(reload(&["ocf"]), 0, "Dummy reload");
     expect(reload(&[]), 1, "plain on n1: the program does not handle SIGHUP");
+    expect(reload(&["plain", "--signal", "KILL"]), 1, "the program does not handle SIGKILL");
+    expect(reload(&["plain", "--signal", "USR1"]), 1, "the program does not handle SIGUSR1");
     expect(reload(&["other"]), 4, "choose from: plain, script, ocf");
     expect(reload(&["--signal", "STOP"]), 2, "--signal");
     assert!(before.is_some() && pid(&bench, "n1", "1001") == before);
