@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::LazyLock;
 
+use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
@@ -12,6 +14,34 @@ use super::file::{At, Diagnostics, Keys};
 use super::kind::MASK;
 
 const EXAMPLE: &str = "{ file = \"/etc/pkgctl/secrets/NAME\" }";
+const SECRET_NAME_PARTS: [&str; 10] =
+    ["pass", "pwd", "phrase", "secret", "token", "key", "community", "credential", "bearer", "cookie"];
+/// A name followed by a value, as in `NAME = "value"`, `"--name=value"` and `"--name", "value"`; or the password in a URL.
+static LABELLED: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = r#"([\w-]+)["']?\s*=\s*(?:"([^"]*)|'([^']*)|([^\s"',{}\[\]]+))|(--[\w-]+)",\s*"([^"]*)|://[^\s/@:]*:([^\s@]+)@"#;
+    Regex::new(pattern).expect("the pattern is valid")
+});
+
+/// Whether the name of a setting marks its value as confidential.
+pub(crate) fn is_secret_name(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    SECRET_NAME_PARTS.iter().any(|part| name.contains(part))
+}
+
+/// Masks the secrets in a line of a file, character by character so that columns stay valid.
+pub(super) fn mask_line(line: &str) -> String {
+    let (mut hidden, mut from) = (Vec::new(), 0);
+    while let Some(found) = LABELLED.captures_at(line, from) {
+        let Some(value) = [2, 3, 4, 6, 7].into_iter().find_map(|group| found.get(group)) else { break };
+        let name = found.get(1).or(found.get(5));
+        if name.is_none_or(|name| is_secret_name(name.as_str())) {
+            hidden.push(value.range());
+        }
+        // The value can contain further assignments.
+        from = value.start();
+    }
+    line.char_indices().map(|(at, c)| if hidden.iter().any(|range| range.contains(&at)) { '*' } else { c }).collect()
+}
 
 /// A value that may be confidential.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,6 +193,24 @@ mod tests {
         assert_eq!(serde_json::from_value::<Package>(json).unwrap(), package);
         let things: Vec<Thing> = needs(&package).into_iter().map(|need| need.thing).collect();
         assert!(["/a", "/b"].iter().all(|path| things.contains(&Thing::Secret((*path).to_owned()))), "{things:?}");
+    }
+
+    #[test]
+    fn a_parse_error_does_not_quote_secrets() {
+        for line in [
+            "environment = { COLOUR = \"red\", DB_PASSWORD = \"hunter2\", N = 1 }",
+            "environment = { COLOUR = \"red\", URL = \"postgres://app:hunter2@db/x\", N = 1 }",
+            "enviroment = { COLOUR = \"red\", OPTIONS = \"-v --token=hunter2\" }",
+            "comand = [\"red\", \"--password\", \"hunter2\"]",
+            "environment = { COLOUR = \"red\", PASSWORD = \"hunter2 }",
+        ] {
+            let text = program("{}").replace("environment = {}", line);
+            let problems = parse("p", &text).unwrap_err().to_string();
+            assert!(
+                problems.contains("red") && problems.contains("*******") && !problems.contains("hunter2"),
+                "{problems}"
+            );
+        }
     }
 
     #[test]

@@ -5,16 +5,13 @@ use std::ops::Range;
 
 /// What stands where a secret is not shown.
 pub const MASK: &str = "********";
-/// An option whose name has one of these in it is a secret. Agents' metadata does not say which are.
-const SECRET_PARTS: [&str; 10] =
-    ["pass", "pwd", "phrase", "secret", "token", "key", "community", "credential", "bearer", "cookie"];
 /// What parts a URL's scheme from whom it names.
 const MARK: &str = "://";
 
 /// Whether an option's value is never shown.
 pub fn is_secret(option: &str) -> bool {
-    let name = option.to_ascii_lowercase();
-    SECRET_PARTS.iter().any(|part| name.contains(part))
+    // Agents' metadata does not say which options are secret.
+    crate::package::secret::is_secret_name(option)
 }
 
 /// What of an option's value must not be seen anywhere.

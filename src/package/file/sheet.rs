@@ -9,6 +9,7 @@ use super::repair::{self, Damage};
 use super::report::Found;
 use crate::package::pasted;
 use crate::package::problem::{Problem, Problems};
+use crate::package::secret::mask_line;
 
 /// Largest file read, in bytes: a definition must fit into one log record with room to spare.
 pub const FILE_MAX_BYTES: usize = 32 << 10;
@@ -86,7 +87,7 @@ impl Sheet {
 /// A problem at a place of a text, with that line as its excerpt.
 pub(super) fn place(lines: &[String], line: usize, column: usize, width: usize, what: &str, remedy: &str) -> Problem {
     let whole = lines.get(line - 1).map_or("", String::as_str);
-    let excerpt: String = whole.chars().take(EXCERPT_MAX_CHARS).map(printable).collect();
+    let excerpt = mask_line(&whole.chars().take(EXCERPT_MAX_CHARS).map(printable).collect::<String>());
     let shown = excerpt.chars().count();
     let width = width.min((shown + 1).saturating_sub(column)).max(1);
     // A place beyond the excerpt is told by its column alone.
