@@ -49,7 +49,7 @@ pub struct MaintenanceArgs {
 /// `pkgctl maintenance …`.
 #[derive(Debug, Subcommand)]
 pub enum MaintenanceVerb {
-    /// Enter maintenance mode: keep monitoring, but do not start, stop, restart or move anything
+    /// Enter maintenance mode: keep monitoring, but do not start, stop, restart, move or fail over anything
     On(Begin),
     /// Leave maintenance mode, and wait for the updates that it deferred
     Off(End),

@@ -25,7 +25,8 @@ pub struct ClusterClient {
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
     /// viewer is read-only; operator can also control stored packages (such as run, halt, move, restart and
-    /// maintenance) and read their logs; admin has the same access as root [default: admin]
+    /// maintenance) and read their logs; admin has the same access as root [default: the user's current role,
+    /// or admin for a new user]
     #[arg(long, value_name = "viewer|operator|admin")]
     pub role: Option<Role>,
     /// Restrict the operator role to these packages
@@ -65,10 +66,11 @@ pub async fn issue(client: &Client, out: &Out, verb: &ClusterClient) -> Result<(
     }
     let key = PrivateKey::generate();
     let grant = verb.role.map(|role| granted(role, &verb.packages)).transpose()?;
-    let can = match grant.as_ref().map_or(Role::Admin, |grant| grant.role) {
-        Role::Viewer => "can view the cluster's state",
-        Role::Operator => "can run, stop and move the permitted packages",
-        Role::Admin => "has the equivalent of root access on every node",
+    let can = match grant.as_ref().map(|grant| grant.role) {
+        Some(Role::Viewer) => "can view the cluster's state",
+        Some(Role::Operator) => "can run, stop and move the permitted packages",
+        Some(Role::Admin) => "has the equivalent of root access on every node",
+        None => "has this user's role; for a new user, that is the equivalent of root access on every node",
     };
     let request = ClientRequest { request: key.request(), grant };
     let issued: ClientIssued = client.call("PUT", &format!("/v1/cluster/clients/{name}"), &request).await?;
@@ -80,9 +82,9 @@ pub async fn issue(client: &Client, out: &Out, verb: &ClusterClient) -> Result<(
     }
     let place = fs::canonicalize(&dir).unwrap_or(dir);
     let place = place.display();
-    out.say(&format!("issued a certificate for operator {name}; the certificate and its key are in {place}"));
+    out.say(&format!("issued a certificate for remote user {name}; the certificate and its key are in {place}"));
     out.progress(&format!(
-        "copy the directory over a secure channel to ~/.config/pkgctl on the operator's machine (anyone with the key \
+        "copy the directory over a secure channel to ~/.config/pkgctl on the user's machine (anyone with the key \
          {can}), or test it here: pkgctl --client {place}/client.toml status"
     ));
     out.value(&serde_json::json!({"name": name, "directory": place.to_string(), "endpoints": issued.endpoints}));
@@ -103,7 +105,7 @@ fn granted(role: Role, packages: &[PackageName]) -> Result<Grant, Failed> {
 pub async fn permit(client: &Client, out: &Out, verb: &ClusterRole) -> Result<(), Failed> {
     let (name, grant) = (&verb.name, granted(verb.role, &verb.packages)?);
     let changed: Changed = client.call("PUT", &format!("/v1/cluster/clients/{name}/role"), &grant).await?;
-    out.say(&format!("operator {name} now has the role {}, for all certificates in that name", verb.role.word()));
+    out.say(&format!("remote user {name} now has the role {}, for all certificates in that name", verb.role.word()));
     out.value(&changed);
     Ok(())
 }
@@ -148,9 +150,9 @@ pub async fn revoke(client: &Client, out: &Out, verb: &ClusterRevoke) -> Result<
     let empty = serde_json::json!({});
     let changed: Changed = client.call("DELETE", &format!("/v1/cluster/clients/{name}"), &empty).await?;
     match changed.reply {
-        Reply::Already => out.say(&format!("operator {name} is already revoked")),
+        Reply::Already => out.say(&format!("remote user {name} is already revoked")),
         _ => out.say(&format!(
-            "operator {name} is revoked: its certificates are now rejected, and the name cannot be reused"
+            "remote user {name} is revoked: its certificates are now rejected, and the name cannot be reused"
         )),
     }
     out.value(&changed);

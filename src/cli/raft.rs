@@ -47,6 +47,8 @@ pub enum Raft {
     #[command(after_help = standalone::EXAMPLES)]
     ForceStandalone(ForceStandalone),
     /// After `force-standalone`: declare that the old cluster is permanently gone
+    ///
+    /// Ends standalone mode and deletes the old members' fence devices. Run `pkgctl fence confirm` first.
     Whole(Typed),
 }
 

@@ -30,7 +30,7 @@ pub(super) enum GrantError {
     NoLease,
     #[error("this node's lease is about to expire")]
     TooLate,
-    #[error("the keeper stalled during each of {GRANT_ATTEMPTS_MAX} attempts")]
+    #[error("the keeper stalled during all {GRANT_ATTEMPTS_MAX} attempts to update the address guard")]
     Paused,
     #[error("{0}")]
     Kernel(BatchError),
