@@ -36,6 +36,16 @@ groups:
           summary: "{{ $labels.package }} was assigned to a node {{ $value }} times within 15 minutes"
           action: "Run `pkgctl history {{ $labels.package }}` to see the cause of each change"
 
+      - alert: PkgctlCopyNotCurrent
+        expr: >-
+          min by (cluster, package, node) (pkgctl_replica_promotable) == 0
+          and on (cluster, package) max by (cluster, package) (pkgctl_package_running) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The copy of {{ $labels.package }} on {{ $labels.node }} could not take over"
+          action: "Run `pkgctl replica status {{ $labels.package }}` to see the cause"
+
       - alert: PkgctlSurvivesNoFailure
         expr: min by (cluster) (pkgctl_survives_nodes and on (instance) pkgctl_leader_heard == 1) == 0
         for: 5m

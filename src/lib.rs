@@ -33,6 +33,7 @@ pub mod lab;
 pub mod net;
 pub mod package;
 pub mod raft;
+pub mod replica;
 pub mod resource;
 pub mod service;
 mod table;

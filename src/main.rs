@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use pkgctl::cli::args::{NodeArgs, VerbArgs};
 use pkgctl::host::process::name_thread;
-use pkgctl::{cli, keeper, lab, service};
+use pkgctl::{cli, keeper, lab, replica, service};
 
 /// What one hidden role does with the arguments after its name.
 type Role = fn(&[OsString]) -> ExitCode;
@@ -20,6 +20,8 @@ const ROLES: &[(&str, Role)] = &[
     ("end", keeper::unit::run_end),
     ("storage", keeper::storage::role::run),
     ("keeper", keeper::daemon::command::main),
+    ("replica-controller", replica::controller_main),
+    ("replica-anchor", replica::anchor_main),
     ("manual", cli::manual::run),
     ("lab-bed", |words| lab::testbed_main(&texts(words))),
     ("lab-init", |words| lab::init_main(&texts(words))),
@@ -27,6 +29,7 @@ const ROLES: &[(&str, Role)] = &[
     ("lab-line", |words| lab::line_main(&texts(words))),
     ("lab-observe", |words| lab::observe_main(&texts(words))),
     ("lab-unleased", |words| lab::unleased_main(&texts(words))),
+    ("lab-writer", |words| lab::writer_main(&texts(words))),
     ("demo-program", |words| lab::program_main(&texts(words))),
 ];
 
@@ -79,7 +82,7 @@ fn main() -> ExitCode {
         VerbArgs::Setup(verb) => service::setup::run(&args, verb),
         VerbArgs::Import(verb) => cli::run_alone(&args, |out| cli::import::import(out, verb)),
         VerbArgs::Completions(verb) => cli::run_alone(&args, |_| cli::manual::completions(verb)),
-        VerbArgs::Demo(verb) => lab::demo::run(verb, args.json),
+        VerbArgs::DemoWithOptions(verb) => lab::demo::run_with(verb, args.json),
         _ => cli::run_verb(&args),
     }
 }

@@ -41,7 +41,12 @@ pub(super) async fn finding<P: Platform>(hands: &Hands<P>, target: &Target, know
     let inspector = hands.platform.inspector().map(|inspector| (inspector.instances(), inspector.now_us()));
     let stood_still = AtomicBool::new(false);
     let seen = {
-        let asked = pin!(check::ask(hands, target, check));
+        let asked = pin!(async {
+            match target.resource.is_replicated() && check.question == Question::Own {
+                true => Ok(hands.check_replica(target).await?),
+                false => check::ask(hands, target, check).await,
+            }
+        });
         match select(asked, pin!(watch(&hands.platform, &stood_still))).await {
             Either::Left((seen, _)) => seen,
             Either::Right((never, _)) => match never {},

@@ -236,18 +236,22 @@ fn listed(state: &State, me: NodeId) -> Vec<Listed> {
     for definition in packages_of(state, me).map(|entry| &entry.definition) {
         let reports = state.containment.get(&definition.name).into_iter().flat_map(|entry| entry.reports.values());
         let reported = reports.flat_map(|report| &report.fingerprints);
-        all.extend(definition.resources.iter().filter(|resource| resource.kind.schema().has_processes).map(
-            |resource| {
-                let fingerprints =
-                    reported.clone().filter(|(name, _)| *name == resource.name).map(|(_, sum)| *sum).collect();
-                Listed {
-                    package: definition.name.clone(),
-                    node: node.name.clone(),
-                    resource: resource.clone(),
-                    fingerprints,
-                }
-            },
-        ));
+        all.extend(
+            definition
+                .resources
+                .iter()
+                .filter(|resource| resource.kind.schema().has_processes && !resource.is_replicated())
+                .map(|resource| {
+                    let fingerprints =
+                        reported.clone().filter(|(name, _)| *name == resource.name).map(|(_, sum)| *sum).collect();
+                    Listed {
+                        package: definition.name.clone(),
+                        node: node.name.clone(),
+                        resource: resource.clone(),
+                        fingerprints,
+                    }
+                }),
+        );
     }
     all
 }

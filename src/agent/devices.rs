@@ -21,13 +21,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(super) async fn wait_for<P: Platform>(
     hands: &Hands<P>,
     resource: &Resource,
-    say: impl AsyncFnOnce(String),
+    say: impl FnOnce(String),
 ) -> Result<(), Trouble> {
     let Some(device) = resource.kind.hold().device() else { return Ok(()) };
     if !hands.platform.may_still_come(device) {
         return Ok(());
     }
-    say(format!("waiting for {device} to appear")).await;
+    say(format!("waiting for {device} to appear"));
     let looks = resource.start_timeout.duration().as_millis() * 9 / 10 / LOOK_EVERY.as_millis();
     for _ in 0..looks {
         P::Rt::sleep(LOOK_EVERY).await;

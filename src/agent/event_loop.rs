@@ -351,6 +351,7 @@ impl<P: Platform> EventLoop<P> {
         if self.current {
             self.bind_units();
             self.run_packages(now);
+            self.monitor_replicas();
             self.check_readiness(now);
         }
         self.inspect(now);

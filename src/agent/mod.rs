@@ -14,6 +14,7 @@
 //!   interface status.
 //! - `check`: health checks. `examine`: checks a package's prerequisites on its nodes. `tuning`: latency measurements.
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
+//! - `replica`: starts and stops replicated resources. `replication`: keeps their in-sync sets current.
 //! - `readiness`: periodic checks that this node could start its packages.
 //! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
 //! - `secrets`: values from files in the environment of commands. `log`: package logs with secrets masked.
@@ -50,6 +51,8 @@ mod probes;
 mod processes;
 mod programs;
 mod readiness;
+mod replica;
+mod replication;
 mod reverted;
 mod rollout;
 mod runner;

@@ -68,6 +68,11 @@ impl Ops {
         self.with(|w| w.pids.get(place).copied())
     }
 
+    /// The open leashes that are under no lease.
+    pub(super) fn unleased_places(&self) -> Vec<Place> {
+        self.with(|w| w.pids.keys().filter(|place| !place.is_leased()).cloned().collect())
+    }
+
     pub(super) fn set_pid(&self, place: &Place, pid: Option<i32>) {
         self.with(|w| match pid {
             Some(pid) => w.pids.insert(place.clone(), pid),

@@ -11,11 +11,13 @@ use crate::api::types::NotifyOutcome;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
+use crate::engine::replication::Observation;
 use crate::engine::state::DatagramKey;
 use crate::engine::{Nonce, VoterTime, WallMillis};
 use crate::package::{Examination, Finding, Millis, Need, NodeName, Package, PackageName, Question};
 use crate::raft::peers::Peers;
 use crate::resource::inspector::Inspector;
+use crate::resource::replica::Request;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
 /// The world around an agent.
@@ -141,6 +143,21 @@ pub trait Platform: Clone + Send + Sync + 'static {
         _within: Duration,
     ) -> impl Future<Output = Option<Result<Ran, Trouble>>> + Send {
         async { None }
+    }
+
+    /// The program and the socket of a package's replica controller.
+    fn replica_paths(&self, package: &PackageName) -> (String, String) {
+        ("pkgctl".to_owned(), package.to_string())
+    }
+
+    /// Sends a request to the replica controller that has process id `pid`.
+    fn ask_replica(
+        &self,
+        _package: &PackageName,
+        _pid: i32,
+        _request: Request,
+    ) -> impl Future<Output = Result<Observation, String>> + Send {
+        async { Err("this platform has no replicated resources".to_owned()) }
     }
 
     /// Whether a process catches or blocks a signal.

@@ -11,7 +11,7 @@ use crate::engine::rollout::{self, definition};
 use crate::engine::{NodeId, SessionId, Token};
 use crate::package::kind::Hold;
 use crate::package::parse::signal::word;
-use crate::package::{On, PackageName, ResourceName};
+use crate::package::{On, PackageName, Resource, ResourceName};
 use crate::resource::instance::CHECK_VARIABLE;
 use crate::resource::{Target, reload};
 
@@ -50,6 +50,8 @@ impl<P: Platform> Agent<P> {
         let (target, pid) = self.running(package, resource).ok_or("the resource is not running")?;
         let result = match target.resource.kind.hold() {
             Hold::Program(_) => self.signal_program(pid, signal),
+            // The controller passes it on.
+            Hold::Replica(_) if signal.is_none() => self.signal_program(pid, None),
             _ => reload::run(&self.hands, &target, signal).await,
         };
         let line = result.clone().unwrap_or_else(|why| format!("failed: {why}"));
@@ -90,7 +92,9 @@ impl<P: Platform> Agent<P> {
             let owned = entry.owner.as_ref().map(|owner| (On::Owner, owner.token, owner.session));
             owned.into_iter().chain([(On::EveryNode, Token::NONE, SessionId::NONE)]).find_map(|(on, token, session)| {
                 let mut resources = definition(state, entry, rollout::Target::of(self.me, on)).on(on);
-                let resource = resources.find(|resource| resource.name == *name)?.clone();
+                // The owner's side of a replicated resource is only its anchor.
+                let is_anchor = |resource: &Resource| on.is_owner() && resource.is_replicated();
+                let resource = resources.find(|resource| resource.name == *name && !is_anchor(resource))?.clone();
                 let (package, node) = (package.clone(), self.name.clone());
                 let target = Target { package, resource, token, session, node, vacated: false };
                 self.hands.ops.pid(&target.place()).map(|pid| (target, pid))

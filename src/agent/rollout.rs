@@ -4,9 +4,11 @@ use super::event_loop::EventLoop;
 use super::parts::Part;
 use super::platform::Platform;
 use super::runner::Runner;
-use crate::engine::Command;
 use crate::engine::everywhere::{LocalHealth, condition};
+use crate::engine::replication::Group;
 use crate::engine::rollout::Stage;
+use crate::engine::state::Phase;
+use crate::engine::{Command, State};
 use crate::package::On;
 
 impl<P: Platform> EventLoop<P> {
@@ -29,11 +31,34 @@ impl<P: Platform> EventLoop<P> {
             }
             (Stage::Start { id }, On::EveryNode) if failure.is_none() => {
                 let health = self.consensus.read(|state| condition(state.packages.get(&part.package)?, self.me));
-                (id, health == Some(LocalHealth::Well))
+                match self.consensus.read(|state| self.replica_outcome(state, part)) {
+                    Some(Ok(())) => (id, health == Some(LocalHealth::Well)),
+                    Some(Err(why)) => {
+                        return Some(Command::AdvanceRollout {
+                            package: part.package.clone(),
+                            stage: id,
+                            failure: Some(why),
+                        });
+                    }
+                    None => return None,
+                }
             }
             (Stage::Stop { id, .. } | Stage::Start { id }, _) => (id, true),
         };
         let (package, failure) = (part.package.clone(), failure.map(str::to_owned));
         is_ready.then_some(Command::AdvanceRollout { package, stage, failure })
+    }
+
+    /// A restarted replica has to rejoin before the next copy stops. None while it is on its way.
+    fn replica_outcome(&self, state: &State, part: &Part) -> Option<Result<(), String>> {
+        let Some(group) = state.packages.get(&part.package).and_then(|entry| Group::of(state, entry)) else {
+            return Some(Ok(()));
+        };
+        let copy = group.view(self.me)?;
+        let is_serving = group.entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+        match copy.problem {
+            Some(problem) => Some(Err(problem)),
+            None => (group.entry.owner.is_none() || (copy.promotable && is_serving)).then_some(Ok(())),
+        }
     }
 }

@@ -238,13 +238,17 @@ impl<P: Platform> EventLoop<P> {
             let result = match action {
                 Action::Start { .. } if too_old.is_some() => Err(Trouble::Failed(too_old.unwrap_or_default())),
                 Action::Start { resource, token, session } => {
-                    let say = async |why| {
+                    let say = |why| {
                         let resource = resource.name.clone();
-                        let _ = back.send(AgentEvent::Waits { part: part.clone(), resource, token, why }).await;
+                        let _ = back.try_send(AgentEvent::Waits { part: part.clone(), resource, token, why });
                     };
-                    match devices::wait_for(&hands, &resource, say).await {
-                        Ok(()) => hands.start(&consensus, &target(resource, token, session)).await,
-                        Err(trouble) => Err(trouble),
+                    let target = target(resource.clone(), token, session);
+                    match resource.kind.hold().replicated() {
+                        Some(service) => hands.start_replica(&consensus, &target, service, say).await,
+                        None => match devices::wait_for(&hands, &resource, say).await {
+                            Ok(()) => hands.start(&consensus, &target).await,
+                            Err(trouble) => Err(trouble),
+                        },
                     }
                 }
                 Action::Open { resource, token, session } => {
@@ -252,6 +256,9 @@ impl<P: Platform> EventLoop<P> {
                 }
                 // It was carried out above.
                 Action::Check { .. } => Ok(String::new()),
+                Action::Stop { resource, token, session } if resource.is_replicated() => {
+                    hands.stop_replica(&consensus, &target(resource, token, session)).await
+                }
                 Action::Stop { resource, token, session } => hands.stop(&target(resource, token, session)).await,
                 Action::Release { token, .. } => match hands.record_release(package.clone(), token).await {
                     Err(trouble) => Err(trouble),
@@ -276,7 +283,7 @@ impl<P: Platform> EventLoop<P> {
         let Action::Start { resource, .. } = action else { return None };
         let keeper = self.keeper.as_ref().filter(|keeper| keeper.version < RUNS_COMMANDS)?;
         let is_newer = match resource.kind.hold() {
-            Hold::Verbs(_) | Hold::Unit(_) | Hold::Volumes(_) => true,
+            Hold::Verbs(_) | Hold::Unit(_) | Hold::Volumes(_) | Hold::Replica(_) => true,
             Hold::Address(_) | Hold::Program(_) | Hold::Reservation(_) | Hold::Mount(_) => part.on == On::EveryNode,
         };
         is_newer.then(|| {

@@ -85,6 +85,7 @@ impl From<Rejected> for ApiError {
             | Rejected::AwaitsFormers { .. }
             | Rejected::NotAlone
             | Rejected::RolloutInProgress { .. }
+            | Rejected::Replication { .. }
             | Rejected::FormersLeft { .. }
             | Rejected::FormerNode { .. }
             | Rejected::TokenUnknown

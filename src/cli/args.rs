@@ -174,6 +174,9 @@ pub enum VerbArgs {
     /// Start, stop or drain a node, or set its capacities
     #[command(subcommand)]
     Node(NodeArgs),
+    /// Show, seed and rebuild the copies of replicated data
+    #[command(subcommand, after_help = super::replica::EXAMPLES)]
+    Replica(super::replica::ReplicaArgs),
     /// Test a switchover and measure downtime (interrupts service)
     Drill(drill::DrillArgs),
     /// Measure stalls and I/O latency, and choose a safe lease duration
@@ -206,6 +209,10 @@ pub enum VerbArgs {
     /// Demonstrate failover in a temporary cluster on this machine
     ///
     /// Uses network namespaces, and needs neither root nor an installation.
+    #[command(name = "demo")]
+    DemoWithOptions(crate::lab::demo::DemoOptions),
+    /// `demo` without the options that were added after 0.2.0.
+    #[command(skip)]
     Demo(crate::lab::demo::DemoArgs),
     /// Generate shell completions
     ///
@@ -246,6 +253,7 @@ mod tests {
             maintenance::EXAMPLES,
             plan::EXAMPLES,
             witness::EXAMPLES,
+            crate::cli::replica::EXAMPLES,
         ]
         .join("\n");
         all.lines().for_each(|line| assert!(line.chars().count() <= 80, "{line}"));

@@ -15,7 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Monitoring and diagnosis", &["top", "ui", "history", "why", "plan", "doctor"]),
     ("Package definitions", &["list", "show", "init", "edit", "apply", "check", "delete", "import"]),
-    ("Cluster administration", &["cluster", "node", "fence", "raft", "kv"]),
+    ("Cluster administration", &["cluster", "node", "replica", "fence", "raft", "kv"]),
     ("Testing and tuning", &["demo", "drill", "tune", "notify"]),
     ("Installation and daemons", &["setup", "serve", "witness", "first-boot", "agent", "completions"]),
 ];

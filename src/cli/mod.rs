@@ -46,6 +46,7 @@ mod prober;
 mod profile;
 mod raft;
 mod reload;
+pub mod replica;
 mod rollout;
 mod run;
 mod serve;
@@ -111,7 +112,7 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         VerbArgs::Serve(_) => "serve",
         VerbArgs::Witness(_) => "witness",
         VerbArgs::FirstBoot(_) => "first-boot",
-        VerbArgs::Demo(_) => "demo",
+        VerbArgs::Demo(_) | VerbArgs::DemoWithOptions(_) => "demo",
         VerbArgs::Setup(_) => "setup",
         VerbArgs::Node(NodeArgs::Start) => "node start",
         VerbArgs::Node(NodeArgs::Stop) => "node stop",
@@ -146,6 +147,7 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
         | VerbArgs::Top
         | VerbArgs::Cluster(_)
         | VerbArgs::Raft(_)
+        | VerbArgs::Replica(_)
         | VerbArgs::Kv(_)
         | VerbArgs::Fence(_)
         | VerbArgs::Import(_)
@@ -262,11 +264,13 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
         VerbArgs::Logs(verb) => logs::logs(&client, out, verb).await,
         VerbArgs::Cluster(verb) => cluster::cluster(&client, out, verb).await,
         VerbArgs::Fence(verb) => fence::fence(&client, out, verb).await,
+        VerbArgs::Replica(verb) => replica::replica(&client, out, verb).await,
         VerbArgs::Raft(verb) => raft::raft(&client, out, verb).await,
         VerbArgs::Kv(verb) => kv::kv(&client, out, verb).await,
         VerbArgs::Node(verb) => node::node(&client, out, verb).await,
         VerbArgs::Agent(_)
         | VerbArgs::Demo(_)
+        | VerbArgs::DemoWithOptions(_)
         | VerbArgs::Serve(_)
         | VerbArgs::Witness(_)
         | VerbArgs::FirstBoot(_)

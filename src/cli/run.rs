@@ -51,7 +51,7 @@ pub async fn run(client: &Client, out: &Out, verb: &RunArgs) -> Result<(), Faile
 }
 
 /// The same for one that was just told to run: its failures are those since then, though a pause may be over by now.
-fn started(view: &PackageView) -> GoalStatus {
+pub(super) fn started(view: &PackageView) -> GoalStatus {
     match running(view) {
         GoalStatus::Wait if view.was_failed_by_all() => GoalStatus::Missed(format!(
             "cannot start package '{}': it has failed on every eligible node and will be retried. Run `pkgctl logs \

@@ -161,20 +161,15 @@ fn rows(detail: &PackageDetail, view: &ResourceView) -> Vec<Vec<String>> {
     let row = |name: String, up: ResourceState, guarantee: &str, detail: &str| {
         vec![name, kind.to_owned(), up.word().to_owned(), guarantee.to_owned(), detail.to_owned()]
     };
-    match view.resource.on {
-        On::Owner => {
-            // An agent of 0.1.0 reports no guarantee.
-            let nominal = detail.definition.guarantee(&view.resource).word();
-            let guarantee = if view.guarantee.is_empty() { nominal } else { &view.guarantee };
-            vec![row(name.to_string(), view.state, guarantee, &view.detail)]
-        }
-        On::EveryNode => {
-            let each = detail.view.nodes.iter().map(|node| {
-                let said = node.resources.iter().find(|said| said.name == *name);
-                let (up, shown) = said.map_or((ResourceState::Down, ""), |said| (said.state, said.detail.as_str()));
-                row(format!("{name} on {}", node.name), up, "-", shown)
-            });
-            each.collect()
-        }
-    }
+    // An agent of 0.1.0 reports no guarantee.
+    let nominal = detail.definition.guarantee(&view.resource).word();
+    let guarantee = if view.guarantee.is_empty() { nominal } else { &view.guarantee };
+    let owned = view.resource.on.is_owner().then(|| row(name.to_string(), view.state, guarantee, &view.detail));
+    let is_everywhere = view.resource.on == On::EveryNode || view.resource.is_replicated();
+    let each = detail.view.nodes.iter().filter(|_| is_everywhere).map(|node| {
+        let said = node.resources.iter().find(|said| said.name == *name);
+        let (up, shown) = said.map_or((ResourceState::Down, ""), |said| (said.state, said.detail.as_str()));
+        row(format!("{name} on {}", node.name), up, "-", shown)
+    });
+    owned.into_iter().chain(each).collect()
 }

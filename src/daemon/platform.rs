@@ -24,6 +24,7 @@ use crate::config::notify::Target;
 use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::output::quoted;
+use crate::engine::replication::Observation;
 use crate::engine::state::DatagramKey;
 use crate::engine::{Nonce, VoterTime, WallMillis};
 use crate::host::block;
@@ -33,6 +34,7 @@ use crate::host::fence_agent::{self, Keep};
 use crate::host::needs;
 use crate::host::pressure;
 use crate::host::process::{Process, handles_signal};
+use crate::host::replica;
 use crate::host::secrets::SecretCache;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
@@ -40,6 +42,7 @@ use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
 use crate::package::{Examination, Finding, Millis, Need, NodeName, Package, PackageName, Question, Thing};
 use crate::resource::inspector::Inspector;
+use crate::resource::replica::Request;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
 /// What is kept there is root's, and others may look it up.
@@ -190,6 +193,18 @@ impl Platform for HostPlatform {
             FenceSaid::Absent => Err(Trouble::Failed("no such file".to_owned())),
             FenceSaid::Failed { why } => Err(Trouble::Failed(why)),
         })
+    }
+
+    fn replica_paths(&self, package: &PackageName) -> (String, String) {
+        // After an upgrade, the path names the new program.
+        let program = std::env::current_exe().unwrap_or_default().display().to_string();
+        let socket = self.places.run_dir().join(format!("replica-{package}.sock"));
+        (program.trim_end_matches(" (deleted)").to_owned(), socket.display().to_string())
+    }
+
+    async fn ask_replica(&self, package: &PackageName, pid: i32, request: Request) -> Result<Observation, String> {
+        let answer = replica::exchange(self.replica_paths(package).1.as_ref(), pid, &request).await;
+        answer.map_err(|error| format!("the copy's controller does not answer: {error}"))
     }
 
     fn handles_signal(&self, pid: i32, signal: i32) -> bool {

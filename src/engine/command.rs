@@ -337,6 +337,15 @@ pub enum Command {
         /// Why a start would fail, and the remedy; none if the node is ready.
         problem: Option<String>,
     },
+    /// Changes the in-sync set of a package's replicated resource.
+    ChangeReplication {
+        /// The package.
+        package: PackageName,
+        /// The revision of its replication on which the change was decided.
+        revision: LogIndex,
+        /// The change.
+        change: super::replication::Change,
+    },
     /// A node is about to end, or stays after all. What it has moves away, and it is given nothing.
     SayEnding {
         /// Its session; the mark ends with it.

@@ -41,6 +41,7 @@ pub struct Event {
     /// `failed_everywhere`, `uncontained`, `duplicate`, `misconfigured`. Its owner's word: `starting`, `running`,
     /// `stopping`, `held`, and `report` when the phase is the same as before.
     /// Updates: `restart`, `restart_failed`, `update_failed`, `restored`.
+    /// Replication: `seeded`, `promoting`, `following`, `in_sync`, `stale`, `rebuilding`.
     /// Outages: `unavailable`, `available`, `degraded`, `repaired`. Sent as notifications but never stored: `quorum_lost`,
     /// `quorum_restored`.
     pub what: String,

@@ -82,7 +82,7 @@ impl ProgramVersion {
 }
 
 /// The level of each kind: that of the release which brought it.
-const KINDS: [(&str, Level); 8] = [
+const KINDS: [(&str, Level); 9] = [
     ("ip", Level::FIRST),
     ("program", Level::FIRST),
     ("lun", Level::FIRST),
@@ -91,6 +91,7 @@ const KINDS: [(&str, Level); 8] = [
     ("ocf", Level::SECOND),
     ("systemd", Level::SECOND),
     ("volume_group", Level::SECOND),
+    ("postgresql", Level::THIRD),
 ];
 
 /// What a member must be able to read of a resource.
@@ -100,7 +101,7 @@ fn resource_level(resource: &Resource) -> Level {
     if reads_files || has_request {
         return Level::THIRD;
     }
-    if resource.is_unfenced() {
+    if resource.is_unfenced() || resource.is_replicated() {
         return Level::THIRD;
     }
     let listed = KINDS.iter().find(|(word, _)| *word == resource.kind.word());
@@ -158,7 +159,7 @@ impl Command {
             | Command::Retime { .. } => Level::SECOND,
             Command::ReportContainment { .. } | Command::ReportReadiness { .. } => Level::THIRD,
             Command::RestartPackage { .. } | Command::AdvanceRollout { .. } => Level::THIRD,
-            Command::RaiseTokens { .. } => Level::THIRD,
+            Command::RaiseTokens { .. } | Command::ChangeReplication { .. } => Level::THIRD,
             Command::DefinePackage { definition, .. } => definition_level(definition),
             Command::Assign { why, .. } | Command::MovePackage { why, .. } => reason_level(why),
             Command::ExpireSession { moves, .. } => {

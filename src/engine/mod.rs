@@ -11,6 +11,7 @@
 //! - [`fence`]: external fencing. [`standalone`]: forcing a node without quorum to run alone.
 //! - [`dependencies`]: dependencies between packages. [`everywhere`]: resources that run on every listed node.
 //! - [`retry`]: backoff after failures. [`maintenance`]: maintenance mode.
+//! - [`replication`]: the in-sync set of replicated resources.
 //! - `rollout`: updates and restarts of running packages.
 //! - [`interfaces`]: failed network interfaces and address conflicts.
 //! - `containment`: inspection reports, and the guarantee that follows from them.
@@ -58,6 +59,7 @@ pub mod profile;
 pub mod reason;
 pub(crate) mod redact;
 pub mod rejected;
+pub mod replication;
 pub mod retry;
 pub(crate) mod rollout;
 pub mod standalone;

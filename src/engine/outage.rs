@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::everywhere::LocalHealth;
+use super::replication::Group;
 use super::state::{Desired, PackageEntry};
 use super::view::{StateWord, package_view};
+use super::{NodeId, State};
 use crate::package::{NodeName, PackageName};
 
 /// Downtime after which an outage is reported. A restart or failover normally takes less.
@@ -112,6 +113,9 @@ fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
             Some((LocalHealth::Ill, note)) => {
                 down(format!("the every-node resources on {node} are down: {note}"), GRACE)
             }
+            _ if let Some(why) = Group::of(state, entry).and_then(|group| missing_copy(group, id)) => down(why, GRACE),
+            // A failover makes the other copies stale, which is no recovery.
+            _ if Group::of(state, entry).is_some_and(|group| group.primary().is_none()) => Condition::Unknown,
             Some((LocalHealth::Coming, _)) => Condition::Unknown,
             // A node's report is dropped with its session.
             None if state.session_of(id).is_none() => Condition::Unknown,
@@ -122,10 +126,20 @@ fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
     all
 }
 
+/// Describes a node that could not take over from the running primary for lack of current data.
+fn missing_copy(group: Group<'_>, node: NodeId) -> Option<String> {
+    let copy = group.primary().and(group.view(node)).filter(|copy| !copy.promotable || copy.problem.is_some())?;
+    let is_alone = group.listed().filter(|node| group.obstacle(*node).is_none()).count() < 2;
+    let consequence = if is_alone { "running on a single copy, without failover: " } else { "" };
+    Some(format!("{consequence}the copy on {} is {}", copy.node, copy.summary()))
+}
+
 fn ending(state: &State, outage: &Outage) -> String {
     let Some(entry) = state.packages.get(&outage.package) else { return "the package was deleted".to_owned() };
     let has_copy = |node| state.node_named(node).is_some_and(|id| entry.every_node.contains_key(&id));
+    let copy = |node| Group::of(state, entry).filter(|_| has_copy(node))?.view(state.node_named(node)?);
     match (&outage.node, entry.owner.as_ref()) {
+        (Some(node), _) if let Some(copy) = copy(node) => format!("the copy on {node} is {} again", copy.status.word()),
         (Some(node), _) if entry.desired == Desired::Running && has_copy(node) => {
             format!("the every-node resources on {node} are healthy again")
         }

@@ -11,6 +11,7 @@ use super::everywhere::{self, LocalHealth};
 use super::maintenance::{Directive, NodeMaintenance};
 use super::occupancy::Occupancy;
 use super::preflight::with_restarting;
+use super::replication::Group;
 use super::state::{Eligibility, PackageEntry, State};
 use super::{NodeId, SessionId};
 use crate::package::{NodeName, PackageName, Preference};
@@ -383,9 +384,11 @@ pub fn stays(state: &State, node: NodeId) -> Result<(), Obstacle> {
     if ends { Err(Obstacle::Ending) } else { Ok(()) }
 }
 
-/// Like [`stays`], except that a package may return to a drained node after a failed switchover.
+/// Like [`stays`], except that a package may return to a drained node after a failed switchover, and that a
+/// replicated resource requires a current copy.
 pub(crate) fn accepts(state: &State, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
-    stays(state, node).or_else(|obstacle| if state.may_return(entry, node) { Ok(()) } else { Err(obstacle) })
+    stays(state, node).or_else(|obstacle| if state.may_return(entry, node) { Ok(()) } else { Err(obstacle) })?;
+    Group::of(state, entry).and_then(|group| group.obstacle(node)).map_or(Ok(()), |why| Err(Obstacle::Unfit { why }))
 }
 
 fn live_session(state: &State, node: NodeId) -> Result<SessionId, Obstacle> {

@@ -8,6 +8,7 @@ use super::forecast::{Supposition, forecast};
 use super::occupancy::Occupancy;
 use super::placement::{Barred, Obstacle, Placement, Ruled, eligible, place_among, stays, unreached};
 use super::planner::Observations;
+use super::replication::Group;
 use super::retry::is_over;
 use super::rollout::Target;
 use super::state::{Desired, PackageEntry, Phase};
@@ -17,6 +18,8 @@ use crate::package::{Millis, Package};
 
 /// The longest time for which a package keeps its capacity on the node that it has left.
 const RESERVATION_MAX: Millis = Millis(10 * 60_000);
+/// The largest replay lag of a switchover's target.
+const REPLAY_LAG_MAX_BYTES: u64 = 64 << 20;
 
 /// The nodes to which an operator may move a package. The owner is among the candidates if it is eligible.
 pub fn targets(state: &State, entry: &PackageEntry, barred: &Barred) -> Placement {
@@ -83,6 +86,13 @@ impl<'s> Preflight<'_, 's> {
     ) -> Result<(), Obstacle> {
         let state = self.state;
         self.can_start(entry, node)?;
+        // A promotion first replays everything, and the service is down meanwhile.
+        if let Some(copy) = Group::of(state, entry).and_then(|group| group.view(node))
+            && copy.lag_bytes > Some(REPLAY_LAG_MAX_BYTES)
+        {
+            let lag = copy.lag().unwrap_or_default();
+            return Err(Obstacle::Unfit { why: format!("still has {lag} of the log to replay") });
+        }
         // A new definition that fails would fail again on the target, and delay the rollback.
         let is_unproven = |one: &&PackageEntry| {
             let progress = state.rollout_progress(&one.definition.name);

@@ -116,6 +116,12 @@ pub enum Rejected {
         /// The package.
         package: PackageName,
     },
+    /// The change would endanger replicated data, or its copies have changed meanwhile.
+    #[error("{why}")]
+    Replication {
+        /// What stands against it, and the remedy.
+        why: String,
+    },
     /// The node is not in the package's list.
     #[error("node '{node}' is not in the node list of package '{package}'")]
     NodeNotListed {

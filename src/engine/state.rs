@@ -18,6 +18,7 @@ use super::notice::Told;
 use super::operator::{ClientName, Operator};
 use super::outage::Outage;
 use super::reason::Reason;
+use super::replication::Replication;
 use super::retry::Failures;
 use super::rollout::Rollout;
 use super::standalone::Standalone;
@@ -121,6 +122,9 @@ pub struct State {
     /// Each package's latest update or restart, from level 3 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<PackageName, Rollout>,
+    /// The in-sync sets of replicated resources, from level 3 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub replication: BTreeMap<PackageName, Replication>,
     /// That this cluster went on from a minority of another one, until it is whole.
     #[serde(default, rename = "fallback")]
     pub standalone: Option<Standalone>,

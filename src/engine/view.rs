@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::dependencies;
 use super::maintenance::Directive;
 use super::placement::unreached;
+use super::replication::Group;
 use super::state::{
     Cause, Desired, Eligibility, Ownership, PackageEntry, Phase, PhaseReport, ResourceReport, ResourceState,
 };
@@ -254,6 +255,9 @@ fn unowned(state: &State, entry: &PackageEntry) -> Condition {
         let is_halted = dependencies::is_halted_with(state, entry);
         return (if is_halted { StateWord::Halted } else { StateWord::FailingOver }, since, why);
     }
+    if let Some(why) = Group::of(state, entry).filter(|_| entry.desired == Desired::Running).and_then(Group::wait) {
+        return (StateWord::Awaiting, since, why);
+    }
     match entry.desired {
         Desired::Halted => {
             let halted = entry.halted.as_ref();
@@ -328,12 +332,13 @@ fn resource(state: &State, entry: &PackageEntry, resource: &Resource) -> Resourc
 }
 
 fn node(state: &State, entry: &PackageEntry, name: &NodeName) -> NodeView {
-    let (barred, absent) = (not_permitted(entry, name), absent(state, name));
+    let (id, group) = (state.node_named(name), Group::of(state, entry));
+    let barred = not_permitted(entry, name).or_else(|| group?.obstacle(id?));
+    let absent = absent(state, name);
     let permitted = barred.is_none();
     let since = if permitted { absent.as_ref().and_then(|(_, since)| *since) } else { eligibility_since(entry, name) };
     let why: Vec<String> = barred.into_iter().chain(absent.map(|(why, _)| why.to_owned())).collect();
     let eligible = why.is_empty();
-    let id = state.node_named(name);
     let failures = entry.failures.get(name).map_or(0, |failures| failures.count);
     let why = match id.and_then(|id| unreached(state, entry, id)) {
         _ if !eligible => why.join("; "),
@@ -342,7 +347,11 @@ fn node(state: &State, entry: &PackageEntry, name: &NodeName) -> NodeView {
         None => "eligible".to_owned(),
     };
     let local = id.and_then(|id| entry.every_node.get(&id));
-    let resources = local.map(|report| report.resources.clone()).unwrap_or_default();
+    let mut resources = local.map(|report| report.resources.clone()).unwrap_or_default();
+    if let (Some((replicated, _)), Some(copy)) = (entry.definition.replicated(), id.and_then(|id| group?.view(id))) {
+        let up = resources.iter_mut().filter(|said| said.name == replicated.name && said.state == ResourceState::Up);
+        up.for_each(|said| said.detail = copy.summary());
+    }
     NodeView { name: name.clone(), eligible, permitted, why, since, failures, resources }
 }
 

@@ -13,6 +13,7 @@
 //! - [`packets`]: Unix sockets that preserve message boundaries and pass file descriptors and PIDs.
 //! - [`shared_port`]: the protocol between a node and a process that listens on one port for several nodes.
 //! - [`keeper_link`]: connects the agent to its keeper, starting one if needed.
+//! - `replica`: the connection to the controller of a replicated resource.
 //! - [`needs`]: checks a package's prerequisites on this node.
 //! - [`users`]: user and group lookup. `secrets`: reads secrets from files.
 //! - [`netlink`]: interfaces, addresses, nftables, and the sockets bound to an address.
@@ -41,6 +42,7 @@ pub mod pr;
 pub mod pressure;
 pub mod process;
 pub(crate) mod procfs;
+pub(crate) mod replica;
 pub mod sched;
 pub(crate) mod secrets;
 pub mod shared_port;

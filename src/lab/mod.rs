@@ -16,6 +16,7 @@
 //! - `unleased` (`pkgctl lab-unleased`) is a node that does not enforce leases, to test split-brain detection.
 //! - [`demo`] (`pkgctl demo`) injects faults into a real cluster and reports the downtime.
 //! - [`Crowd`] creates many packages. [`SharedDisk`] is storage that all nodes see.
+//! - [`Database`] is a replicated PostgreSQL, and [`Writer`] (`pkgctl lab-writer`) is its outside client.
 //! - [`Stalls`] measures how long the machine itself stalled.
 //! - [`verdict`] computes outages and split-brain time from probes and heartbeats, without I/O.
 
@@ -23,6 +24,7 @@ mod beats;
 mod bridge;
 mod crowd;
 mod cut;
+mod database;
 pub mod demo;
 mod disk;
 mod enter;
@@ -46,9 +48,11 @@ mod testbed;
 mod unleased;
 mod userns;
 pub mod verdict;
+mod writer;
 
 pub use beats::{Life, read_lives};
 pub use crowd::{Crowd, Roll};
+pub use database::Database;
 pub use disk::SharedDisk;
 pub use enter::main as enter_main;
 pub use front::{Lab, LabError, Output};
@@ -64,6 +68,7 @@ pub use spec::{CLIENT, LabNode, LabSpec, floating_address};
 pub use stalls::Stalls;
 pub use testbed::main as testbed_main;
 pub use unleased::main as unleased_main;
+pub use writer::{Acknowledged, Writer, main as writer_main};
 
 #[doc(hidden)]
 #[deprecated]

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use super::Kind;
-use super::kind::Guarantee;
-use super::{Check, Constraints, Millis, NodeName, PackageName, ResourceName};
+use super::kind::{Guarantee, Replicated};
+use super::{Check, Constraints, Millis, NodeName, PackageName, Question, ResourceName};
 
 /// An ordered list of resources that runs on one node at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +83,21 @@ impl Resource {
 
     /// Whether it consists of processes that must end with the owner's lease.
     pub(crate) fn has_leased_processes(&self) -> bool {
-        self.on.is_owner() && self.kind.schema().has_processes
+        self.on.is_owner() && self.kind.schema().has_processes && !self.is_replicated()
+    }
+
+    /// Whether it runs as a replica on every node, and is promoted on the owner.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.kind.hold().replicated().is_some()
+    }
+
+    /// The resource as the supervisor of `on` sees it. A configured health check applies only to the promoted copy.
+    fn seen_from(&self, on: On) -> Self {
+        let mut resource = Self { on, ..self.clone() };
+        if let Some(check) = resource.check.as_mut().filter(|_| on != self.on) {
+            check.question = Question::Own;
+        }
+        resource
     }
 
     /// Whether it consists of processes and sets `unfenced = true`.
@@ -122,14 +136,19 @@ impl Package {
         self.on(On::Owner).find(|resource| self.guarantee(resource) == Guarantee::Nothing)
     }
 
-    /// Those that run there.
+    /// Those that run there. A replicated resource is in both sets.
     pub fn on(&self, on: On) -> impl Iterator<Item = &Resource> {
-        self.resources.iter().filter(move |resource| resource.on == on)
+        self.resources.iter().filter(move |resource| resource.on == on || resource.is_replicated())
+    }
+
+    /// The replicated resource. A package has at most one.
+    pub(crate) fn replicated(&self) -> Option<(&Resource, Replicated<'_>)> {
+        self.resources.iter().find_map(|resource| Some((resource, resource.kind.hold().replicated()?)))
     }
 
     /// The same package with only those that run there.
     pub fn part(&self, on: On) -> Self {
-        let resources = self.on(on).cloned().collect();
+        let resources = self.on(on).map(|resource| resource.seen_from(on)).collect();
         let (name, description, nodes) = (self.name.clone(), self.description.clone(), self.nodes.clone());
         Self { name, description, nodes, wishes: self.wishes.clone(), resources }
     }

@@ -175,7 +175,7 @@ fn mount(hold: Hold<'_>) -> Option<&str> {
     match hold {
         Hold::Mount(filesystem) => Some(&filesystem.mount),
         Hold::Address(_) | Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) => None,
-        Hold::Reservation(_) | Hold::Volumes(_) => None,
+        Hold::Reservation(_) | Hold::Volumes(_) | Hold::Replica(_) => None,
     }
 }
 

@@ -93,7 +93,9 @@ pub fn restart_needed(old: &Package, new: &Package) -> Vec<String> {
         for was in &before[unchanged_prefix(&before, &new.part(on).resources)..] {
             let why = match new.resources.iter().find(|is| is.name == was.name) {
                 None => "is removed",
-                Some(is) if !runs_unchanged(was, is) => "is changed",
+                Some(is) if !(runs_unchanged(was, is) || (was.is_replicated() && was.kind.runs_alike(&is.kind))) => {
+                    "is changed"
+                }
                 Some(_) => "comes after a change in the start order",
             };
             reasons.push(format!("resource '{}' {why}", was.name));
@@ -103,7 +105,9 @@ pub fn restart_needed(old: &Package, new: &Package) -> Vec<String> {
 }
 
 fn runs_unchanged(was: &Resource, is: &Resource) -> bool {
-    was == is || (was.name == is.name && was.on == is.on && was.kind.runs_alike(&is.kind))
+    // The settings of a replicated resource belong to its copies, not to the promotion.
+    let is_promotion = was.on.is_owner() && was.is_replicated() && is.is_replicated();
+    was == is || (was.name == is.name && was.on == is.on && (is_promotion || was.kind.runs_alike(&is.kind)))
 }
 
 /// The number of leading resources that an update leaves running. Each resource may rely on all before it.

@@ -39,7 +39,7 @@ pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<()
             program::spec(host, target, settings, command).map_err(|trouble| trouble.to_string())?
         }
         Hold::Verbs(verbs) => verbs::spec(host, target, verbs, Verb::Ask, command.clone()),
-        Hold::Unit(_) => program::as_root(host, target, command.clone()),
+        Hold::Unit(_) | Hold::Replica(_) => program::as_root(host, target, command.clone()),
         // A package file gives a command to nothing else.
         Hold::Address(_) | Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => return Ok(()),
     };

@@ -3,6 +3,7 @@
 //!
 //! - [`port`]: the host interface.
 //! - `ip`, `program`, `verbs`, `unit`, `storage`: start and stop for each type of hold.
+//! - [`replica`]: the processes of a replicated resource, which the agent starts itself.
 //! - [`check`]: health checks. `reload`: reload commands.
 //! - `instance`, `launch`, `inspector`: detection of processes that would survive lease expiry.
 //! - [`reservation`]: the persistent reservation protocol that takes over a LUN from its previous owner.
@@ -16,6 +17,7 @@ pub(crate) mod launch;
 pub mod port;
 pub mod program;
 pub(crate) mod reload;
+pub mod replica;
 pub mod reservation;
 pub mod storage;
 pub mod unit;
@@ -69,6 +71,7 @@ pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble
         Hold::Reservation(lun) => storage::reserve(host, target, lun).await,
         Hold::Volumes(group) => storage::activate(host, target, group).await,
         Hold::Mount(filesystem) => storage::mount(host, target, filesystem).await,
+        Hold::Replica(_) => Err(Trouble::Failed("only an agent can start a replicated resource".to_owned())),
     }
 }
 
@@ -80,7 +83,7 @@ pub async fn open<H: Host>(host: &H, target: &Target) -> Result<String, Trouble>
     match target.resource.kind.hold() {
         Hold::Address(ip) => ip::open(host, target, ip).await,
         Hold::Unit(service) => unit::allow_manual_start(host, target, service).await,
-        Hold::Program(_) | Hold::Verbs(_) => Ok(String::new()),
+        Hold::Program(_) | Hold::Verbs(_) | Hold::Replica(_) => Ok(String::new()),
         Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => Ok(String::new()),
     }
 }
@@ -95,6 +98,7 @@ pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble>
         Hold::Program(program) => program::stop(host, target, program).await,
         Hold::Verbs(verbs) => verbs::stop(host, target, verbs).await,
         Hold::Unit(service) => unit::stop(host, target, service).await,
+        Hold::Replica(_) => replica::stop(host, target).await,
         Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => storage::stop(host, target).await,
     }
 }

@@ -23,6 +23,7 @@ use crate::api::local::Local;
 use crate::api::types::NodeStatus;
 use crate::api::types::overview::Overview;
 use crate::blocking;
+use crate::engine::replication::{ReplicaStatus, ReplicaView, Role, replicas};
 use crate::engine::view::StateWord;
 use crate::package::{Millis, NodeName};
 use crate::raft::RaftStatus;
@@ -64,7 +65,11 @@ pub async fn metrics<D: Backend>(
             let figures = blocking::run("metrics", move || source.figures()).await;
             let figures =
                 figures.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", e.to_string()))?;
-            own(&overview, &backend.local(), &backend.raft(), &figures, ttl)
+            let mut all = own(&overview, &backend.local(), &backend.raft(), &figures, ttl);
+            if !overview.stale {
+                of_replicas(&mut all, &backend.read(replicas));
+            }
+            all
         }
         Some("ha_cluster_exporter") => exporter(&overview),
         Some(_) => return Err(ApiError::bad_request("'names' must be pkgctl or ha_cluster_exporter")),
@@ -178,6 +183,23 @@ fn of_packages(all: &mut Registry, overview: &Overview) {
         "Fencing token of the package, which changes each time it is assigned to a node",
         token,
     );
+}
+
+fn of_replicas(all: &mut Registry, copies: &[ReplicaView]) {
+    let [primary, in_sync, promotable, lag] = [(); 4].map(|()| Gauges::default());
+    for copy in copies {
+        let labels = vec![("package", copy.package.to_string()), ("node", copy.node.to_string())];
+        primary.get_or_create(&labels).set(i64::from(copy.role == Role::Primary));
+        in_sync.get_or_create(&labels).set(i64::from(copy.status == ReplicaStatus::InSync));
+        promotable.get_or_create(&labels).set(i64::from(copy.promotable));
+        if let Some(bytes) = copy.lag_bytes {
+            lag.get_or_create(&labels).set(signed(bytes));
+        }
+    }
+    all.register("replica_primary", "Whether the copy is the primary", primary);
+    all.register("replica_in_sync", "Whether the copy has every acknowledged write", in_sync);
+    all.register("replica_promotable", "Whether the copy's data permits a failover to it", promotable);
+    all.register_with_unit("replica_lag", "How far the copy's replay is behind the primary", Unit::Bytes, lag);
 }
 
 /// What ClusterLabs' exporter says of Pacemaker, where it has a meaning here, so that its dashboards show something.

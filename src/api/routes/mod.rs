@@ -24,6 +24,7 @@ mod plan;
 mod preflight;
 mod processes;
 mod raft;
+mod replicas;
 mod rollout;
 mod standby;
 mod status;
@@ -84,6 +85,9 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/packages/{name}/rollout", get(rollout::status::<D>))
         .route("/v1/packages/{name}/reload", post(processes::reload::<D>))
         .route("/v1/packages/{name}/namespace", get(processes::namespace::<D>))
+        .route("/v1/packages/{name}/seed", post(replicas::seed::<D>))
+        .route("/v1/packages/{name}/rebuild", post(replicas::rebuild::<D>))
+        .route("/v1/replicas", get(replicas::list::<D>))
         .route("/v1/packages/{name}/why", get(plan::why::<D>))
         .route("/v1/packages/{name}/log", get(log::log::<D>))
         .route("/v1/cluster/init", post(cluster::member_already))

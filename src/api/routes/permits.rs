@@ -32,6 +32,7 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/plan"
         | "/v1/raft"
         | "/v1/fences"
+        | "/v1/replicas"
         | "/v1/maintenance"
         | "/v1/maintenance/keep-running"
         | "/v1/packages/{name}"
@@ -144,6 +145,7 @@ mod tests {
         ("get", "/v1/plan", Role::Viewer),
         ("get", "/v1/raft", Role::Viewer),
         ("get", "/v1/fences", Role::Viewer),
+        ("get", "/v1/replicas", Role::Viewer),
         ("get", "/v1/maintenance", Role::Viewer),
         ("get", "/v1/maintenance/keep-running", Role::Viewer),
         ("get", "/v1/packages/{name}", Role::Viewer),

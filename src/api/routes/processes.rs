@@ -80,7 +80,11 @@ fn select<'s>(
     wanted: Option<&ResourceName>,
 ) -> Result<(&'s PackageEntry, Vec<&'s Resource>), ApiError> {
     let entry = state.packages.get(package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
-    let all = entry.definition.resources.iter().filter(|resource| resource.kind.schema().has_processes);
+    let all = entry
+        .definition
+        .resources
+        .iter()
+        .filter(|resource| resource.kind.schema().has_processes || resource.is_replicated());
     let selected: Vec<&Resource> = all.clone().filter(|one| wanted.is_none_or(|name| one.name == *name)).collect();
     if !selected.is_empty() {
         return Ok((entry, selected));
@@ -96,7 +100,7 @@ fn running_on(entry: &PackageEntry, resource: &Resource) -> Vec<NodeId> {
     let is_up =
         |all: &[ResourceReport]| all.iter().any(|one| one.name == resource.name && one.state == ResourceState::Up);
     let owner = entry.owner.as_ref().map(|owner| owner.node);
-    let mut nodes: Vec<NodeId> = match resource.on {
+    let mut nodes: Vec<NodeId> = match if resource.is_replicated() { On::EveryNode } else { resource.on } {
         On::Owner => owner.filter(|_| entry.report.iter().any(|report| is_up(&report.resources))).into_iter().collect(),
         On::EveryNode => {
             entry.every_node.iter().filter(|(_, report)| is_up(&report.resources)).map(|(node, _)| *node).collect()

@@ -71,3 +71,20 @@ pub struct Namespace {
     /// Its environment.
     pub environment: BTreeMap<String, String>,
 }
+
+/// The body of `POST /v1/packages/P/seed`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SeedRequest {
+    pub node: NodeName,
+    /// Give up the writes that this node's copy lacks.
+    #[serde(default)]
+    pub accept_loss: bool,
+}
+
+/// The body of `POST /v1/packages/P/rebuild`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RebuildRequest {
+    pub node: NodeName,
+}

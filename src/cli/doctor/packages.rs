@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::survey::{Survey, active};
 use super::{Finding, list};
+use crate::engine::replication::{ReplicaStatus, ReplicaView};
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::kind::Guarantee;
 
@@ -19,6 +20,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         findings.extend(placement(survey, view));
         findings.extend(readiness(survey, view));
         findings.extend(failures(view));
+        findings.extend(replicas(survey, view));
         findings.extend(guarantee(survey, view));
     }
     findings.extend(standbys(survey));
@@ -99,6 +101,21 @@ fn failures(view: &PackageView) -> Option<Finding> {
             false => Finding::problem("standby", message, remedy),
         }
     })
+}
+
+/// Copies that could not take over, and replication that can lose writes.
+fn replicas(survey: &Survey, view: &PackageView) -> Vec<Finding> {
+    let name = &view.name;
+    let finding = |copy: &ReplicaView| {
+        let message = format!("the copy of '{name}' on {} is {}", copy.node, copy.summary());
+        if !copy.promotable || copy.problem.is_some() {
+            let remedy = format!("see `pkgctl replica status {name}` and `pkgctl logs {name} --node {}`", copy.node);
+            return Some(Finding::problem("replica", message, remedy));
+        }
+        let remedy = "replication is asynchronous, so a failover can lose the latest writes";
+        (copy.status == ReplicaStatus::Following).then(|| Finding::advice("replica", message, remedy))
+    };
+    survey.replicas.iter().filter(|copy| copy.package == *name).filter_map(finding).collect()
 }
 
 /// Resources that lease expiry does not stop, on nodes that cannot be fenced.

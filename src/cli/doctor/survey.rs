@@ -12,6 +12,7 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::status::outside;
 use crate::engine::forecast::Forecast;
+use crate::engine::replication::ReplicaView;
 use crate::engine::state::Desired;
 use crate::engine::view::PackageView;
 use crate::package::{NodeName, PackageName};
@@ -32,6 +33,8 @@ pub(super) struct Survey {
     pub checks: BTreeMap<PackageName, Vec<Examined>>,
     /// The `apart_from` setting of each package that should be running.
     pub apart_from: BTreeMap<PackageName, BTreeSet<PackageName>>,
+    /// The copies of replicated resources.
+    pub replicas: Vec<ReplicaView>,
     /// Queries that failed.
     pub gaps: Vec<Finding>,
 }
@@ -46,11 +49,14 @@ impl Survey {
         let cluster = cluster.ok_or_else(|| Finding::problem("cluster", "there is no cluster", outside(&status)))?;
         let mut gaps = Vec::new();
         let nodes = get(client, &format!("/v1/diagnostics?logs={logs}"), "the nodes", &mut gaps).await;
-        let (mut maintenance, mut fences) = (Vec::new(), Vec::new());
+        let (mut maintenance, mut fences, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
         let (mut losses, mut checks, mut apart_from) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         if !status.stale {
             maintenance = get(client, "/v1/maintenance", "maintenance mode", &mut gaps).await;
             fences = get(client, "/v1/fences", "the fence devices", &mut gaps).await;
+            if status.packages.iter().flat_map(|view| &view.resources).any(|one| one.resource.is_replicated()) {
+                replicas = get(client, "/v1/replicas", "the replicas", &mut gaps).await;
+            }
             for owner in status.packages.iter().filter_map(|view| view.owner.as_ref()).collect::<BTreeSet<_>>() {
                 let (path, what) = (format!("/v1/plan?lose={owner}"), format!("the loss of {owner}"));
                 losses.insert(owner.clone(), get(client, &path, &what, &mut gaps).await);
@@ -75,7 +81,7 @@ impl Survey {
                 }
             }
         }
-        Ok(Self { status, cluster, nodes, maintenance, fences, losses, checks, apart_from, gaps })
+        Ok(Self { status, cluster, nodes, maintenance, fences, losses, checks, apart_from, replicas, gaps })
     }
 
     pub(super) fn is_down(&self, name: &NodeName) -> bool {

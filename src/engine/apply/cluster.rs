@@ -123,6 +123,7 @@ pub(super) fn remove_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rej
     if voters_beside(step.state, id).next().is_none() {
         return Err(Rejected::LastVoter { name: name.clone() });
     }
+    super::replication::check_removal(step.state, id)?;
     // One that is down owns nothing, and no majority gets smaller by its going.
     if step.state.sessions.values().any(|session| session.node == id) {
         others_take_what_it_owns(step.state, id, name)?;
@@ -257,6 +258,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     step.state.packages.values_mut().for_each(|entry| drop(entry.every_node.remove(&node)));
     step.state.containment.values_mut().for_each(|entry| drop(entry.reports.remove(&node)));
     step.state.switchovers.values_mut().for_each(|entry| drop(entry.unready.remove(&node)));
+    step.state.replication.values_mut().for_each(|entry| drop(entry.reports.remove(&node)));
     step.state.fence_devices.remove(&node);
     step.state.fencing.remove(&node);
     step.state.fenced.remove(&node);

@@ -7,7 +7,7 @@
 //! - `step`: one entry being applied: its stamps, its facts for the keepers, its lines in the ledger.
 //! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: wishes that cannot all be. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
 //! - `containment`: inspection reports and exemptions. `rollout`: updates and restarts. `switchover`: readiness reports and rollback.
-//! - `outage`: the beginning and end of outages.
+//! - `outage`: the beginning and end of outages. `replication`: the in-sync set.
 //! - `keep_running`: maintenance during which sessions do not expire.
 //! - `standalone`: what is known of the others by a node that went on alone.
 //! - `keys`: the key of the datagrams. `kv`: the key/value tree. `operator`: who may come in from elsewhere. `fence`: external fencing. `node`: what a node says of its machine. `notice`: how far people have been told. `set`: lease sets. `package`: definitions and what operators want. `owner`: who owns what.
@@ -28,6 +28,7 @@ mod operator;
 mod outage;
 mod owner;
 mod package;
+mod replication;
 mod rollout;
 mod session;
 mod set;
@@ -145,6 +146,9 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportContainment { package, node, report } => containment::report(step, package, *node, report),
         Command::ReportReadiness { package, node, problem } => {
             switchover::report_readiness(step, package, *node, problem.as_deref())
+        }
+        Command::ChangeReplication { package, revision, change } => {
+            replication::change(step, package, *revision, change)
         }
         Command::SayEnding { session, ends, stops } => session::say_ending(step, *session, ends.then_some(*stops)),
         Command::DrainNode { node, until } => node::drain(step, node, *until),

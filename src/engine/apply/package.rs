@@ -37,6 +37,7 @@ pub(super) fn store(step: &mut Step, definition: &Package) {
     let before = step.state.packages.get(name).map(|entry| entry.revision);
     remember_unenforced(step, definition);
     super::containment::redefine(step.state, definition);
+    super::replication::redefine(step.state, definition);
     let revision = step.index;
     let nodes = listed(&definition.nodes);
     let why = match before {
@@ -112,6 +113,7 @@ pub(super) fn check_definition(step: &Step, definition: &Package) -> Result<(), 
     check_nodes(step, definition, &mut problems);
     check_resources(definition, &mut problems);
     check_addresses(step, definition, &mut problems);
+    super::replication::check_definition(step.state, definition, &mut problems);
     let stored = step.state.packages.get(name).map(|entry| &entry.definition);
     if stored.is_none_or(|stored| (&stored.wishes, &stored.nodes) != (&definition.wishes, &definition.nodes)) {
         problems.extend(contradictions(step.state, definition));
@@ -209,6 +211,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     step.state.was_unenforced.remove(package);
     step.state.containment.remove(package);
     step.state.rollouts.remove(package);
+    step.state.replication.remove(package);
     step.state.switchovers.remove(package);
     step.record(Line::new("deleted", wording::package_deleted(step.state.level)).package(package));
     Ok(Reply::Done)

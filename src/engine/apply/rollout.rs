@@ -9,7 +9,7 @@ use crate::engine::state::{PackageEntry, Phase};
 use crate::engine::supervisor::Grounds;
 use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, State};
 use crate::package::text::same_resources;
-use crate::package::{On, Package, PackageName};
+use crate::package::{On, Package, PackageName, Resource};
 
 /// What a package runs before an update.
 pub(super) struct Origin {
@@ -78,14 +78,18 @@ fn targets(state: &State, entry: &PackageEntry, from: &Package, is_restart: bool
     let is_affected = |on: On| {
         let same_checks = from.on(on).map(|resource| &resource.check).eq(new.on(on).map(|resource| &resource.check));
         let same = same_checks && same_resources(&from.part(on).resources, &new.part(on).resources);
-        !same || (is_restart && new.on(on).next().is_some())
+        // Restarting the copies already moves the promotion and the addresses.
+        let moves = |resource: &Resource| resource.is_replicated() || resource.kind.hold().address().is_some();
+        let is_covered = on.is_owner() && new.replicated().is_some() && new.on(on).all(moves);
+        !same || (is_restart && new.on(on).next().is_some() && !is_covered)
     };
     let nodes = new.nodes.iter().filter_map(|name| state.node_named(name));
     let nodes = nodes.filter(|node| runs_copy(state, entry, *node) && is_affected(On::EveryNode));
     let mut targets: Vec<Target> = nodes.map(Target::Node).collect();
     if entry.owner.is_some() && is_affected(On::Owner) {
         // A service that becomes an every-node resource has to release its ports first.
-        let is_converted = from.on(On::Owner).any(|was| new.on(On::EveryNode).any(|is| is.name == was.name));
+        let is_converted =
+            from.on(On::Owner).any(|was| new.on(On::EveryNode).any(|is| is.name == was.name && !is.is_replicated()));
         targets.insert(if is_converted { 0 } else { targets.len() }, Target::Owner);
     }
     standbys_first(entry, &mut targets);

@@ -216,6 +216,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::SayCondition { .. }
         | Command::ReportContainment { .. }
         | Command::ReportReadiness { .. }
+        | Command::ChangeReplication { .. }
         | Command::SayEnding { ends: true, .. }
         | Command::RaiseTokens { .. }
         | Command::SayWatchdog { .. }

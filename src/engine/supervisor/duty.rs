@@ -122,6 +122,8 @@ fn why_not_here(state: &State, node: NodeId, entry: &PackageEntry, name: &NodeNa
         return None;
     }
     match entry.desired {
+        // A replica that outlasts the primary stays in sync, so that either can start next time.
+        Desired::Halted if entry.owner.is_some() && entry.definition.replicated().is_some() => {}
         Desired::Halted => return Some("the package is stopped everywhere".to_owned()),
         Desired::Running => {}
     }

@@ -217,7 +217,8 @@ impl Supervisor {
             return work.give_up(said, &mut self.reports);
         }
         // What others lie on cannot be taken from under them.
-        let may_restart = matches!(slot.resource.kind.hold(), Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_));
+        let may_restart =
+            matches!(slot.resource.kind.hold(), Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_));
         match slot.may_restart(now).filter(|_| may_restart) {
             Some(pause) => {
                 slot.health.is_ill = true;

@@ -559,7 +559,7 @@ impl Slot {
     fn is_storage(&self) -> bool {
         match self.resource.kind.hold() {
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => true,
-            Hold::Address(_) | Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) => false,
+            Hold::Address(_) | Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => false,
         }
     }
 
@@ -567,7 +567,7 @@ impl Slot {
     fn opens(&self) -> bool {
         match self.resource.kind.hold() {
             Hold::Address(_) => true,
-            Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) => false,
+            Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => false,
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => false,
         }
     }
@@ -591,6 +591,10 @@ impl Slot {
             }
             Hold::Program(program) => self.restarts.allow(program.restarts, program.restart_window.duration(), now),
             Hold::Unit(unit) => self.restarts.allow(unit.restarts, unit.restart_window.duration(), now),
+            Hold::Replica(service) => {
+                let (restarts, window) = service.restarts();
+                self.restarts.allow(restarts, window.duration(), now)
+            }
             Hold::Verbs(verbs) => {
                 let (restarts, window) = verbs.restarts();
                 self.restarts.allow(restarts, window.duration(), now)

@@ -20,13 +20,12 @@ use nix::unistd::{Pid, getpgid, getpgrp, getpid};
 use super::{cgroup, line};
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::{Process, signal_all};
+use crate::host::replica::kill_on_close;
 use crate::host::sched;
 use crate::host::systemd::Systemd;
 use crate::host::units::bond::Binding;
 use crate::host::units::tag::{Tag, Tracker};
 
-/// fcntl(2): with which signal the owner of a descriptor is told. The libc crate does not have it.
-const F_SETSIG: libc::c_int = 10;
 /// Time between two looks for new process groups, while there is none yet and later.
 const LOOK_SOON_MS: u16 = 5;
 const LOOK_EVERY_MS: u16 = 100;
@@ -157,9 +156,7 @@ impl Ties {
     fn tie(&self, owner: i32) -> io::Result<File> {
         let path = format!("/proc/self/fd/{}", self.pipe.as_raw_fd());
         let file = File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC).open(path)?;
-        set(&file, F_SETSIG, libc::SIGKILL)?;
-        set(&file, libc::F_SETOWN, owner)?;
-        set(&file, libc::F_SETFL, libc::O_ASYNC | libc::O_NONBLOCK)?;
+        kill_on_close(file.as_fd(), owner)?;
         Ok(file)
     }
 
@@ -167,10 +164,4 @@ impl Ties {
         let mut fds = [PollFd::new(self.pipe.as_fd(), PollFlags::POLLIN)];
         poll(&mut fds, PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
     }
-}
-
-fn set(file: &File, what: libc::c_int, value: libc::c_int) -> io::Result<()> {
-    // SAFETY: sets a property of a descriptor that is open, and takes no pointer.
-    Errno::result(unsafe { libc::fcntl(file.as_raw_fd(), what, value) })?;
-    Ok(())
 }

@@ -37,7 +37,7 @@ pub struct DemoCluster {
     program_on: Cell<On>,
 }
 
-fn agent(place: &LabNode) -> Vec<String> {
+pub(super) fn agent(place: &LabNode) -> Vec<String> {
     let words = [
         place.binary.display().to_string(),
         "--root".into(),
@@ -76,6 +76,20 @@ impl DemoCluster {
         profile: Profile,
         say: &dyn Fn(&str),
     ) -> Result<Self> {
+        let cluster = Self::form(command, binary, nodes, profile, say)?;
+        cluster.define(&cluster.owned(nodes[0]))?;
+        cluster.verb(nodes[0], &["run", PACKAGE])?;
+        Ok(cluster)
+    }
+
+    /// A cluster without a package.
+    pub(super) fn form(
+        command: impl Fn(&LabNode) -> Vec<String> + Send + Sync + 'static,
+        binary: PathBuf,
+        nodes: &[&str],
+        profile: Profile,
+        say: &dyn Fn(&str),
+    ) -> Result<Self> {
         let lab = Lab::build(LabSpec::new(binary.clone(), nodes).command(command))?;
         if profile == Profile::Fast && !lab.realtime() {
             bail!("the fast profile needs SCHED_FIFO, which is not permitted here (not root, or in a container)");
@@ -96,8 +110,6 @@ impl DemoCluster {
             cluster.verb(node, &["cluster", "join", token.lines().next().unwrap_or_default()])?;
             say(&format!("{node} joined as a voter"));
         }
-        cluster.define(&cluster.owned(first))?;
-        cluster.verb(first, &["run", PACKAGE])?;
         Ok(cluster)
     }
 

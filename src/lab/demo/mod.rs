@@ -2,12 +2,14 @@
 //!
 //! - [`cluster`]: the cluster in the lab. [`fault`]: what is done to it. `story`: what happens then, as it happens.
 //! - [`observed`]: a fault without leases, to show that the observer sees two nodes acting.
+//! - [`postgresql`]: the same with a replicated database.
 //! - `report`: what people and machines read. `kept`: the cluster left running.
 
 pub mod cluster;
 pub mod fault;
 mod kept;
 pub mod observed;
+pub mod postgresql;
 mod report;
 mod story;
 
@@ -42,6 +44,16 @@ pub struct DemoArgs {
     pub without_leases: bool,
 }
 
+/// Show a failover on this machine, in network namespaces; needs no root and nothing installed
+#[derive(Debug, Parser)]
+pub struct DemoOptions {
+    #[command(flatten)]
+    args: DemoArgs,
+    /// Fail over a replicated database under write load, and count lost writes; needs PostgreSQL 15 or later
+    #[arg(long, conflicts_with_all = ["keep", "without_leases"])]
+    postgresql: bool,
+}
+
 /// Profiles that make sense on one machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum DemoProfile {
@@ -62,7 +74,16 @@ impl From<DemoProfile> for Profile {
 
 /// Runs the demo; 0 only if every fault was healed and never two nodes were acting.
 pub fn run(args: &DemoArgs, json: bool) -> ExitCode {
-    match show(args, json) {
+    exit_code(show(args, json))
+}
+
+/// Like [`run`], for the whole command line.
+pub fn run_with(options: &DemoOptions, json: bool) -> ExitCode {
+    exit_code(if options.postgresql { show_database(&options.args, json) } else { show(&options.args, json) })
+}
+
+fn exit_code(result: Result<bool>) -> ExitCode {
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -105,7 +126,30 @@ fn show(args: &DemoArgs, json: bool) -> Result<bool> {
     if args.keep {
         kept::wait(&cluster, &teller)?;
     }
-    teller.json(&outcomes, good, profile, &scheduling);
+    teller.json(&outcomes, &[], good, profile, &scheduling);
+    Ok(good)
+}
+
+fn show_database(args: &DemoArgs, json: bool) -> Result<bool> {
+    let (teller, profile) = (Teller::new(json), Profile::from(args.profile));
+    let say = |text: &str| teller.say(text);
+    let faults = args.fault.map_or_else(|| postgresql::FAULTS.to_vec(), |one| vec![one]);
+    if !faults.iter().all(|fault| postgresql::FAULTS.contains(fault)) {
+        bail!("with --postgresql, --fault must be one of {}", postgresql::FAULTS.map(Fault::word).join(", "));
+    }
+    let binary = std::env::current_exe().context("cannot find the pkgctl executable")?;
+    let database = postgresql::DatabaseCluster::build(binary, profile, &say)?;
+    let (mut outcomes, mut lost_writes) = (Vec::new(), Vec::new());
+    for fault in faults {
+        let (outcome, lost) = database.run(fault, &say).with_context(|| format!("during {}", fault.word()))?;
+        teller.outcome(&outcome);
+        outcomes.push(outcome);
+        lost_writes.push(lost);
+    }
+    let good = outcomes.iter().all(|outcome| outcome.good);
+    teller.table(&outcomes);
+    say(&format!("{} acknowledged writes were lost", lost_writes.iter().max().unwrap_or(&0)));
+    teller.json(&outcomes, &lost_writes, good, profile, &database.cluster.scheduling()?);
     Ok(good)
 }
 
@@ -114,7 +158,7 @@ fn show_unleased(binary: PathBuf, profile: Profile, teller: &Teller) -> Result<b
     let seen = unleased(binary, profile, teller)?;
     teller.observed(&seen);
     teller.table(std::slice::from_ref(&seen));
-    teller.json(&[seen], false, profile, "none");
+    teller.json(&[seen], &[], false, profile, "none");
     Ok(false)
 }
 

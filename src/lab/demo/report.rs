@@ -75,12 +75,20 @@ impl Teller {
         );
     }
 
-    pub(super) fn json(&self, outcomes: &[FaultOutcome], ok: bool, profile: Profile, scheduling: &str) {
+    /// `lost_writes` has a number for each outcome, or none at all.
+    pub(super) fn json(
+        &self,
+        outcomes: &[FaultOutcome],
+        lost_writes: &[usize],
+        ok: bool,
+        profile: Profile,
+        scheduling: &str,
+    ) {
         if !self.json {
             return;
         }
         let number = |t: Duration| (t.as_secs_f64() * 10_000.0).round() / 10.0;
-        let faults: Vec<_> = outcomes
+        let mut faults: Vec<_> = outcomes
             .iter()
             .map(|o| {
                 let v = &o.verdict;
@@ -95,6 +103,7 @@ impl Teller {
                 })
             })
             .collect();
+        faults.iter_mut().zip(lost_writes).for_each(|(fault, lost)| fault["lost_writes"] = (*lost).into());
         let all = json!({"ok": ok, "profile": profile.word(), "scheduling": scheduling, "faults": faults});
         anstream::println!("{all}");
     }

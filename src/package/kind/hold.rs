@@ -1,7 +1,8 @@
 //! What there is to hold for a resource: a mechanism of the keeper with its settings, whatever the kind is called.
 
 use super::{
-    FilesystemResource, IpResource, LunResource, ProgramResource, SystemdResource, Verb, Verbs, VolumeGroupResource,
+    FilesystemResource, IpResource, LunResource, ProgramResource, Replicated, SystemdResource, Verb, Verbs,
+    VolumeGroupResource,
 };
 
 /// What is held on the owner, and ends with its lease.
@@ -21,6 +22,8 @@ pub enum Hold<'s> {
     Volumes(&'s VolumeGroupResource),
     /// A mount.
     Mount(&'s FilesystemResource),
+    /// A copy in an unleased leash on every node, tied to the lease while it is promoted.
+    Replica(Replicated<'s>),
 }
 
 impl<'s> Hold<'s> {
@@ -28,7 +31,7 @@ impl<'s> Hold<'s> {
     pub fn address(self) -> Option<&'s IpResource> {
         match self {
             Hold::Address(ip) => Some(ip),
-            Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) => None,
+            Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => None,
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => None,
         }
     }
@@ -38,6 +41,11 @@ impl<'s> Hold<'s> {
         if let Hold::Unit(service) = self { Some(&service.unit) } else { None }
     }
 
+    /// The service, if it is replicated.
+    pub(crate) fn replicated(self) -> Option<Replicated<'s>> {
+        if let Hold::Replica(service) = self { Some(service) } else { None }
+    }
+
     /// What is still going on when a start is late, where that is something to look at.
     pub fn starting(self) -> Option<String> {
         match self {
@@ -45,6 +53,7 @@ impl<'s> Hold<'s> {
             Hold::Unit(unit) => Some(format!("see `systemctl status {}`", unit.unit)),
             Hold::Mount(filesystem) => Some(format!("{} was not mounted yet", filesystem.device)),
             Hold::Volumes(volumes) => Some(format!("volume group {} was not active yet", volumes.group)),
+            Hold::Replica(_) => Some("the copy was not ready; see `pkgctl replica status`".to_owned()),
             Hold::Address(_) | Hold::Program(_) | Hold::Reservation(_) => None,
         }
     }
@@ -55,6 +64,7 @@ impl<'s> Hold<'s> {
             Hold::Reservation(lun) => Some(&lun.device),
             Hold::Mount(filesystem) => Some(&filesystem.device),
             Hold::Address(_) | Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Volumes(_) => None,
+            Hold::Replica(_) => None,
         }
     }
 }

@@ -14,7 +14,9 @@ pub mod ip;
 pub mod lun;
 mod named;
 pub mod ocf;
+mod postgresql;
 pub mod program;
+mod replicated;
 mod schema;
 pub mod script;
 mod spec;
@@ -31,7 +33,9 @@ pub use self::ip::IpResource;
 pub use self::lun::LunResource;
 pub use self::named::{Given, Named};
 pub use self::ocf::OcfResource;
+pub use self::postgresql::PostgresqlResource;
 pub use self::program::ProgramResource;
+pub use self::replicated::{Promotable, Replicated, ReplicationMode};
 pub use self::schema::{Field, Schema};
 pub use self::script::ScriptResource;
 pub use self::spec::{Guarantee, MASK, Spec, mask_arguments};
@@ -51,6 +55,8 @@ macro_rules! kinds {
             $($(#[$doc])* $kind($settings),)*
             /// One of the kinds with processes, with `unfenced = true`.
             Unfenced(Unfenced),
+            /// A script or OCF agent with the `replication` key.
+            Promotable(Promotable),
         }
 
         /// The settings come first, so that storage kinds read their own `unfenced`.
@@ -61,24 +67,25 @@ macro_rules! kinds {
         }
 
         impl Serialized {
-            fn new(kind: Kind, unfenced: bool) -> Self {
+            fn new(kind: Kind, flag: Flag) -> Self {
                 match kind {
-                    $(Kind::$kind(settings) => Self::$kind { settings, flag: Flag { unfenced } },)*
-                    Kind::Unfenced(inner) => Self::new(*inner.0, true),
+                    $(Kind::$kind(settings) => Self::$kind { settings, flag },)*
+                    Kind::Unfenced(inner) => Self::new(*inner.0, Flag { unfenced: true, ..flag }),
+                    Kind::Promotable(it) => Self::new(*it.inner, Flag { replication: Some(it.mode), ..flag }),
                 }
             }
         }
 
         impl From<Kind> for Serialized {
             fn from(kind: Kind) -> Self {
-                Self::new(kind, false)
+                Self::new(kind, Flag::default())
             }
         }
 
         impl From<Serialized> for Kind {
             fn from(serialized: Serialized) -> Self {
                 match serialized {
-                    $(Serialized::$kind { settings, flag } => Self::$kind(settings).unfenced_if(flag.unfenced),)*
+                    $(Serialized::$kind { settings, flag } => flag.apply(Self::$kind(settings)),)*
                 }
             }
         }
@@ -89,24 +96,37 @@ macro_rules! kinds {
         impl Kind {
             /// Its word and keys.
             pub fn schema(&self) -> &'static Schema {
-                match self { $(Self::$kind(_) => &$module::SCHEMA,)* Self::Unfenced(inner) => inner.0.schema() }
+                match self {
+                    $(Self::$kind(_) => &$module::SCHEMA,)*
+                    Self::Unfenced(inner) => inner.0.schema(),
+                    Self::Promotable(it) => it.inner.schema(),
+                }
             }
 
             /// Its settings, for whoever asks what they mean.
             pub fn spec(&self) -> &dyn Spec {
-                match self { $(Self::$kind(settings) => settings,)* Self::Unfenced(settings) => settings }
+                match self {
+                    $(Self::$kind(settings) => settings,)*
+                    Self::Unfenced(settings) => settings,
+                    Self::Promotable(settings) => settings,
+                }
             }
 
             /// The same, to be changed.
             fn spec_mut(&mut self) -> &mut dyn Spec {
-                match self { $(Self::$kind(settings) => settings,)* Self::Unfenced(settings) => settings }
+                match self {
+                    $(Self::$kind(settings) => settings,)*
+                    Self::Unfenced(settings) => settings,
+                    Self::Promotable(settings) => settings,
+                }
             }
 
             /// Reads the settings of a kind from a table; none when something was reported.
             pub fn read(schema: &Schema, keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Self> {
                 let unfenced = schema.has_processes && keys.truth(UNFENCED.key, false, report);
+                let flag = Flag { unfenced, replication: replicated::read_mode(schema, keys, report) };
                 $(if schema.word == $module::SCHEMA.word {
-                    return $module::read(keys, report).map(|settings| Self::$kind(settings).unfenced_if(unfenced));
+                    return $module::read(keys, report).map(|settings| flag.apply(Self::$kind(settings)));
                 })*
                 None
             }
@@ -131,6 +151,8 @@ kinds! {
     Systemd(SystemdResource) in systemd;
     /// A volume group of LVM, active on the owner.
     VolumeGroup(VolumeGroupResource) in volume_group;
+    /// A PostgreSQL database, promoted on the owner.
+    Postgresql(PostgresqlResource) in postgresql;
 }
 
 impl Kind {

@@ -12,6 +12,7 @@ use toml::Value;
 use toml::de::DeValue;
 
 use self::not_here::{ALLOWED_IF_UNFENCED, NOT_HERE};
+use super::replicated::OCF_REPLICATION;
 use super::unfenced::UNFENCED;
 use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
 use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec};
@@ -43,6 +44,7 @@ pub static SCHEMA: Schema = Schema {
         RESTARTS,
         RESTART_WINDOW,
         UNFENCED,
+        OCF_REPLICATION,
     ],
     has_processes: true,
     asks_itself: true,
@@ -211,7 +213,8 @@ fn agent(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
             let name = format!("{provider}:{agent}");
             let unfenced =
                 keys.get(UNFENCED.key).is_some_and(|value| matches!(value.get_ref(), DeValue::Boolean(true)));
-            let is_accepted = unfenced && ALLOWED_IF_UNFENCED.contains(&name.as_str());
+            let is_accepted = (unfenced && ALLOWED_IF_UNFENCED.contains(&name.as_str()))
+                || (keys.get(OCF_REPLICATION.key).is_some() && agent == "Stateful");
             if let Some((_, why)) = NOT_HERE.iter().find(|(refused, _)| *refused == name && !is_accepted) {
                 report.add(given.span(), format!("OCF agent {} is not supported", quoted(text)), *why);
                 return None;

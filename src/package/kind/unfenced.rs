@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use super::{Field, Guarantee, Hold, Kind, Spec};
+use super::{Field, Guarantee, Hold, Kind, ReplicationMode, Spec};
 use crate::package::{Claim, Thing};
 
 pub(super) const UNFENCED: Field = Field::new(
@@ -58,11 +58,19 @@ impl Spec for Unfenced {
     }
 }
 
-/// The serialized key. It is omitted when false, so that earlier releases can read the resource.
-#[derive(Serialize, Deserialize)]
+/// The keys that wrap a kind. They are omitted by default, so that earlier releases can read the resource.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Flag {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfenced: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<ReplicationMode>,
+}
+
+impl Flag {
+    pub(super) fn apply(self, kind: Kind) -> Kind {
+        kind.promotable_if(self.replication).unfenced_if(self.unfenced)
+    }
 }
 
 #[cfg(test)]

@@ -184,8 +184,12 @@ fn read(
 fn on(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> On {
     let Some(given) = keys.text("on", "on = \"every-node\"", report) else { return On::Owner };
     let word = *given.get_ref();
+    let is_replicated = schema.has("min_copies") || keys.get("replication").is_some();
     let (what, remedy) = match word {
         "owner" => return On::Owner,
+        "every-node" if is_replicated => {
+            ("a replicated resource already runs on every listed node".to_owned(), "remove 'on'".to_owned())
+        }
         "every-node" if schema.has_processes => return On::EveryNode,
         "every-node" => {
             (format!("{} can only be active on one node at a time", schema.whose), "remove 'on'".to_owned())

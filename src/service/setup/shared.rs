@@ -23,6 +23,7 @@ const FILES: &[(&str, &str)] = files![
     "pkg-templates/nginx-ocf.toml",
     "pkg-templates/nginx.toml",
     "pkg-templates/postgresql-lvm.toml",
+    "pkg-templates/postgresql-replicated.toml",
     "pkg-templates/postgresql.toml",
     "pkg-templates/script.toml",
     "pkg-templates/storage.toml",

@@ -81,6 +81,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("host", &["blocking", "package", "engine", "resource", "keeper_protocol", "config"]),
     ("net", &["blocking", "package", "engine", "raft", "config", "bounded"]),
     ("keeper", &["package", "engine", "resource", "keeper_protocol", "host", "net", "config", "bounded"]),
+    ("replica", &["package", "engine", "resource", "host"]),
     ("api", &["blocking", "package", "engine", "raft", "net", "keeper_protocol"]),
     ("agent", &["package", "engine", "raft", "net", "resource", "keeper_protocol", "api"]),
     (

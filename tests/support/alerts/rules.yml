@@ -62,6 +62,17 @@ tests:
           - {labels: '{alertname="PkgctlClockSkew"}', value: 1}
           - {labels: '{alertname="PkgctlNeedsALook"}', value: 1}
 
+  - name: a stale copy counts only while its package runs
+    interval: 15s
+    input_series:
+      - {series: 'pkgctl_leader_heard{instance="n1"}', values: "1x80"}
+      - {series: 'pkgctl_package_running{instance="n1",package="db"}', values: "1x40 0x40"}
+      - {series: 'pkgctl_replica_promotable{instance="n1",package="db",node="n1"}', values: "1x80"}
+      - {series: 'pkgctl_replica_promotable{instance="n1",package="db",node="n2"}', values: "0x80"}
+    promql_expr_test:
+      - {expr: 'count by (node) (ALERTS{alertstate="firing"})', eval_time: 9m, exp_samples: [{labels: '{node="n2"}', value: 1}]}
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 19m, exp_samples: []}
+
   - name: stale metrics from a partitioned node are ignored
     interval: 15s
     input_series:

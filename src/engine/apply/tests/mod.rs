@@ -12,6 +12,7 @@ mod node;
 mod outage;
 mod owner;
 mod package;
+mod replication;
 mod rollout;
 mod standalone;
 mod total;

@@ -119,7 +119,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
         "heartbeat:smb-share",
         "an external smbd serves the share and outlasts the lease; run smbd -F with kind = \"program\"",
     ),
-    ("heartbeat:Stateful", "it requires promotion; use heartbeat:Dummy"),
+    ("heartbeat:Stateful", "it requires promotion; set replication = \"async\", or use heartbeat:Dummy"),
     ("heartbeat:storage-mon", "it only sets Pacemaker attributes"),
     ("heartbeat:SysInfo", "it only sets Pacemaker attributes"),
     ("heartbeat:vdo-vol", "its volume outlasts the lease; use kind = \"volume_group\" with VDO volumes"),
@@ -144,6 +144,6 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("pacemaker:o2cb", "it requires Corosync"),
     ("pacemaker:ping", "it only sets Pacemaker attributes; use kind = \"script\" with a `status` that pings"),
     ("pacemaker:remote", "it connects Pacemaker remote nodes; join those nodes to this cluster instead"),
-    ("pacemaker:Stateful", "it requires promotion; use heartbeat:Dummy"),
+    ("pacemaker:Stateful", "it requires promotion; set replication = \"async\", or use heartbeat:Dummy"),
     ("pacemaker:SysInfo", "it only sets Pacemaker attributes"),
 ];

@@ -1,0 +1,129 @@
+//! One task per running copy: gives its controller the orders that follow from the state, and proposes what it observes.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use openraft::AsyncRuntime;
+
+use super::event_loop::{AgentEvent, EventLoop, PROPOSAL_WITHIN};
+use super::ops::Hands;
+use super::platform::Platform;
+use super::spawn;
+use crate::engine::command::Entry;
+use crate::engine::replication::{Monitor, Observation, Orders, orders};
+use crate::engine::{LogIndex, Reply, SessionId, State, Token};
+use crate::package::kind::Replicated;
+use crate::package::{PackageName, ResourceName};
+use crate::raft::Consensus;
+use crate::resource::replica::Request;
+use crate::resource::{Place, ProgramSpec};
+
+/// Pause after a failed exchange or a refused entry.
+const RETRY: Duration = Duration::from_millis(20);
+/// The distribution's unit does a fast shutdown, which includes a checkpoint.
+const UNIT_STOPS_WITHIN: Duration = Duration::from_secs(300);
+const UNIT_RETRY: Duration = Duration::from_secs(1);
+
+/// The place of a replicated resource's controller.
+pub(super) fn copy_place(package: &PackageName, resource: &ResourceName) -> Place {
+    Place { package: package.clone(), resource: resource.clone(), token: Token::NONE, session: SessionId::NONE }
+}
+
+impl<P: Platform> EventLoop<P> {
+    /// Starts the task of each copy that has none.
+    pub(super) fn monitor_replicas(&mut self) {
+        let unleased = self.hands.ops.unleased_places();
+        let is_replicated = |state: &State, place: &Place| {
+            let replicated = state.packages.get(&place.package).and_then(|entry| entry.definition.replicated());
+            replicated.is_some_and(|(resource, _)| resource.name == place.resource)
+        };
+        for place in unleased {
+            let key = format!("replica {}", place.package);
+            if !self.consensus.read(|state| is_replicated(state, &place))
+                || !self.in_flight.begin(&key, self.platform.now())
+            {
+                continue;
+            }
+            let (hands, consensus, back) = (self.hands.clone(), self.consensus.clone(), self.to_self.clone());
+            spawn::<P>(async move {
+                monitor(&hands, &consensus, &place).await;
+                let _ = back.send(AgentEvent::Finished { key, well: false }).await;
+            });
+        }
+    }
+}
+
+/// Runs until the controller has exited.
+async fn monitor<P: Platform>(hands: &Hands<P>, consensus: &Consensus<P::Rt, P::Peers>, place: &Place) {
+    let (platform, package, me) = (&hands.platform, &place.package, consensus.node());
+    let (mut monitor, mut known) = (Monitor::default(), None::<Observation>);
+    let current = || consensus.read(|state| orders(state, package, me));
+    while let (Some(pid), Some(orders)) = (hands.ops.pid(place), current()) {
+        let request = Request::Exchange { orders: Some(Box::new(orders.clone())), known: known.clone().map(Box::new) };
+        let changed = async {
+            let mut applied = consensus.read(|state| state.applied);
+            while current().as_ref() == Some(&orders) {
+                applied = consensus.applied_after(applied, PROPOSAL_WITHIN).await;
+            }
+        };
+        let seen = match select(pin!(platform.ask_replica(package, pid, request)), pin!(changed)).await {
+            Either::Left((Ok(seen), _)) => seen,
+            Either::Left((Err(_), _)) => {
+                P::Rt::sleep(RETRY).await;
+                continue;
+            }
+            Either::Right(_) => continue,
+        };
+        let (now, password) = (platform.now(), || platform.datagram_key().into());
+        let (commands, by) = consensus.read(|state| {
+            (monitor.decide(state, (package, me), &seen, now, password), format!("agent@{}", state.name_of(me)))
+        });
+        // After an entry of its own, the next one may be due at once.
+        known = commands.is_empty().then(|| seen.clone());
+        for command in commands {
+            let entry = Entry { wall: platform.wall(), by: by.clone(), command };
+            match consensus.submit(entry, PROPOSAL_WITHIN).await {
+                Ok(done) if done.reply == Reply::Done => {
+                    consensus.applied_after(LogIndex(done.index.0 - 1), PROPOSAL_WITHIN).await;
+                }
+                Ok(_) | Err(_) => P::Rt::sleep(RETRY).await,
+            }
+        }
+        if seen.is_in_use {
+            stop_distribution_unit(hands, consensus, package, &orders).await;
+        }
+    }
+}
+
+/// Adoption: an operator has seeded or rebuilt this node, and the distribution's unit still runs the server.
+async fn stop_distribution_unit<P: Platform>(
+    hands: &Hands<P>,
+    consensus: &Consensus<P::Rt, P::Peers>,
+    package: &PackageName,
+    orders: &Orders,
+) {
+    let unit = consensus.read(|state| match state.packages.get(package)?.definition.replicated()? {
+        (_, Replicated::Postgresql(database)) if state.maintenance.of(package).is_none() => database.unit(),
+        (_, Replicated::Postgresql(_) | Replicated::Script(..) | Replicated::Agent(_)) => None,
+    });
+    let Some(unit) = unit.filter(|_| orders.state.is_some()) else { return };
+    let systemctl = |verb: &str| ProgramSpec {
+        command: ["systemctl", verb, "--quiet", "--", &unit].map(str::to_owned).to_vec(),
+        credentials: None,
+        working_directory: "/".to_owned(),
+        environment: BTreeMap::new(),
+        log: String::new(),
+        ends_whole: false,
+    };
+    let succeeds = async |verb| {
+        let ran = hands.platform.run_on_host(&systemctl(verb), UNIT_STOPS_WITHIN).await;
+        ran.is_some_and(|ran| ran.is_ok_and(|ran| ran.code == Some(0)))
+    };
+    if succeeds("is-active").await && succeeds("stop").await {
+        hands.platform.log_line(package, &format!("stopped {unit} to take over its database"));
+    } else {
+        P::Rt::sleep(UNIT_RETRY).await;
+    }
+}

@@ -1,0 +1,173 @@
+//! `pkgctl replica`: shows, seeds and rebuilds the copies of replicated resources.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use futures::FutureExt;
+use serde_json::json;
+
+use super::client::Client;
+use super::exit::Failed;
+use super::follow::{GoalStatus, follow};
+use super::print::Out;
+use super::run::started;
+use crate::api::types::operations::{RebuildRequest, SeedRequest};
+use crate::api::types::{Changed, NodeRequest, Progress};
+use crate::engine::LogIndex;
+use crate::engine::replication::{ReplicaStatus, ReplicaView};
+use crate::engine::state::ResourceState;
+use crate::engine::view::{NodeView, PackageView};
+use crate::package::{NodeName, PackageName};
+
+/// A rebuild has failed if its problem lasts this long. Stopping the distribution's server takes a moment, for example.
+const PROBLEM_GRACE: Duration = Duration::from_secs(30);
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  pkgctl replica status db
+  pkgctl replica seed db --from n1       keep the data on n1, and start db
+  pkgctl replica rebuild db --node n2    set n2's data aside, clone the primary";
+
+/// `pkgctl replica`.
+#[derive(Debug, Subcommand)]
+pub enum ReplicaArgs {
+    /// Show the role, sync state and lag of each copy
+    Status {
+        /// The package [default: all]
+        package: Option<PackageName>,
+    },
+    /// Choose the copy from which all others derive, and start the package
+    ///
+    /// For PostgreSQL, this stops and disables the distribution's unit on that node, so the database restarts once.
+    Seed {
+        /// The package
+        package: PackageName,
+        /// The node whose data to keep
+        #[arg(long, value_name = "NODE")]
+        from: NodeName,
+        /// Choose a copy that is not in sync. The writes that it lacks are lost, and the other copies are replaced
+        #[arg(long)]
+        accept_loss: bool,
+        /// Do not wait for the package to start
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Set a node's PostgreSQL data directory aside, and clone the primary
+    ///
+    /// This stops and disables the distribution's unit on that node. The old directory is kept beside the new one.
+    Rebuild {
+        /// The package
+        package: PackageName,
+        /// The node whose data to replace
+        #[arg(long)]
+        node: NodeName,
+        /// Do not wait until the copy is in sync
+        #[arg(long)]
+        no_wait: bool,
+    },
+}
+
+pub(super) async fn replica(client: &Client, out: &Out, verb: &ReplicaArgs) -> Result<(), Failed> {
+    match verb {
+        ReplicaArgs::Status { package } => {
+            let copies = copies(client, package.as_ref()).await?;
+            out.value(&json!({"replicas": copies}));
+            table(out, &copies);
+            Ok(())
+        }
+        ReplicaArgs::Seed { package, from, accept_loss, no_wait } => {
+            let request = SeedRequest { node: from.clone(), accept_loss: *accept_loss };
+            let _: Changed = client.call("POST", &format!("/v1/packages/{package}/seed"), &request).await?;
+            let _: Changed =
+                client.call("POST", &format!("/v1/packages/{package}/run"), &NodeRequest { node: None }).await?;
+            if !no_wait {
+                follow(client, out, package, started).await?;
+            }
+            let copies = copies(client, Some(package)).await?;
+            out.value(&json!({"replicas": copies}));
+            table(out, &copies);
+            Ok(())
+        }
+        ReplicaArgs::Rebuild { package, node, no_wait } => {
+            let request = RebuildRequest { node: node.clone() };
+            let _: Changed = client.call("POST", &format!("/v1/packages/{package}/rebuild"), &request).await?;
+            if *no_wait {
+                out.say(&format!("the rebuild was requested; `pkgctl replica status {package}` shows the progress"));
+            } else {
+                until_in_sync(&client.after_change(), out, package, node).await?;
+            }
+            out.value(&json!({"replicas": copies(client, Some(package)).await?}));
+            Ok(())
+        }
+    }
+}
+
+async fn copies(client: &Client, package: Option<&PackageName>) -> Result<Vec<ReplicaView>, Failed> {
+    let mut copies: Vec<ReplicaView> = client.get("/v1/replicas").await?;
+    copies.retain(|copy| package.is_none_or(|package| copy.package == *package));
+    if let Some(package) = package.filter(|_| copies.is_empty()) {
+        let _: PackageView = client.get(&format!("/v1/packages/{package}/view")).await?;
+        return Err(Failed::rejected(format!("package '{package}' has no replicated resource")));
+    }
+    Ok(copies)
+}
+
+fn table(out: &Out, copies: &[ReplicaView]) {
+    let row = |copy: &ReplicaView| {
+        let lag = copy.lag().unwrap_or_else(|| "-".to_owned());
+        let cells = [copy.package.as_str(), copy.node.as_str(), copy.role.word(), copy.status.word(), &lag];
+        cells.into_iter().chain([copy.detail().unwrap_or_default()]).map(str::to_owned).collect()
+    };
+    match copies {
+        [] => out.say("no package has a replicated resource"),
+        _ => out
+            .table(&["PACKAGE", "NODE", "ROLE", "DATA", "LAG", "DETAIL"], &copies.iter().map(row).collect::<Vec<_>>()),
+    }
+}
+
+/// Waits without a limit, because a clone takes as long as the data is large.
+async fn until_in_sync(client: &Client, out: &Out, package: &PackageName, node: &NodeName) -> Result<(), Failed> {
+    let (mut shown, mut seen, mut grace) = (String::new(), LogIndex(0), None);
+    loop {
+        let copy = copies(client, Some(package)).await?.into_iter().find(|copy| copy.node == *node);
+        let copy = copy.ok_or_else(|| Failed::outcome(format!("package '{package}' no longer lists {node}")))?;
+        let status = judge(&copy, &client.get(&format!("/v1/packages/{package}/view")).await?);
+        if copy.summary() != shown {
+            shown = copy.summary();
+            out.progress(&format!("  {node}: {shown}"));
+        }
+        match status {
+            GoalStatus::Wait => grace = None,
+            GoalStatus::Reached(text) => {
+                out.say(&text);
+                return Ok(());
+            }
+            GoalStatus::Missed(text) => return Err(Failed::outcome(text)),
+            GoalStatus::Unavailable(text) => {
+                if grace.get_or_insert_with(|| Box::pin(tokio::time::sleep(PROBLEM_GRACE))).now_or_never().is_some() {
+                    return Err(Failed::outcome(text));
+                }
+            }
+        }
+        seen = client.get::<Progress>(&format!("/v1/changes?after={seen}&within_ms=1000")).await?.applied;
+    }
+}
+
+fn judge(copy: &ReplicaView, view: &PackageView) -> GoalStatus {
+    let (package, node) = (&copy.package, &copy.node);
+    let is_running = |it: &&NodeView| it.resources.iter().any(|it| it.state == ResourceState::Up);
+    let problem = match view.nodes.iter().filter(is_running).any(|it| it.name == *node) {
+        _ if view.owner.is_none() => Some(format!("the package is {}", view.headline())),
+        true => copy.problem.clone(),
+        false => copy.problem.clone().or(Some("the copy is not running".to_owned())),
+    };
+    match problem {
+        _ if copy.status == ReplicaStatus::InSync => {
+            GoalStatus::Reached(format!("the copy of '{package}' on {node} is in sync"))
+        }
+        None => GoalStatus::Wait,
+        Some(why) => GoalStatus::Unavailable(format!(
+            "cannot rebuild the copy on {node}: {why}. It is retried automatically; see `pkgctl logs {package} --node {node}`"
+        )),
+    }
+}

@@ -1,0 +1,266 @@
+//! Changes the in-sync set of a replicated resource, and keeps other commands from removing its last copy.
+
+use super::step::{Line, Step, clip, listed};
+use crate::engine::replication::{
+    Binding, Change, Claim, Content, CopyId, CopyReport, Group, Password, Rebuild, Replica, Replication, SyncState,
+};
+use crate::engine::state::Desired;
+use crate::engine::{LogIndex, NodeId, Rejected, Reply, State};
+use crate::package::kind::ReplicationMode;
+use crate::package::{Package, PackageName};
+
+/// The event that a change records: its kind, node and text. A change without one does not raise the revision.
+type Outcome = Result<Option<(&'static str, NodeId, String)>, String>;
+
+pub(super) fn change(
+    step: &mut Step,
+    package: &PackageName,
+    revision: LogIndex,
+    change: &Change,
+) -> Result<Reply, Rejected> {
+    let group = Group::of(step.state, step.package(package)?);
+    let group = group.ok_or_else(|| refused(format!("package '{package}' has no replicated resource")))?;
+    if let Change::Seed { node, .. }
+    | Change::Join { node, .. }
+    | Change::Rebuild { node, .. }
+    | Change::Report { node, .. } = change
+        && !group.listed().any(|listed| listed == *node)
+    {
+        return Err(Rejected::NodeNotListed { package: package.clone(), node: step.member(*node)? });
+    }
+    // R7.
+    if revision != group.stored.revision && !matches!(change, Change::Report { .. }) {
+        return Err(refused(format!("the copies of '{package}' have changed meanwhile; retry")));
+    }
+    let mut next = Draft { group, stored: group.stored.clone(), index: step.index };
+    let event = next.apply(change).map_err(refused)?;
+    let mut stored = next.stored;
+    if stored == *group.stored {
+        return Ok(Reply::Already);
+    }
+    if let Some((what, node, why)) = event {
+        stored.revision = step.index;
+        step.record(Line::new(what, why).package(package).node(step.name(node)));
+    }
+    step.state.replication.insert(package.clone(), stored);
+    Ok(Reply::Done)
+}
+
+fn refused(why: String) -> Rejected {
+    Rejected::Replication { why }
+}
+
+/// The state before a change, and a copy that the change is made to.
+struct Draft<'s> {
+    group: Group<'s>,
+    stored: Replication,
+    index: LogIndex,
+}
+
+impl Draft<'_> {
+    fn apply(&mut self, change: &Change) -> Outcome {
+        match change {
+            Change::Seed { node, accept_loss, password } => self.seed(*node, *accept_loss, password),
+            Change::Claim { binding, copy, dataset } => self.claim(*binding, *copy, *dataset),
+            Change::Join { node, copy, following, rebuilt } => self.join(*node, *copy, *following, *rebuilt),
+            Change::Admit { node } => self.admit(*node),
+            Change::Drop { node, is_unfit, why } => self.drop_copy(*node, *is_unfit, why),
+            Change::Rebuild { node, replace } => self.rebuild(*node, *replace),
+            Change::Progress { floor, lags } => {
+                self.primary()?;
+                self.stored.floor = self.stored.floor.max(*floor);
+                self.stored.copies.iter_mut().for_each(|(node, copy)| copy.lag = lags.get(node).copied());
+                Ok(None)
+            }
+            Change::Report { node, report } => {
+                let [activity, problem] = [&report.activity, &report.problem].map(|text| text.as_deref().map(clip));
+                self.stored.reports.insert(*node, CopyReport { activity, problem, ..*report });
+                Ok(None)
+            }
+        }
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        self.group.state.name_of(node)
+    }
+
+    fn primary(&self) -> Result<Claim, String> {
+        let package = &self.group.entry.definition.name;
+        self.group.primary().ok_or_else(|| format!("package '{package}' has no running primary; start it first"))
+    }
+
+    fn seed(&mut self, node: NodeId, accept_loss: bool, password: &Password) -> Outcome {
+        let (group, name, package) = (self.group, self.name(node), &self.group.entry.definition.name);
+        if group.obstacle(node).is_none() && (!accept_loss || group.primary().is_some_and(|it| it.node == node)) {
+            return Ok(None);
+        }
+        let has_served = group.stored.claim.is_some();
+        if has_served && !accept_loss {
+            let current = listed(group.in_sync().map(|node| self.name(node)));
+            return Err(format!(
+                "the current data of '{package}' is on {current}, and {name} may lack writes; add --accept-loss to \
+                 give those up"
+            ));
+        }
+        if let Some(owner) = &group.entry.owner {
+            return Err(format!(
+                "'{package}' is active on {}; run `pkgctl halt {package}` first",
+                self.name(owner.node)
+            ));
+        }
+        let has_data = |node: NodeId| group.stored.reports.get(&node).is_some_and(|it| it.content != Content::Empty);
+        if group.stored.reports.contains_key(&node) && !has_data(node) && group.listed().any(has_data) {
+            return Err(format!("{name} has no data, but another node has; see `pkgctl replica status {package}`"));
+        }
+        // Two promoted siblings can share a timeline number, so a rewind could not tell them apart.
+        let replaced = Replica { rebuild: Some(Rebuild { index: self.index, replace: true }), ..Replica::default() };
+        self.stored.copies.retain(|_, _| has_served);
+        self.stored
+            .copies
+            .values_mut()
+            .for_each(|copy| *copy = if group.manages_data { replaced } else { Replica::default() });
+        self.stored.copies.insert(node, Replica { state: SyncState::InSync, ..Replica::default() });
+        self.stored.password.get_or_insert_with(|| Password(clip(&password.0)));
+        (self.stored.dataset, self.stored.claim, self.stored.floor) = (None, None, 0);
+        let loss = if has_served { "; writes that it lacks are lost" } else { "" };
+        Ok(Some(("seeded", node, format!("the copy on {name} is the origin of all others{loss}"))))
+    }
+
+    /// R1 to R3.
+    fn claim(&mut self, binding: Binding, copy: CopyId, dataset: u64) -> Outcome {
+        let owner = self.group.entry.owner.as_ref().filter(|owner| owner.token == binding.token);
+        let node = owner.ok_or("the ownership has ended")?.node;
+        if let Some(why) = self.group.refusal(node, Content::Data { dataset, id: Some(copy) }) {
+            return Err(format!("{} {why}", self.name(node)));
+        }
+        for other in self.stored.copies.values_mut() {
+            *other = Replica { rebuild: other.rebuild, ..Replica::default() };
+        }
+        self.stored.copies.insert(node, Replica { state: SyncState::InSync, id: Some(copy), ..Replica::default() });
+        self.stored.dataset = Some(dataset);
+        self.stored.claim = Some(Claim { index: self.index, node, binding });
+        Ok(Some(("promoting", node, format!("promoting the copy on {}", self.name(node)))))
+    }
+
+    fn join(&mut self, node: NodeId, id: CopyId, following: LogIndex, rebuilt: LogIndex) -> Outcome {
+        let (primary, copy) = (self.primary()?, self.group.copy(node));
+        // A permission to overwrite must be used up before the copy counts again (R11).
+        let is_rebuilt = copy.rebuild.is_none_or(|rebuild| rebuild.index <= rebuilt);
+        if copy.state != SyncState::Stale || following != primary.index || !is_rebuilt {
+            return Err(format!("the copy on {} cannot join", self.name(node)));
+        }
+        self.stored.copies.insert(node, Replica { state: SyncState::Joining, id: Some(id), ..Replica::default() });
+        Ok(Some(("following", node, format!("the copy on {} follows {}", self.name(node), self.name(primary.node)))))
+    }
+
+    fn admit(&mut self, node: NodeId) -> Outcome {
+        self.primary()?;
+        let copy = self.group.copy(node);
+        if copy.state != SyncState::Joining || self.group.mode != ReplicationMode::Sync {
+            return Err(format!("the copy on {} is not joining", self.name(node)));
+        }
+        self.stored.copies.insert(node, Replica { state: SyncState::InSync, ..copy });
+        Ok(Some(("in_sync", node, format!("the copy on {} is in sync", self.name(node)))))
+    }
+
+    fn drop_copy(&mut self, node: NodeId, is_unfit: bool, why: &str) -> Outcome {
+        if self.group.copy(node).state == SyncState::Stale {
+            return Ok(None);
+        }
+        // Without a primary, no commit waits for an intact copy, and a failover may need it.
+        if !is_unfit && (self.primary().is_err() || !self.group.can_spare(node)) {
+            return Err(format!("the copy on {} is still needed", self.name(node)));
+        }
+        self.check_expendable(node)?;
+        self.stored.copies.insert(node, Replica::default());
+        Ok(Some(("stale", node, format!("the copy on {} is stale: {why}", self.name(node)))))
+    }
+
+    /// R10.
+    fn check_expendable(&self, node: NodeId) -> Result<(), String> {
+        if self.group.primary().is_some_and(|claim| claim.node == node) {
+            return Err(format!("the copy on {} is the primary; move the package first", self.name(node)));
+        }
+        match self.group.in_sync().any(|other| other != node) {
+            true => Ok(()),
+            false => Err(format!("the copy on {} is the only one that is in sync", self.name(node))),
+        }
+    }
+
+    /// R11. An operator's request also drops the copy.
+    fn rebuild(&mut self, node: NodeId, replace: bool) -> Outcome {
+        let (name, copy) = (self.name(node), self.group.copy(node));
+        if !self.group.manages_data {
+            return Err("only PostgreSQL copies can be rebuilt; other services resynchronize themselves".to_owned());
+        }
+        let primary = self.name(self.primary()?.node);
+        self.check_expendable(node)?;
+        if !replace && copy.state != SyncState::Stale {
+            return Err(format!("the copy on {name} is not stale"));
+        }
+        let rebuild = Some(Rebuild { index: self.index, replace });
+        self.stored.copies.insert(node, Replica { rebuild, ..Replica::default() });
+        let how = if replace { "replacing" } else { "rebuilding" };
+        Ok(Some(("rebuilding", node, format!("{how} the copy on {name} from {primary}"))))
+    }
+}
+
+/// Adds the problems of a definition that concern its replicated resource.
+pub(super) fn check_definition(state: &State, new: &Package, problems: &mut Vec<String>) {
+    let name = &new.name;
+    if new.resources.iter().filter(|resource| resource.is_replicated()).count() > 1 {
+        problems.push(format!("package '{name}' has several replicated resources; give each its own package"));
+    }
+    if let Some((_, service)) = new.replicated().filter(|(_, it)| it.min_copies() as usize > new.nodes.len()) {
+        let copies = service.min_copies();
+        problems.push(format!("min_copies is {copies}, but '{name}' lists fewer nodes, so no commit would complete"));
+    }
+    let Some(entry) = state.packages.get(name) else { return };
+    if is_other_service(&entry.definition, new) {
+        if entry.desired == Desired::Running || entry.owner.is_some() || !entry.every_node.is_empty() {
+            problems.push(format!(
+                "the replicated resource of a running package cannot be added, removed, renamed or given another kind \
+                 or mode; run `pkgctl halt {name}` first"
+            ));
+        }
+    } else if let Some(group) = Group::of(state, entry) {
+        let stays = |node: NodeId| state.nodes.get(&node).is_some_and(|node| new.nodes.contains(&node.name));
+        problems.extend(check_last_copy(group, stays).err());
+    }
+}
+
+/// Called before `new` replaces a definition. The in-sync set says nothing about another service.
+pub(super) fn redefine(state: &mut State, new: &Package) {
+    if state.packages.get(&new.name).is_some_and(|entry| is_other_service(&entry.definition, new)) {
+        state.replication.remove(&new.name);
+    }
+}
+
+fn is_other_service(old: &Package, new: &Package) -> bool {
+    let service = |package: &Package| {
+        package.replicated().map(|(resource, service)| (resource.name.clone(), resource.kind.word(), service.mode()))
+    };
+    service(old) != service(new)
+}
+
+/// Refuses to remove a node that has the last in-sync copy of any package.
+pub(super) fn check_removal(state: &State, node: NodeId) -> Result<(), Rejected> {
+    let mut groups = state.packages.values().filter_map(|entry| Group::of(state, entry));
+    groups
+        .try_for_each(|group| check_last_copy(group, |other| other != node && !state.leaving.contains(&other)))
+        .map_err(refused)
+}
+
+/// R10.
+fn check_last_copy(group: Group<'_>, stays: impl Fn(NodeId) -> bool) -> Result<(), String> {
+    let is_current = |node: &NodeId| group.mode == ReplicationMode::Async || group.in_sync().any(|it| it == *node);
+    let current: Vec<NodeId> = group.members().filter(is_current).collect();
+    if current.is_empty() || current.iter().copied().any(stays) {
+        return Ok(());
+    }
+    let (package, nodes) = (&group.entry.definition.name, listed(current.iter().map(|id| group.state.name_of(*id))));
+    Err(format!(
+        "the only current data of '{package}' is on {nodes}; wait until another copy is in sync, or choose one with \
+         `pkgctl replica seed {package} --from NODE --accept-loss`"
+    ))
+}

@@ -1,0 +1,126 @@
+//! The rules of the in-sync set that involve other commands. `tests/lease_model` explores the entries themselves.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::engine::replication::{Binding, Change, Content, CopyId, CopyReport, Password, orders};
+use crate::engine::view::{StateWord, package_view};
+
+fn database(nodes: &str, settings: &str) -> Package {
+    let text = format!(
+        "name = \"p1\"\nnodes = {nodes}\n[[resource]]\nkind = \"postgresql\"\ncluster = \"15/main\"\n{settings}"
+    );
+    crate::package::parse("p1", &text).unwrap()
+}
+
+impl Log {
+    /// `p1` is a database on the first two nodes, and has been told to run.
+    fn with_database() -> Self {
+        let mut log = Self::three();
+        log.say(Command::RaiseLevel { to: crate::engine::Level::THIRD });
+        let definition = log.redefinition(database("[\"n1\", \"n2\"]", ""));
+        log.say(definition);
+        log.run();
+        log
+    }
+
+    fn redefinition(&self, definition: Package) -> Command {
+        Command::DefinePackage { definition, replaces: Some(self.state.packages[&p1()].revision) }
+    }
+
+    fn change(&self, change: Change) -> Command {
+        let revision = self.state.replication.get(&p1()).map(|stored| stored.revision).unwrap_or_default();
+        Command::ChangeReplication { package: p1(), revision, change }
+    }
+
+    fn seed(&self, at: usize, accept_loss: bool) -> Command {
+        self.change(Change::Seed { node: self.nodes[at], accept_loss, password: Password("secret".to_owned()) })
+    }
+
+    fn has_on_disk(&mut self, at: usize, content: Content) {
+        let report = CopyReport { content, ..CopyReport::default() };
+        self.say(self.change(Change::Report { node: self.nodes[at], report }));
+    }
+
+    fn promote_first(&mut self) -> Token {
+        self.say(self.seed(0, false));
+        let token = self.assign(0);
+        self.say(self.change(Change::Claim { binding: Binding { token, id: 1 }, copy: CopyId(1), dataset: 7 }));
+        token
+    }
+}
+
+#[test]
+fn a_database_is_created_only_if_every_node_is_known_to_be_empty() {
+    let mut log = Log::with_database();
+    let initializes = |log: &Log| orders(&log.state, &p1(), log.nodes[0]).unwrap().initialize;
+    log.has_on_disk(0, Content::Empty);
+    log.say(log.seed(0, false));
+    assert!(!initializes(&log), "n2 has not reported yet");
+    log.has_on_disk(1, Content::Data { dataset: 7, id: None });
+    let view = package_view(&log.state, &p1()).unwrap();
+    assert!(!initializes(&log) && view.state == StateWord::Awaiting && view.reason.contains("n1 has no data"));
+    log.has_on_disk(1, Content::Empty);
+    assert!(initializes(&log));
+    assert!(orders(&log.state, &p1(), log.nodes[1]).unwrap().state.is_none(), "n2 is left alone");
+}
+
+#[test]
+fn the_last_copy_in_sync_cannot_be_removed_unlisted_or_overridden_silently() {
+    let mut log = Log::with_database();
+    let token = log.promote_first();
+    log.release(0, token, ReleaseOutcome::Stopped);
+    let drop = Change::Drop { node: log.nodes[0], is_unfit: true, why: String::new() };
+    for (command, why) in [
+        (Command::RemoveNode { node: node_name(0) }, "the only current data of 'p1' is on n1"),
+        (log.redefinition(database("[\"n2\", \"n3\"]", "")), "the only current data of 'p1' is on n1"),
+        (log.redefinition(package("p1", "10.0.0.100", &[0, 1])), "run `pkgctl halt p1` first"),
+        (log.change(drop), "the only one that is in sync"),
+        (log.seed(1, false), "--accept-loss"),
+    ] {
+        let refusal = log.refused(command).to_string();
+        assert!(refusal.contains(why), "{refusal}");
+    }
+    log.say(log.seed(1, true));
+    log.assign(1);
+    assert!(orders(&log.state, &p1(), log.nodes[0]).unwrap().rebuild.is_some_and(|rebuild| rebuild.replace));
+}
+
+#[test]
+fn the_password_is_not_printed() {
+    let mut log = Log::with_database();
+    log.promote_first();
+    assert!(!format!("{:?} {:?}", log.seed(0, false), log.state.replication).contains("secret"));
+}
+
+fn any_change() -> impl Strategy<Value = Change> {
+    let number = || prop_oneof![8 => 0..16u64, 1 => Just(u64::MAX)];
+    (0..7, number(), number(), any::<bool>()).prop_map(|(which, first, second, flag)| {
+        let (node, copy, index) = (NodeId(first), CopyId(second % 3), LogIndex(second));
+        match which {
+            0 => Change::Seed { node, accept_loss: flag, password: Password("other".to_owned()) },
+            1 => Change::Claim { binding: Binding { token: Token(first), id: second }, copy, dataset: 7 },
+            2 => Change::Join { node, copy, following: index, rebuilt: index },
+            3 => Change::Admit { node },
+            4 => Change::Drop { node, is_unfit: flag, why: "test".to_owned() },
+            5 => Change::Rebuild { node, replace: flag },
+            _ => Change::Progress { floor: second, lags: [(node, second)].into() },
+        }
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn arbitrary_changes_never_panic_or_empty_the_in_sync_set(changes in prop::collection::vec(any_change(), 1..60)) {
+        let mut log = Log::with_database();
+        log.promote_first();
+        for change in changes {
+            // `Log::apply` checks that a refusal changes nothing.
+            let _ = log.apply(log.change(change));
+            let group = crate::engine::replication::Group::of(&log.state, &log.state.packages[&p1()]).unwrap();
+            prop_assert!(group.in_sync().next().is_some());
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Replicated resources: which copies are in sync, and which one is the primary. From level 3 on.
+//!
+//! The invariant (I7) is that a promoted copy has every acknowledged write. docs/internals/replication.md states the rules
+//! R1 to R11 that the comments refer to.
+//!
+//! - This file: the stored state, and which copies may be promoted. `engine::apply::replication` changes it.
+//! - `orders`: what an agent asks of its copy. `observation`: what the copy reports.
+//! - `monitor`: the entries that follow from an observation. `view`: the status of each copy.
+
+mod monitor;
+mod observation;
+mod orders;
+mod view;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::monitor::Monitor;
+pub(crate) use self::monitor::promotion_blocker;
+pub use self::observation::{Barrier, Binding, Content, CopyReport, Follower, Observation, Positions, Role};
+pub use self::orders::{Member, Orders, Upstream, orders};
+pub(crate) use self::view::replicas;
+pub use self::view::{ReplicaStatus, ReplicaView};
+use super::state::{DatagramKey, Eligibility, PackageEntry};
+use super::{LogIndex, NodeId, State, Token};
+use crate::package::kind::ReplicationMode;
+
+/// The replication state of one package.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// The last entry that changed `claim` or `copies` (R7).
+    pub revision: LogIndex,
+    /// Authenticates replicas to the primary. Set by the first seed.
+    pub password: Option<Password>,
+    /// Identifies the data of which these are copies. Set by the first claim.
+    pub dataset: Option<u64>,
+    /// The latest promotion.
+    pub claim: Option<Claim>,
+    /// A position that every in-sync copy has reached. A copy below it has been reverted.
+    pub floor: u64,
+    /// The copies that derive from the seed. Data on any other node is foreign and is left alone.
+    pub copies: BTreeMap<NodeId, Replica>,
+    /// What each node last reported about its copy.
+    pub reports: BTreeMap<NodeId, CopyReport>,
+}
+
+/// The permission for one promotion (R3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// The entry that recorded it.
+    pub index: LogIndex,
+    /// The promoted node.
+    pub node: NodeId,
+    /// The tie between its copy and its lease.
+    pub binding: Binding,
+}
+
+/// One node's copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    /// Whether it has every acknowledged write.
+    pub state: SyncState,
+    /// The copy on disk to which `state` applies (R2). None while it is stale, and between a seed and its claim.
+    pub id: Option<CopyId>,
+    /// The permission to overwrite it (R11).
+    pub rebuild: Option<Rebuild>,
+    /// How far its replay was behind the primary at the last report, in bytes.
+    pub lag: Option<u64>,
+}
+
+/// Whether a copy has every acknowledged write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SyncState {
+    /// It may lack writes, and commits do not wait for it.
+    #[default]
+    Stale,
+    /// It follows the primary, and commits wait for it. An asynchronous replica never gets further.
+    Joining,
+    /// It has every acknowledged write.
+    InSync,
+}
+
+/// The permission to overwrite a stale copy once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rebuild {
+    /// The entry that gave it.
+    pub index: LogIndex,
+    /// An operator asked for it: the data is set aside, whatever it is, and the primary is cloned.
+    pub replace: bool,
+}
+
+/// Identifies a copy on disk. It changes when the data is wiped, replaced or rebuilt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct CopyId(pub u64);
+
+/// The replication password. Its `Debug` output is masked.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Password(pub String);
+
+impl From<DatagramKey> for Password {
+    fn from(random: DatagramKey) -> Self {
+        Self(hex::encode(random.0))
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password(..)")
+    }
+}
+
+/// A change of a package's [`Replication`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    /// Names the copy from which all others derive. `accept_loss` overrides an existing in-sync set.
+    Seed { node: NodeId, accept_loss: bool, password: Password },
+    /// Makes the owner's copy the only one in sync, before its promotion.
+    Claim { binding: Binding, copy: CopyId, dataset: u64 },
+    /// A stale copy follows the primary of the claim `following`, and has carried out the rebuild `rebuilt`.
+    Join { node: NodeId, copy: CopyId, following: LogIndex, rebuilt: LogIndex },
+    /// A joining copy has flushed the barrier (R6).
+    Admit { node: NodeId },
+    /// Makes a copy stale. Unless `is_unfit`, the copy is intact, and stays in sync if `min_copies` requires it.
+    Drop { node: NodeId, is_unfit: bool, why: String },
+    /// Permits a copy to be overwritten.
+    Rebuild { node: NodeId, replace: bool },
+    /// The primary's periodic report. It does not raise the revision.
+    Progress { floor: u64, lags: BTreeMap<NodeId, u64> },
+    /// A node's report. It neither names nor raises the revision.
+    Report { node: NodeId, report: CopyReport },
+}
+
+/// A package's replication, with the facts that its rules depend on.
+#[derive(Clone, Copy)]
+pub(crate) struct Group<'s> {
+    pub state: &'s State,
+    pub entry: &'s PackageEntry,
+    pub stored: &'s Replication,
+    pub mode: ReplicationMode,
+    pub min_copies: u32,
+    pub manages_data: bool,
+}
+
+static UNSEEDED: Replication = Replication {
+    revision: LogIndex(0),
+    password: None,
+    dataset: None,
+    claim: None,
+    floor: 0,
+    copies: BTreeMap::new(),
+    reports: BTreeMap::new(),
+};
+
+impl<'s> Group<'s> {
+    /// None if the package has no replicated resource.
+    pub(crate) fn of(state: &'s State, entry: &'s PackageEntry) -> Option<Self> {
+        let (_, service) = entry.definition.replicated()?;
+        let stored = state.replication.get(&entry.definition.name).unwrap_or(&UNSEEDED);
+        let (mode, min_copies, manages_data) = (service.mode(), service.min_copies(), service.manages_data());
+        Some(Self { state, entry, stored, mode, min_copies, manages_data })
+    }
+
+    pub(crate) fn is_seeded(self) -> bool {
+        !self.stored.copies.is_empty()
+    }
+
+    /// The claim, while its ownership lasts.
+    pub(crate) fn primary(self) -> Option<Claim> {
+        self.stored.claim.filter(|claim| self.token() == Some(claim.binding.token))
+    }
+
+    fn token(self) -> Option<Token> {
+        self.entry.owner.as_ref().map(|owner| owner.token)
+    }
+
+    pub(crate) fn copy(self, node: NodeId) -> Replica {
+        self.stored.copies.get(&node).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn listed(self) -> impl Iterator<Item = NodeId> + use<'s> {
+        self.entry.definition.nodes.iter().filter_map(move |name| self.state.node_named(name))
+    }
+
+    /// The copies that are not stale.
+    pub(crate) fn members(self) -> impl Iterator<Item = NodeId> + use<'s> {
+        self.stored.copies.iter().filter(|(_, copy)| copy.state != SyncState::Stale).map(|(node, _)| *node)
+    }
+
+    pub(crate) fn in_sync(self) -> impl Iterator<Item = NodeId> + use<'s> {
+        self.members().filter(move |node| self.copy(*node).state == SyncState::InSync)
+    }
+
+    fn content(self, node: NodeId) -> Content {
+        self.stored.reports.get(&node).map(|report| report.content).unwrap_or_default()
+    }
+
+    fn is_up(self, node: NodeId) -> bool {
+        self.state.session_of(node).is_some()
+    }
+
+    /// Whether there is no data anywhere, so that creating a database cannot hide one.
+    fn is_new(self) -> bool {
+        self.stored.dataset.is_none() && self.listed().all(|node| self.content(node) == Content::Empty)
+    }
+
+    /// Whether what a node has on disk is known not to be the copy that the log names (R2).
+    fn is_replaced(self, node: NodeId, content: Content) -> bool {
+        self.copy(node).id.is_some_and(|id| content != Content::Unknown && content.id() != Some(id))
+    }
+
+    /// Why a node with this content must not be promoted (R1, R2). The text follows the node's name.
+    pub(crate) fn refusal(self, node: NodeId, content: Content) -> Option<String> {
+        let package = &self.entry.definition.name;
+        let why = match (self.copy(node).state, self.mode) {
+            _ if !self.is_seeded() => return Some(format!("waits for `pkgctl replica seed {package}`")),
+            (SyncState::Stale, _) => "has no current copy of the data",
+            (SyncState::Joining, ReplicationMode::Sync) => "has a copy that is not in sync yet",
+            (_, ReplicationMode::Sync) if self.is_replaced(node, content) => "has lost its in-sync copy of the data",
+            (_, ReplicationMode::Async) if self.is_replaced(node, content) && self.has_better_copy(node) => {
+                "has restarted its copy, and another one is more recent"
+            }
+            _ if matches!(content, Content::Empty | Content::Damaged) && !self.is_new() => "has no data",
+            _ => return None,
+        };
+        Some(why.to_owned())
+    }
+
+    /// An asynchronous copy that has restarted may have lost its memory. It ranks below one that has not, and below the
+    /// last primary.
+    fn has_better_copy(self, node: NodeId) -> bool {
+        let is_better = |other: NodeId| {
+            !self.is_replaced(other, self.content(other)) || self.copy(other).state == SyncState::InSync
+        };
+        self.members().any(|other| other != node && self.is_up(other) && is_better(other))
+    }
+
+    /// [`Self::refusal`] for the content that the node last reported.
+    pub(crate) fn obstacle(self, node: NodeId) -> Option<String> {
+        self.refusal(node, self.content(node))
+    }
+
+    /// Why the package cannot start until an operator acts or a node returns.
+    pub(crate) fn wait(self) -> Option<String> {
+        let package = &self.entry.definition.name;
+        let seed = format!("pkgctl replica seed {package} --from NODE");
+        if !self.is_seeded() {
+            let has_data = |node| matches!(self.content(node), Content::Data { .. } | Content::Damaged);
+            let is_undecidable = !self.manages_data || self.listed().any(|node| has_data(node) || !self.is_up(node));
+            return is_undecidable.then(|| format!("choose the node whose data to keep with `{seed}`"));
+        }
+        let problem = |node: NodeId| {
+            let eligibility = self.state.nodes.get(&node).and_then(|it| self.entry.eligibility.get(&it.name));
+            let why = match eligibility {
+                _ if !self.is_up(node) => "is down".to_owned(),
+                Some(Eligibility::Eligible | Eligibility::Failed { .. }) => self.obstacle(node)?,
+                Some(Eligibility::NotRun | Eligibility::Withdrawn { .. }) | None => "is disabled".to_owned(),
+            };
+            Some(format!("{} {why}", self.state.name_of(node)))
+        };
+        let problems = self.members().map(problem).collect::<Option<Vec<_>>>()?.join(", ");
+        Some(match self.stored.claim {
+            None => format!("{problems}; choose another node with `{seed}`"),
+            Some(_) => format!(
+                "no current copy is available ({problems}); restore that node, or give up the writes that other copies \
+                 lack with `{seed} --accept-loss`"
+            ),
+        })
+    }
+}

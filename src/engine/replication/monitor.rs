@@ -1,0 +1,261 @@
+//! Turns the observations of one node's copy into log entries. Pure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Change, Claim, Content, CopyId, CopyReport, Group, Observation, Password, Positions, Role, SyncState};
+use crate::engine::apply::clip;
+use crate::engine::{Command, NodeId, State, VoterTime};
+use crate::package::PackageName;
+use crate::package::kind::ReplicationMode;
+
+/// Interval of the primary's reports of floor and lag.
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+/// Limits the entries for a changing activity, such as the progress of a clone.
+const ACTIVITY_EVERY: Duration = Duration::from_secs(1);
+/// Each join of a flapping copy stalls commits, so the pause before it doubles.
+const JOIN_PAUSE_FIRST: Duration = Duration::from_secs(1);
+const JOIN_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The timers of one agent for one copy.
+#[derive(Clone, Debug, Default)]
+pub struct Monitor {
+    /// For each copy in the wait set, what it has flushed and when it last made progress.
+    progress: BTreeMap<CopyId, (u64, VoterTime)>,
+    progress_reported: Option<VoterTime>,
+    activity_reported: Option<VoterTime>,
+    /// When this copy was last a member, under which claim, and the pause before it joins again.
+    membership: Option<(VoterTime, Claim)>,
+    join_pause: Duration,
+    joined: Option<VoterTime>,
+}
+
+impl Monitor {
+    /// The entries to propose, the most urgent first. `password` is called only for the seed of a new data set.
+    pub fn decide(
+        &mut self,
+        state: &State,
+        (package, me): (&PackageName, NodeId),
+        seen: &Observation,
+        now: VoterTime,
+        password: impl FnOnce() -> Password,
+    ) -> Vec<Command> {
+        let Some(group) = state.packages.get(package).and_then(|entry| Group::of(state, entry)) else {
+            return Vec::new();
+        };
+        let is_primary = group.primary().is_some_and(|claim| claim.node == me && seen.binding == Some(claim.binding));
+        let positions = seen.positions.as_ref().filter(|_| is_primary && seen.role == Role::Primary);
+        let change = match positions {
+            Some(positions) => self.lead(group, me, seen, positions, now),
+            None => {
+                self.progress.clear();
+                let seed = || {
+                    let is_due = !group.is_seeded() && group.is_new() && group.listed().next() == Some(me);
+                    is_due.then(|| Change::Seed { node: me, accept_loss: false, password: password() })
+                };
+                seed()
+                    .or_else(|| withdraw(group, me, seen))
+                    .or_else(|| claim(group, me, seen))
+                    .or_else(|| self.follow(group, me, seen, now))
+            }
+        };
+        let changes = change.into_iter().chain(self.report(group, me, seen, now));
+        let revision = group.stored.revision;
+        changes.map(|change| Command::ChangeReplication { package: package.clone(), revision, change }).collect()
+    }
+
+    /// Shrinks and grows the wait set.
+    fn lead(
+        &mut self,
+        group: Group<'_>,
+        me: NodeId,
+        seen: &Observation,
+        positions: &Positions,
+        now: VoterTime,
+    ) -> Option<Change> {
+        let others: Vec<NodeId> = group.members().filter(|node| *node != me).collect();
+        self.progress.retain(|id, _| others.iter().any(|node| group.copy(*node).id == Some(*id)));
+        for node in others.iter().copied() {
+            if !group.listed().any(|listed| listed == node) {
+                return Some(Change::Drop { node, is_unfit: true, why: "its node is no longer listed".to_owned() });
+            }
+            let why = self.silence(group, node, positions, now).filter(|_| group.can_spare(node));
+            if let Some(why) = why {
+                return Some(Change::Drop { node, is_unfit: false, why });
+            }
+        }
+        if group.mode == ReplicationMode::Async {
+            return None;
+        }
+        let passed = seen.past_barrier();
+        let is_in_force = seen.barrier.is_some_and(|barrier| barrier.revision == group.stored.revision);
+        let is_ready = |node: &NodeId| {
+            let copy = group.copy(*node);
+            copy.state == SyncState::Joining && copy.id.is_some_and(|id| passed.contains(&id))
+        };
+        if let Some(node) = others.iter().copied().find(is_ready).filter(|_| is_in_force) {
+            self.progress_reported = None;
+            return Some(Change::Admit { node });
+        }
+        self.report_progress(group, &others, positions, now)
+    }
+
+    /// Why a member is considered lost.
+    fn silence(&mut self, group: Group<'_>, node: NodeId, positions: &Positions, now: VoterTime) -> Option<String> {
+        if !group.is_up(node) {
+            return Some("its node is down".to_owned());
+        }
+        let id = group.copy(node).id.filter(|_| group.mode == ReplicationMode::Sync)?;
+        let follower = positions.followers.get(&id);
+        let (flushed, since) = self.progress.entry(id).or_insert((0, now));
+        if let Some(follower) = follower.filter(|it| it.flushed > *flushed || it.flushed >= positions.current) {
+            (*flushed, *since) = (follower.flushed, now);
+        }
+        let ttl = group.state.cluster.as_ref()?.profile.ttl();
+        let what = if follower.is_some() { "has confirmed no writes" } else { "has been disconnected" };
+        (now.since(*since) >= ttl.duration()).then(|| format!("it {what} for {ttl}"))
+    }
+
+    fn report_progress(
+        &mut self,
+        group: Group<'_>,
+        others: &[NodeId],
+        positions: &Positions,
+        now: VoterTime,
+    ) -> Option<Change> {
+        if self.progress_reported.is_some_and(|at| now.since(at) < PROGRESS_EVERY) {
+            return None;
+        }
+        let replayed = |node: &NodeId| Some((*node, positions.followers.get(&group.copy(*node).id?)?.replayed));
+        let replayed: BTreeMap<NodeId, u64> = others.iter().map(replayed).collect::<Option<_>>()?;
+        // Replayed positions are ends of records. A flushed one can be within a record that is never completed.
+        let floor = replayed.values().copied().min().unwrap_or(positions.recoverable).min(positions.current);
+        let lags: BTreeMap<_, _> =
+            replayed.into_iter().map(|(node, at)| (node, positions.current.saturating_sub(at))).collect();
+        self.progress_reported = Some(now);
+        let is_news = floor > group.stored.floor || lags.iter().any(|(node, lag)| group.copy(*node).lag != Some(*lag));
+        is_news.then_some(Change::Progress { floor, lags })
+    }
+
+    /// Brings a stale copy back.
+    fn follow(&mut self, group: Group<'_>, me: NodeId, seen: &Observation, now: VoterTime) -> Option<Change> {
+        let (primary, copy) = (group.primary().filter(|claim| claim.node != me)?, group.copy(me));
+        if copy.state != SyncState::Stale {
+            if self.membership.replace((now, primary)).is_none_or(|(_, claim)| claim != primary) {
+                (self.joined, self.join_pause) = (None, Duration::ZERO);
+            }
+            self.joined.get_or_insert(now);
+            return None;
+        }
+        if let Some(joined) = self.joined.take() {
+            let was_stable = now.since(joined) >= JOIN_PAUSE_MAX;
+            let pause = (self.join_pause * 2).clamp(JOIN_PAUSE_FIRST, JOIN_PAUSE_MAX);
+            self.join_pause = if was_stable { Duration::ZERO } else { pause };
+        }
+        if copy.rebuild.is_some_and(|rebuild| rebuild.index > seen.rebuilt) {
+            return None;
+        }
+        if seen.needs_rebuild {
+            let is_allowed = !group.is_foreign(me, seen.content)
+                && group.state.maintenance.of(&group.entry.definition.name).is_none();
+            return is_allowed.then_some(Change::Rebuild { node: me, replace: false });
+        }
+        let is_pausing = self.membership.is_some_and(|(at, claim)| claim == primary && now.since(at) < self.join_pause);
+        let following = seen.following.filter(|claim| *claim == primary.index && !is_pausing)?;
+        Some(Change::Join { node: me, copy: seen.content.id()?, following, rebuilt: seen.rebuilt })
+    }
+
+    fn report(&mut self, group: Group<'_>, me: NodeId, seen: &Observation, now: VoterTime) -> Option<Change> {
+        // A new controller knows nothing yet, and the previous report is more useful.
+        if seen.content == Content::Unknown && seen.problem.is_none() {
+            return None;
+        }
+        let stored = group.stored.reports.get(&me);
+        let report = CopyReport {
+            role: seen.role,
+            content: seen.content,
+            // A new controller knows the port only once it has started the server.
+            port: seen.port.or(stored.and_then(|it| it.port)),
+            is_following: seen.following.is_some(),
+            activity: seen.activity.as_deref().map(clip),
+            problem: seen.problem.as_deref().map(clip),
+        };
+        let is_minor = stored.is_some_and(|it| CopyReport { activity: it.activity.clone(), ..report.clone() } == *it);
+        let is_too_soon = is_minor && self.activity_reported.is_some_and(|at| now.since(at) < ACTIVITY_EVERY);
+        if stored == Some(&report) || is_too_soon || seen.role == Role::Changing {
+            return None;
+        }
+        self.activity_reported = Some(now);
+        Some(Change::Report { node: me, report })
+    }
+}
+
+/// Takes this node's copy out of the in-sync set if it is not what the log says.
+fn withdraw(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> {
+    let primary = group.primary().map(|claim| claim.node);
+    let is_needed = match group.mode {
+        ReplicationMode::Sync => !group.in_sync().any(|node| node != me),
+        ReplicationMode::Async => primary.is_none(),
+    };
+    if group.copy(me).state == SyncState::Stale || is_needed || primary == Some(me) {
+        return None;
+    }
+    let why = match group.is_replaced(me, seen.content) {
+        true if group.mode == ReplicationMode::Async => "it has restarted",
+        true => "its data was wiped or replaced",
+        false if is_reverted(group, seen) => "its data was reverted to an older state",
+        false => return None,
+    };
+    Some(Change::Drop { node: me, is_unfit: true, why: why.to_owned() })
+}
+
+/// Only a candidate is judged: any other replica catches up from the primary.
+fn is_reverted(group: Group<'_>, seen: &Observation) -> bool {
+    let is_behind = |positions: &Positions| positions.is_replay_idle && positions.current < group.stored.floor;
+    seen.binding.is_some() && seen.role == Role::Replica && seen.positions.as_ref().is_some_and(is_behind)
+}
+
+fn claim(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> {
+    let binding = seen.binding.filter(|binding| group.token() == Some(binding.token))?;
+    let Content::Data { dataset, id: Some(copy) } = seen.content else { return None };
+    let is_ready = seen.role == Role::Replica && seen.positions.as_ref()?.current >= group.stored.floor;
+    let is_claimed = group.primary().is_some_and(|claim| claim.binding == binding);
+    (is_ready && !is_claimed && group.refusal(me, seen.content).is_none()).then_some(Change::Claim {
+        binding,
+        copy,
+        dataset,
+    })
+}
+
+/// Why waiting for the promotion of this copy is pointless.
+pub(crate) fn promotion_blocker(
+    state: &State,
+    package: &PackageName,
+    me: NodeId,
+    seen: &Observation,
+) -> Option<String> {
+    let group = Group::of(state, state.packages.get(package)?)?;
+    // The log may still say that the node is empty when it has just created the data set.
+    let refusal = group.refusal(me, seen.content).filter(|_| seen.activity.is_none());
+    let why = refusal.or_else(|| is_reverted(group, seen).then(|| "has a copy that was reverted".to_owned()));
+    let failure = seen.problem.clone().filter(|_| seen.role == Role::Stopped && !seen.is_in_use);
+    why.map(|why| format!("{} {why}", state.name_of(me))).or(failure)
+}
+
+impl Group<'_> {
+    /// Whether an intact member may be dropped. Below `min_copies`, commits wait anyway, and it remains promotable.
+    pub(crate) fn can_spare(self, node: NodeId) -> bool {
+        self.copy(node).state != SyncState::InSync || self.in_sync().count() > self.min_copies as usize
+    }
+
+    /// Whether only an operator may have this content overwritten.
+    pub(super) fn is_foreign(self, node: NodeId, content: Content) -> bool {
+        let is_known = self.stored.copies.contains_key(&node);
+        match content {
+            _ if !self.manages_data => false,
+            Content::Unknown | Content::Empty => false,
+            Content::Damaged => !is_known,
+            Content::Data { dataset, .. } => !is_known || self.stored.dataset.is_some_and(|ours| ours != dataset),
+        }
+    }
+}

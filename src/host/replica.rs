@@ -1,0 +1,78 @@
+//! The socket of a replica's controller, and the tie that kills a promoted copy with its anchor.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use nix::unistd::Pid;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+use super::packets::{Packet, Packets, Wait, watched};
+use super::procfs;
+use crate::engine::codec;
+use crate::engine::replication::Observation;
+use crate::resource::replica::Request;
+
+/// A controller answers from memory, so this only ends the wait for a frozen one.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// fcntl(2): the signal that the owner of a descriptor receives. The libc crate does not have it.
+const F_SETSIG: libc::c_int = 10;
+
+/// Calls `open` with a short name for `socket`, whose path may be too long for a socket address.
+pub(crate) fn by_short_name<T>(socket: &Path, open: impl FnOnce(&Path) -> Result<T, Errno>) -> io::Result<T> {
+    let (directory, name) = socket.parent().zip(socket.file_name()).ok_or(ErrorKind::InvalidInput)?;
+    let directory = File::open(directory)?;
+    Ok(open(&PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd())).join(name))?)
+}
+
+/// The next message; none at the end of the connection.
+pub(crate) async fn receive(socket: &AsyncFd<Packets>) -> io::Result<Option<Packet>> {
+    socket.async_io(Interest::READABLE, |socket| Ok(socket.receive(Wait::No)?)).await
+}
+
+/// Sends a request to the controller that has process id `pid`. If its answer carries an anchor's pipe, ties the two.
+pub(crate) async fn exchange(socket: &Path, pid: i32, request: &Request) -> io::Result<Observation> {
+    let connection = by_short_name(socket, Packets::connect)?;
+    if getsockopt(&connection, PeerCredentials)?.pid() != pid {
+        return Err(io::Error::other("the socket belongs to another process"));
+    }
+    connection.send(&codec::encode(request), &[], None, Wait::No)?;
+    let connection = watched(connection)?;
+    let answer = tokio::time::timeout(ANSWER_WITHIN, receive(&connection)).await??.ok_or(ErrorKind::UnexpectedEof)?;
+    if let Some(pipe) = answer.fds.first() {
+        tie_leash(pipe, Pid::from_raw(pid))?;
+    }
+    codec::decode(&answer.bytes).map_err(io::Error::other)
+}
+
+/// The controller cannot do this itself: its leash is outside its PID namespace, whose init ignores such a signal.
+fn tie_leash(pipe: &OwnedFd, controller: Pid) -> io::Result<()> {
+    let parent = |pid: Pid| procfs::stat(pid).map(|stat| stat.parent);
+    let is_leash = |pid: &Pid| procfs::arguments(*pid).get(1).is_some_and(|word| word == "leash");
+    let leash = parent(controller).filter(is_leash).and_then(parent).filter(is_leash);
+    kill_on_close(pipe.as_fd(), leash.ok_or_else(|| io::Error::other("the controller is not in a leash"))?.as_raw())
+}
+
+/// Has the kernel kill `owner`, a process or a negated process group, when the pipe's last writer is gone.
+pub(crate) fn kill_on_close(pipe: BorrowedFd<'_>, owner: i32) -> io::Result<()> {
+    let flags = libc::O_ASYNC | libc::O_NONBLOCK;
+    for (what, value) in [(F_SETSIG, libc::SIGKILL), (libc::F_SETOWN, owner), (libc::F_SETFL, flags)] {
+        // SAFETY: sets a property of a descriptor that is open, and takes no pointer.
+        Errno::result(unsafe { libc::fcntl(pipe.as_raw_fd(), what, value) })?;
+    }
+    Ok(())
+}
+
+/// Whether [`kill_on_close`] is in force. A pipe that was closed beforehand signals no process.
+pub(crate) fn is_tied(pipe: BorrowedFd<'_>) -> bool {
+    let is_armed =
+        fcntl(pipe, FcntlArg::F_GETFL).is_ok_and(|flags| OFlag::from_bits_retain(flags).contains(OFlag::O_ASYNC));
+    is_armed && poll(&mut [PollFd::new(pipe, PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(0)
+}

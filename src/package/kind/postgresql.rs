@@ -1,0 +1,223 @@
+//! Kind `postgresql`: a database with a copy on every listed node, promoted on the owner.
+
+use serde::{Deserialize, Serialize};
+use toml::Value;
+
+use super::program::{RESTART_WINDOW_DEFAULT, RESTART_WINDOW_MAX, RESTART_WINDOW_MIN, RESTARTS_MAX};
+use super::verbs::{RESTART_WINDOW, restart_values};
+use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
+use crate::package::file::{Diagnostics, Keys};
+use crate::package::problem::quoted;
+use crate::package::{Millis, Thing};
+
+/// The keys of the kind.
+pub static SCHEMA: Schema = Schema {
+    word: "postgresql",
+    whose: "a postgresql resource",
+    about: "a PostgreSQL database, replicated to every listed node",
+    timeout: Millis::from_secs(300),
+    fields: &[
+        Field::new("cluster", "string `VERSION/NAME`", "none", "a Debian or Ubuntu cluster, as in `pg_lsclusters`"),
+        Field::new("data", "absolute path", "required without `cluster`", "the data directory"),
+        Field::new("bin", "absolute path", "required without `cluster`", "the directory of the `postgres` program"),
+        Field::new("config", "absolute path", "the data directory", "the directory of `postgresql.conf`"),
+        Field::new("user", "user name", "`\"postgres\"`", "owner of the data directory, and a database superuser"),
+        Field::new("min_copies", "1 to 9", "`1`", "commits wait while fewer copies are in sync").live(),
+        Field::new("keep_wal", "size in `MB` or `GB`", "`\"1GB\"`", "WAL that is kept for a replica that is behind"),
+        Field::new("restarts", "0 to 1000", "`0`", "local restarts allowed within `restart_window` before failover")
+            .live(),
+        RESTART_WINDOW,
+    ],
+    has_processes: false,
+    asks_itself: true,
+    named: |_| Named::default(),
+};
+
+const CLUSTER: &str = "cluster = \"15/main\"";
+const VERSION_MIN: u32 = 15;
+const MIN_COPIES_MAX: u32 = 9;
+const KEEP_WAL_DEFAULT_MB: u32 = 1024;
+const KEEP_WAL_MB: std::ops::RangeInclusive<u32> = 64..=(1 << 24);
+
+/// A replicated PostgreSQL database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PostgresqlResource {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    bin: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    config: Option<String>,
+    pub(crate) user: String,
+    pub(crate) min_copies: u32,
+    pub(crate) keep_wal_mb: u32,
+    pub(crate) restarts: u32,
+    pub(crate) restart_window: Millis,
+}
+
+impl PostgresqlResource {
+    /// The directory of the server's programs.
+    pub(crate) fn bin(&self) -> String {
+        let version = self.cluster.as_ref().and_then(|cluster| cluster.split('/').next()).unwrap_or_default();
+        self.bin.clone().unwrap_or_else(|| format!("/usr/lib/postgresql/{version}/bin"))
+    }
+
+    /// The directory of `postgresql.conf`, if it is not the data directory.
+    pub(crate) fn config(&self) -> Option<String> {
+        self.config.clone().or_else(|| Some(format!("/etc/postgresql/{}", self.cluster.as_ref()?)))
+    }
+
+    /// The distribution's unit for the cluster.
+    pub(crate) fn unit(&self) -> Option<String> {
+        Some(format!("postgresql@{}.service", self.cluster.as_ref()?.replace('/', "-")))
+    }
+}
+
+impl Spec for PostgresqlResource {
+    fn values(&self) -> Vec<(&'static str, Value)> {
+        let paths = [("cluster", &self.cluster), ("data", &self.data), ("bin", &self.bin), ("config", &self.config)];
+        let mut values: Vec<_> = paths.into_iter().filter_map(|(key, is)| Some((key, is.as_deref()?.into()))).collect();
+        let keep_wal = match self.keep_wal_mb {
+            size if size % 1024 == 0 => format!("{}GB", size / 1024),
+            size => format!("{size}MB"),
+        };
+        values.push(("user", self.user.as_str().into()));
+        values.push(("min_copies", i64::from(self.min_copies).into()));
+        values.push(("keep_wal", keep_wal.into()));
+        values.extend(restart_values(self.restarts, self.restart_window));
+        values
+    }
+
+    fn hold(&self) -> Hold<'_> {
+        Hold::Replica(Replicated::Postgresql(self))
+    }
+
+    fn needs(&self) -> Vec<(&'static str, Thing)> {
+        let key = |own| if self.cluster.is_some() { "cluster" } else { own };
+        let programs = ["postgres", "psql", "pg_basebackup", "pg_rewind"];
+        let programs = programs.map(|name| (key("bin"), Thing::Executable(format!("{}/{name}", self.bin()))));
+        let config = self.config().map(|config| (key("config"), Thing::Directory(config)));
+        programs.into_iter().chain(config).chain([("user", Thing::User(self.user.clone()))]).collect()
+    }
+
+    fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
+        Guarantee::Kernel
+    }
+}
+
+/// Reads a postgresql resource; none when something was reported.
+pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<PostgresqlResource> {
+    let [data, bin, config] = ["data", "bin", "config"].map(|key| directory(keys, key, report));
+    if keys.get("cluster").is_some() {
+        for (key, value) in ["data", "bin", "config"].into_iter().filter_map(|key| Some((key, keys.get(key)?))) {
+            report.add(value.span(), format!("'{key}' follows from 'cluster'"), "remove one of the two keys");
+        }
+    } else if keys.get("data").is_none() {
+        keys.need("cluster", &format!("{CLUSTER}, or set 'data' and 'bin'"), report);
+    } else {
+        keys.need("bin", "bin = \"/usr/pgsql-15/bin\"", report);
+    }
+    let user = keys.text("user", "user = \"postgres\"", report);
+    let window = RESTART_WINDOW_MIN..=RESTART_WINDOW_MAX;
+    let resource = PostgresqlResource {
+        cluster: cluster(keys, report),
+        data,
+        bin,
+        config,
+        user: user.map_or("postgres", |given| given.get_ref().trim()).to_owned(),
+        min_copies: keys.number("min_copies", 1, 1..=MIN_COPIES_MAX, report),
+        keep_wal_mb: keep_wal(keys, report),
+        // A failover is faster than crash recovery, and a restart in place would make the good copies stale.
+        restarts: keys.number("restarts", 0, 0..=RESTARTS_MAX, report),
+        restart_window: keys.duration("restart_window", RESTART_WINDOW_DEFAULT, window, report),
+    };
+    (resource.cluster.is_some() || (resource.data.is_some() && resource.bin.is_some())).then_some(resource)
+}
+
+/// Also accepts `15-main` and `15 main`, as the unit's name and `pg_lsclusters` have it.
+fn cluster(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
+    let given = keys.text("cluster", CLUSTER, report)?;
+    let is_name = |name: &str| {
+        name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+    };
+    let parts = given.get_ref().trim().split_once(['/', '-', ' ']).map(|(version, name)| (version, name.trim()));
+    let what = match parts.filter(|(_, name)| is_name(name)).map(|(version, name)| (version.parse::<u32>(), name)) {
+        Some((Ok(version), name)) if version >= VERSION_MIN => return Some(format!("{version}/{name}")),
+        Some((Ok(version), _)) => format!("PostgreSQL {version} is not supported; the minimum is {VERSION_MIN}"),
+        Some((Err(_), _)) | None => format!("{} is not a cluster name", quoted(given.get_ref())),
+    };
+    report.add(given.span(), what, format!("write the version and name that `pg_lsclusters` shows, as in {CLUSTER}"));
+    None
+}
+
+fn directory(keys: &Keys<'_>, key: &str, report: &mut Diagnostics) -> Option<String> {
+    let given = keys.text(key, &format!("{key} = \"/srv/postgresql/{key}\""), report)?;
+    let path = given.get_ref().trim().trim_end_matches('/');
+    if !path.starts_with('/') || path.contains(char::is_control) || path.split('/').any(|part| part == "..") {
+        let what = format!("'{key}' must be the absolute path of a directory");
+        report.add(given.span(), what, "use a path that begins with / and does not contain ..");
+        return None;
+    }
+    Some(path.to_owned())
+}
+
+fn keep_wal(keys: &Keys<'_>, report: &mut Diagnostics) -> u32 {
+    const EXAMPLE: &str = "keep_wal = \"1GB\"";
+    let Some(given) = keys.text("keep_wal", EXAMPLE, report) else { return KEEP_WAL_DEFAULT_MB };
+    let text = given.get_ref().trim().to_ascii_uppercase();
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let factor = match unit.trim() {
+        "M" | "MB" | "MIB" => Some(1),
+        "G" | "GB" | "GIB" => Some(1 << 10),
+        "T" | "TB" | "TIB" => Some(1 << 20),
+        _ => None,
+    };
+    let size = number.parse::<u32>().ok().zip(factor).and_then(|(number, factor)| number.checked_mul(factor));
+    size.filter(|size| KEEP_WAL_MB.contains(size)).unwrap_or_else(|| {
+        report.add(given.span(), "'keep_wal' must be a size from 64MB to 16TB", format!("write for example {EXAMPLE}"));
+        KEEP_WAL_DEFAULT_MB
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::package::{parse, to_toml};
+
+    fn read(lines: &str) -> Result<String, String> {
+        let text = format!("name = \"db\"\nnodes = [\"n1\"]\n[[resource]]\nkind = \"postgresql\"\n{lines}\n");
+        parse("db.toml", &text).map(|package| to_toml(&package)).map_err(|problems| problems.to_string())
+    }
+
+    #[test]
+    fn common_spellings_are_accepted() {
+        for (lines, stored) in [
+            ("cluster = \"15-main\"", "cluster = \"15/main\""),
+            ("cluster = \" 16  my-db \"", "cluster = \"16/my-db\""),
+            ("cluster = \"15/main\"\nkeep_wal = \"2048 mb\"", "keep_wal = \"2GB\""),
+            ("data = \"/srv/db/\"\nbin = \"/usr/bin\"", "data = \"/srv/db\""),
+        ] {
+            assert!(read(lines).unwrap().contains(stored), "{lines}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_are_reported_with_their_cause() {
+        for (lines, problem) in [
+            ("", "needs 'cluster'"),
+            ("cluster = \"main\"", "not a cluster name"),
+            ("cluster = \"15/../x\"", "not a cluster name"),
+            ("cluster = \"13/main\"", "the minimum is 15"),
+            ("cluster = \"15/main\"\ndata = \"/srv/db\"", "follows from 'cluster'"),
+            ("data = \"/srv/db\"", "needs 'bin'"),
+            ("data = \"/\"\nbin = \"/usr/bin\"", "absolute path"),
+            ("cluster = \"15/main\"\nkeep_wal = \"1000\"", "from 64MB"),
+            ("cluster = \"15/main\"\non = \"every-node\"", "already runs on every listed node"),
+        ] {
+            let problems = read(lines).unwrap_err();
+            assert!(problems.contains(problem), "{lines}: {problems}");
+        }
+    }
+}

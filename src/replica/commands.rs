@@ -1,0 +1,288 @@
+//! The driver for control scripts and promotable OCF agents. docs/guides/replication.md defines their actions.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use nix::mount::{MsFlags, mount};
+use tokio::process::Command;
+
+use super::controller::{Driver, Fatal, STEADY};
+use super::server::Shared;
+use super::tool::{self, Ran};
+use crate::engine::BootTime;
+use crate::engine::replication::{Barrier, Content, CopyId, Follower, Orders, Positions, Role, Upstream};
+use crate::host::clock::{boot_now, wall_now};
+use crate::package::kind::ReplicationMode;
+use crate::package::{Check, Millis};
+
+/// Answers the questions that promotable agents ask Pacemaker.
+const STAND_IN: &str = include_str!("pacemaker-stand-in.sh");
+const STAND_IN_NAMES: [&str; 6] = ["crm_attribute", "crm_master", "crm_mon", "crm_node", "cibadmin", "pacemakerd"];
+const CLONE_VARIABLES: [(&str, &str); 6] = [
+    ("promotable", "true"),
+    ("promoted_max", "1"),
+    ("master_max", "1"),
+    ("clone_max", "2"),
+    ("clone_node_max", "1"),
+    ("notify", "true"),
+];
+const OCF_UNIMPLEMENTED: i32 = 3;
+/// The pause after a failed action.
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(super) struct Commands {
+    program: String,
+    /// The directory of Pacemaker's stand-ins; none for a script.
+    stand_ins: Option<PathBuf>,
+    mode: ReplicationMode,
+    timeout: Duration,
+    check: Option<Check>,
+    shared: Rc<Shared>,
+    is_started: bool,
+    /// What the service was last told to follow. None while that is unknown.
+    upstream: Option<Option<Upstream>>,
+    check_at: BootTime,
+    failed_checks: u32,
+    barrier: Option<Barrier>,
+}
+
+impl Commands {
+    pub(super) fn new(
+        program: String,
+        (is_ocf, mode): (bool, ReplicationMode),
+        timeout: Millis,
+        check: Option<Check>,
+        socket: &Path,
+        shared: Rc<Shared>,
+    ) -> Result<Self> {
+        let stand_ins = is_ocf.then(|| install_stand_ins(&socket.with_file_name("ocf-stand-ins"))).transpose()?;
+        if mode == ReplicationMode::Async {
+            // The data may be in memory only, so every start makes a new copy.
+            let id = Some(CopyId(wall_now().0.rotate_left(32) ^ boot_now().0));
+            shared.observe(|seen| seen.content = Content::Data { dataset: 0, id });
+        }
+        shared.observe(|seen| seen.positions = Some(Positions::default()));
+        Ok(Self {
+            program,
+            stand_ins,
+            mode,
+            timeout: timeout.duration(),
+            check,
+            shared,
+            is_started: false,
+            upstream: None,
+            check_at: boot_now(),
+            failed_checks: 0,
+            barrier: None,
+        })
+    }
+
+    fn command(&self, action: &str, upstream: Option<&Upstream>) -> Command {
+        let mut command = Command::new(&self.program);
+        command.arg(action);
+        if let Some(Upstream { node, address, .. }) = upstream {
+            command.env("PKG_PRIMARY", address.to_string()).env("PKG_PRIMARY_NODE", node.as_str());
+        }
+        if let Some(directory) = &self.stand_ins {
+            let path = format!("{}:{}", directory.display(), std::env::var("PATH").unwrap_or_default());
+            command.env("HA_SBIN_DIR", directory).env("PATH", path);
+            let primary = upstream.map_or("", |upstream| upstream.node.as_str());
+            let notification =
+                [("notify_type", "post"), ("notify_operation", "promote"), ("notify_promote_uname", primary)];
+            let variables = CLONE_VARIABLES.into_iter().chain(notification.into_iter().filter(|_| action == "notify"));
+            command.envs(variables.map(|(name, value)| (format!("OCF_RESKEY_CRM_meta_{name}"), value)));
+            // An interval of 0 would make it a probe.
+            command.envs(Some(("OCF_RESKEY_CRM_meta_interval", "10000")).filter(|_| action == "monitor"));
+        }
+        command
+    }
+
+    async fn run(&self, action: &str) -> Result<Ran> {
+        tool::run(&mut self.command(action, self.upstream.as_ref().and_then(Option::as_ref)), self.timeout).await
+    }
+
+    async fn status(&self, limit: Duration) -> Result<Ran> {
+        let action = if self.stand_ins.is_some() { "monitor" } else { "status" };
+        tool::run(&mut self.command(action, self.upstream.as_ref().and_then(Option::as_ref)), limit).await
+    }
+
+    /// Whether a status is that of the given role. A script does not tell the roles apart.
+    fn has_role(&self, status: &Ran, role: Role) -> bool {
+        match (self.stand_ins.is_some(), role) {
+            (true, Role::Stopped) => status.code == Some(7),
+            (true, Role::Primary) => matches!(status.code, Some(8 | 191)),
+            (true, _) => matches!(status.code, Some(0 | 190)),
+            (false, Role::Stopped) => status.code == Some(3),
+            (false, _) => matches!(status.code, Some(0 | 2)),
+        }
+    }
+
+    async fn verify(&self, role: Role) -> Result<()> {
+        let status = self.status(self.timeout).await?;
+        if !self.has_role(&status, role) {
+            bail!("the service is not running as a {} (status {})", role.word(), status.code.unwrap_or(-1));
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        // A kill leaves PID files and the like behind.
+        if !self.has_role(&self.status(self.timeout).await?, Role::Stopped) {
+            self.run("stop").await?;
+        }
+        self.is_started = true;
+        self.run("start").await?.output().map(drop)
+    }
+
+    /// Runs the health check when it is due; returns whether it did.
+    async fn check(&mut self, role: Role) -> Result<bool> {
+        let Some(check) = self.check.clone().filter(|_| self.check_at <= boot_now()) else { return Ok(false) };
+        let status = self.status(check.timeout.duration()).await;
+        self.check_at = boot_now() + check.every.duration();
+        let is_well = status.as_ref().is_ok_and(|status| self.has_role(status, role));
+        self.failed_checks = if is_well { 0 } else { self.failed_checks + 1 };
+        if self.failed_checks >= check.failures || status.is_ok_and(|status| self.has_role(&status, Role::Stopped)) {
+            bail!(Fatal(format!("the service is no longer running as a {}", role.word())));
+        }
+        Ok(true)
+    }
+
+    async fn follow(&mut self, upstream: Option<&Upstream>) -> Result<()> {
+        match upstream {
+            None => tool::run(&mut self.command("demote", None), self.timeout).await?.output().map(drop)?,
+            Some(_) => {
+                let action = if self.stand_ins.is_some() { "notify" } else { "follow" };
+                // It can take as long as a full copy.
+                let ran = tool::run_reporting(&mut self.command(action, upstream), |_| ()).await?;
+                if self.stand_ins.is_none() || ran.code != Some(OCF_UNIMPLEMENTED) {
+                    ran.output()?;
+                }
+            }
+        }
+        self.upstream = Some(upstream.cloned());
+        Ok(())
+    }
+
+    async fn number(&self, command: &mut Command) -> Result<u64> {
+        let output = tool::run(command, self.timeout).await?.output()?;
+        output.parse().context("the position action must print a non-negative integer")
+    }
+
+    async fn identify(&self) -> Result<()> {
+        if self.mode == ReplicationMode::Async {
+            return Ok(());
+        }
+        let identity = self.run("identity").await?.output()?;
+        let id = (!identity.is_empty()).then(|| super::postgresql::digest(identity.as_bytes()));
+        let current = self.number(&mut self.command("position", None)).await?;
+        self.shared.observe(|seen| {
+            seen.content = if id.is_some() { Content::Data { dataset: 0, id } } else { Content::Empty };
+            seen.positions = Some(Positions { current, is_replay_idle: true, ..Positions::default() });
+        });
+        Ok(())
+    }
+}
+
+impl Driver for Commands {
+    async fn replicate(&mut self, orders: &Orders) -> Result<Duration> {
+        if !self.is_started {
+            if orders.is_followed {
+                return Ok(STEADY);
+            }
+            self.start().await.map_err(|error| Fatal(format!("{error:#}")))?;
+        }
+        let upstream = orders.upstream.as_ref();
+        let is_new = self.upstream.as_ref().is_none_or(|known| known.as_ref() != upstream);
+        // Repeating `follow` with each check shows a broken link, and repairs it.
+        if is_new || (self.check(Role::Replica).await? && upstream.is_some()) {
+            self.upstream = None;
+            let activity = upstream.filter(|_| is_new).map(|upstream| format!("connecting to {}", upstream.node));
+            self.shared.observe(|seen| seen.activity = activity);
+            let followed = self.follow(upstream).await;
+            self.shared.observe(|seen| seen.activity = None);
+            if followed.is_err() {
+                tokio::time::sleep(RETRY).await;
+                self.check_at = boot_now();
+                self.check(Role::Replica).await?;
+                followed?;
+            }
+            if is_new {
+                self.verify(Role::Replica).await.map_err(|error| Fatal(format!("{error:#}")))?;
+            }
+        }
+        self.identify().await?;
+        self.shared.observe(|seen| (seen.role, seen.following) = (Role::Replica, upstream.map(|it| it.claim)));
+        Ok(STEADY)
+    }
+
+    async fn promote(&mut self, _orders: &Orders) -> Result<()> {
+        (self.upstream, self.barrier) = (None, None);
+        if self.mode == ReplicationMode::Sync {
+            // The wait set of an earlier promotion would block commits.
+            tool::run(self.command("wait-for", None).env("PKG_WAIT_FOR", ""), self.timeout).await?.output()?;
+        }
+        self.run("promote").await?.output()?;
+        self.verify(Role::Primary).await
+    }
+
+    async fn lead(&mut self, orders: &Orders) -> Result<Duration> {
+        self.check(Role::Primary).await?;
+        if self.mode == ReplicationMode::Async {
+            return Ok(STEADY);
+        }
+        if self.barrier.is_none_or(|barrier| barrier.revision != orders.revision) {
+            let names: Vec<&str> = orders.wait_for.iter().map(|member| member.node.as_str()).collect();
+            tool::run(self.command("wait-for", None).env("PKG_WAIT_FOR", names.join(" ")), self.timeout)
+                .await?
+                .output()?;
+            let position = self.number(&mut self.command("position", None)).await?;
+            self.barrier = Some(Barrier { revision: orders.revision, position });
+        }
+        let current = self.number(&mut self.command("position", None)).await?;
+        let mut followers = BTreeMap::new();
+        for member in &orders.wait_for {
+            // A failure means that the copy is not connected.
+            if let Ok(at) = self.number(self.command("position", None).env("PKG_COPY", member.node.as_str())).await {
+                followers.insert(member.id, Follower { flushed: at, replayed: at });
+            }
+        }
+        let positions = Positions { current, recoverable: current, is_replay_idle: false, followers };
+        self.shared.observe(|seen| (seen.positions, seen.barrier) = (Some(positions), self.barrier));
+        Ok(STEADY)
+    }
+
+    async fn demote(&mut self) -> Result<()> {
+        self.follow(None).await?;
+        // Some agents demote by stopping.
+        let status = self.status(self.timeout).await?;
+        self.is_started = !self.has_role(&status, Role::Stopped);
+        if self.is_started && !self.has_role(&status, Role::Replica) {
+            bail!("the service is not running as a replica (status {})", status.code.unwrap_or(-1));
+        }
+        Ok(())
+    }
+
+    async fn stop(&mut self) -> Result<()> {
+        if self.is_started { self.run("stop").await?.output().map(drop) } else { Ok(()) }
+    }
+
+    async fn reload(&mut self) -> Result<()> {
+        self.run("reload").await?.output().map(drop)
+    }
+}
+
+/// The run directory is usually mounted `noexec`. This mount is visible only within the leash.
+fn install_stand_ins(directory: &Path) -> Result<PathBuf> {
+    fs::create_dir_all(directory)?;
+    mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some("mode=755,size=1m"))?;
+    for path in STAND_IN_NAMES.map(|name| directory.join(name)) {
+        fs::write(&path, STAND_IN)?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+    }
+    Ok(directory.to_owned())
+}

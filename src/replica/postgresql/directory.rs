@@ -1,0 +1,192 @@
+//! The data directory, and the marker that identifies it as one particular copy (R2).
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use ring::digest::SHA256;
+use ring::rand::SystemRandom;
+
+use crate::engine::LogIndex;
+use crate::engine::replication::{Content, CopyId};
+use crate::package::kind::PostgresqlResource;
+
+/// A random number and the last rebuild.
+const MARKER: &str = "pkgctl.id";
+/// In the work directory from the start of a rewind until the copy streams again.
+const REWINDING: &str = "rewinding";
+
+pub(super) struct Directory {
+    pub data: PathBuf,
+    /// Where `postgresql.conf` is.
+    pub config: PathBuf,
+    /// Beside the data directory, so that neither backups nor clones contain it.
+    pub work: PathBuf,
+}
+
+impl Directory {
+    pub(super) fn locate(database: &PostgresqlResource) -> Result<Self> {
+        let config = PathBuf::from(database.config().or(database.data.clone()).unwrap_or_default());
+        let data = match &database.data {
+            Some(data) => PathBuf::from(data),
+            None => {
+                let mut postgres = std::process::Command::new(Path::new(&database.bin()).join("postgres"));
+                let output = postgres.args(["-C", "data_directory", "-D"]).arg(&config).output()?;
+                if !output.status.success() {
+                    bail!("cannot read the configuration: {}", String::from_utf8_lossy(&output.stderr).trim());
+                }
+                PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
+            }
+        };
+        // A clone replaces the directory itself, not a link to it.
+        let data = fs::canonicalize(&data).unwrap_or(data);
+        Ok(Self { work: data.with_added_extension("pkgctl"), config, data })
+    }
+
+    /// What is on disk, and the last rebuild that produced it.
+    pub(super) fn inspect(&self) -> Result<(Content, LogIndex)> {
+        let entries = match fs::read_dir(&self.data) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok((Content::Empty, LogIndex(0))),
+            entries => entries.with_context(|| format!("cannot read {}", self.data.display()))?,
+        };
+        if entries.flatten().all(|entry| entry.file_name() == "lost+found") {
+            return Ok((Content::Empty, LogIndex(0)));
+        }
+        // The control file begins with the system identifier.
+        let mut identifier = [0; 8];
+        let control = File::open(self.data.join("global/pg_control")).and_then(|mut it| it.read_exact(&mut identifier));
+        if control.is_err() || !self.data.join("PG_VERSION").exists() {
+            return Ok((Content::Damaged, LogIndex(0)));
+        }
+        let (id, rebuilt) = self.identity().unzip();
+        Ok((Content::Data { dataset: u64::from_ne_bytes(identifier), id }, rebuilt.unwrap_or_default()))
+    }
+
+    /// A copy of the marker has another inode or birth time, and therefore yields another id.
+    pub(super) fn identity(&self) -> Option<(CopyId, LogIndex)> {
+        let path = self.data.join(MARKER);
+        let (text, metadata) = (fs::read_to_string(&path).ok()?, fs::metadata(&path).ok()?);
+        let rebuilt = text.split_whitespace().nth(1)?.parse().ok()?;
+        let born = metadata.created().ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
+        let identity = format!("{text} {} {}", metadata.ino(), born.unwrap_or_default().as_nanos());
+        Some((digest(identity.as_bytes()), LogIndex(rebuilt)))
+    }
+
+    /// Gives the data in `directory` a new id.
+    pub(super) fn write_marker(directory: &Path, rebuilt: LogIndex) -> Result<()> {
+        let random: [u8; 16] = ring::rand::generate(&SystemRandom::new()).ok().context("no random numbers")?.expose();
+        replace(&directory.join(MARKER), &format!("{} {rebuilt}\n", hex::encode(random)))
+    }
+
+    pub(super) fn mark_as_standby(&self) -> Result<()> {
+        replace(&self.data.join("standby.signal"), "")
+    }
+
+    pub(super) fn create_work_directory(&self) -> Result<()> {
+        match fs::create_dir(&self.work) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error).with_context(|| {
+                format!("cannot create {} (the database's user must own its parent directory)", self.work.display())
+            }),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    pub(super) fn is_rewinding(&self) -> bool {
+        self.work.join(REWINDING).exists()
+    }
+
+    /// Durably voids the copy's id before its files change.
+    pub(super) fn begin_rewind(&self) -> Result<()> {
+        replace(&self.work.join(REWINDING), "")?;
+        self.remove_marker()
+    }
+
+    pub(super) fn remove_marker(&self) -> Result<()> {
+        remove(&self.data.join(MARKER))
+    }
+
+    pub(super) fn end_rewind(&self) -> Result<()> {
+        remove(&self.work.join(REWINDING))
+    }
+
+    /// The lines of `postmaster.pid`.
+    pub(super) fn lock_file(&self) -> Vec<String> {
+        let text = fs::read_to_string(self.data.join("postmaster.pid")).unwrap_or_default();
+        text.lines().map(|line| line.trim().to_owned()).collect()
+    }
+
+    /// Whether any process is attached to the shared memory that the lock file names. Its process id would not tell,
+    /// because it may belong to another PID namespace.
+    pub(super) fn is_in_use(&self) -> bool {
+        let Some(segment) = self.lock_file().into_iter().nth(6) else { return false };
+        let segments = fs::read_to_string("/proc/sysvipc/shm").unwrap_or_default();
+        segments.lines().map(|line| line.split_whitespace().collect::<Vec<_>>()).any(|columns| {
+            columns.len() > 6 && segment.split_whitespace().eq(columns[..2].iter().copied()) && columns[6] != "0"
+        })
+    }
+}
+
+/// The id for some bytes that identify a copy.
+pub(in crate::replica) fn digest(bytes: &[u8]) -> CopyId {
+    CopyId(ring::digest::digest(&SHA256, bytes).as_ref().iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)))
+}
+
+/// Replaces a file atomically and durably, and keeps its mode.
+pub(super) fn replace(path: &Path, text: &str) -> Result<()> {
+    let write = || -> io::Result<()> {
+        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let mut file = tempfile::NamedTempFile::new_in(path.parent().ok_or(ErrorKind::InvalidInput)?)?;
+        file.write_all(text.as_bytes())?;
+        if let Ok(old) = fs::metadata(&path) {
+            file.as_file().set_permissions(old.permissions())?;
+        }
+        file.as_file().sync_all()?;
+        file.persist(&path)?;
+        sync_parent(&path)
+    };
+    if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
+        return Ok(());
+    }
+    write().with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn remove(path: &Path) -> Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => {
+            removed.and_then(|()| sync_parent(path)).with_context(|| format!("cannot remove {}", path.display()))
+        }
+    }
+}
+
+pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().ok_or(ErrorKind::InvalidInput)?)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copied_or_wiped_directory_is_not_the_same_copy() {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().join("main");
+        let directory = Directory { work: data.with_added_extension("pkgctl"), config: data.clone(), data };
+        let content = || directory.inspect().unwrap().0;
+        assert_eq!(content(), Content::Empty);
+        fs::create_dir_all(directory.data.join("global")).unwrap();
+        assert_eq!(content(), Content::Damaged);
+        fs::write(directory.data.join("global/pg_control"), 7_u64.to_ne_bytes()).unwrap();
+        fs::write(directory.data.join("PG_VERSION"), "15\n").unwrap();
+        assert_eq!(content(), Content::Data { dataset: 7, id: None });
+
+        Directory::write_marker(&directory.data, LogIndex(9)).unwrap();
+        let (original, rebuilt) = directory.inspect().unwrap();
+        assert!(original.id().is_some() && rebuilt == LogIndex(9) && content() == original);
+        fs::copy(directory.data.join(MARKER), root.path().join("backup")).unwrap();
+        fs::rename(root.path().join("backup"), directory.data.join(MARKER)).unwrap();
+        assert!(content().id().is_some() && content() != original);
+    }
+}

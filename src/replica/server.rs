@@ -1,0 +1,138 @@
+//! The controller's socket: takes orders and anchors, and answers with observations.
+
+use std::cell::RefCell;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::engine::replication::{Binding, Observation, Orders};
+use crate::engine::{Token, codec};
+use crate::host::clock::boot_now;
+use crate::host::packets::{PacketListener, Packets, Wait, watched};
+use crate::host::replica::{is_tied, receive};
+use crate::resource::replica::Request;
+
+/// How long an exchange waits for news. It sets the rate at which the agent sees positions.
+const EXCHANGE_WAIT: Duration = Duration::from_millis(200);
+
+/// What the controller is asked to do.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Inputs {
+    pub orders: Option<Orders>,
+    /// Set while the copy is tied to an anchor.
+    pub binding: Option<Binding>,
+    pub must_demote: bool,
+    /// The anchor is gone although the copy was tied to it.
+    pub is_orphaned: bool,
+    pub must_stop: bool,
+    pub must_reload: bool,
+}
+
+/// The state that the socket shares with the driver.
+#[derive(Default)]
+pub(super) struct Shared {
+    pub inputs: watch::Sender<Inputs>,
+    seen: watch::Sender<Observation>,
+    anchor: RefCell<Option<Anchor>>,
+}
+
+struct Anchor {
+    binding: Binding,
+    pipe: OwnedFd,
+    connection: Rc<AsyncFd<Packets>>,
+}
+
+impl Shared {
+    /// Changes the observation.
+    pub(super) fn observe(&self, change: impl FnOnce(&mut Observation)) {
+        self.seen.send_modify(change);
+    }
+
+    /// Unties the copy, which must accept no writes, and lets the anchor exit.
+    pub(super) fn release(&self) {
+        if let Some(Anchor { pipe, connection, .. }) = self.anchor.take() {
+            drop(pipe);
+            let _ = connection.get_ref().send(&codec::encode(&()), &[], None, Wait::No);
+        }
+        self.inputs.send_modify(|inputs| (inputs.binding, inputs.must_demote) = (None, false));
+        self.observe(|seen| seen.binding = None);
+    }
+
+    pub(super) async fn listen(self: Rc<Self>, listener: PacketListener) -> io::Result<()> {
+        let listener = watched(listener)?;
+        loop {
+            let connection = listener.async_io(Interest::READABLE, |listener| Ok(listener.accept()?)).await?;
+            // A client that has given up is no concern of the copy.
+            tokio::task::spawn_local(self.clone().serve(watched(connection)?));
+        }
+    }
+
+    async fn serve(self: Rc<Self>, connection: AsyncFd<Packets>) -> io::Result<()> {
+        let Some(packet) = receive(&connection).await? else { return Ok(()) };
+        match (codec::decode(&packet.bytes).map_err(io::Error::other)?, packet.fds.into_iter().next()) {
+            (Request::Exchange { orders, known }, _) => self.exchange(&connection, orders, known).await,
+            (Request::Bind { token }, Some(pipe)) => self.bind(Rc::new(connection), token, pipe).await,
+            (Request::Bind { .. } | Request::Demote, _) => Ok(()),
+        }
+    }
+
+    async fn exchange(
+        &self,
+        connection: &AsyncFd<Packets>,
+        orders: Option<Box<Orders>>,
+        known: Option<Box<Observation>>,
+    ) -> io::Result<()> {
+        let is_monitor = orders.is_some();
+        if let Some(orders) = orders {
+            self.inputs.send_if_modified(|inputs| {
+                // R8.
+                let is_new =
+                    inputs.orders.as_ref().is_none_or(|old| old.revision <= orders.revision && *old != *orders);
+                inputs.orders = if is_new { Some(*orders) } else { inputs.orders.take() };
+                is_new
+            });
+        }
+        self.confirm_tie();
+        let needs_tie = || is_monitor && self.anchor.borrow().as_ref().is_some_and(|it| !is_tied(it.pipe.as_fd()));
+        let mut seen = self.seen.subscribe();
+        let is_news = |seen: &Observation| known.as_ref().is_none_or(|known| seen.is_news(known)) || needs_tie();
+        drop(timeout(EXCHANGE_WAIT, seen.wait_for(is_news)).await);
+        let anchor = self.anchor.borrow();
+        let pipe: Vec<_> = anchor.iter().filter(|_| needs_tie()).map(|anchor| anchor.pipe.as_fd()).collect();
+        Ok(connection.get_ref().send(&codec::encode(&*self.seen.borrow()), &pipe, None, Wait::No)?)
+    }
+
+    /// A binding counts only once the kernel is known to enforce it.
+    fn confirm_tie(&self) {
+        let binding = self.anchor.borrow().as_ref().filter(|it| is_tied(it.pipe.as_fd())).map(|it| it.binding);
+        if binding.is_some() && self.inputs.borrow().binding != binding {
+            self.inputs.send_modify(|inputs| inputs.binding = binding);
+            self.observe(|seen| seen.binding = binding);
+        }
+    }
+
+    async fn bind(&self, connection: Rc<AsyncFd<Packets>>, token: Token, pipe: OwnedFd) -> io::Result<()> {
+        if self.anchor.borrow().is_some() {
+            return Ok(());
+        }
+        let binding = Binding { token, id: boot_now().0 };
+        self.anchor.replace(Some(Anchor { binding, pipe, connection: connection.clone() }));
+        // Wakes the agent's exchange, which ties the pipe.
+        self.observe(|_| ());
+        let is_current = || self.anchor.borrow().as_ref().is_some_and(|anchor| anchor.binding == binding);
+        while let Ok(Some(_demote)) = receive(&connection).await {
+            self.inputs.send_modify(|inputs| inputs.must_demote |= is_current());
+        }
+        if is_current() {
+            self.anchor.take();
+            self.inputs.send_modify(|inputs| inputs.is_orphaned = inputs.binding.is_some());
+        }
+        Ok(())
+    }
+}

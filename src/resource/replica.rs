@@ -1,0 +1,105 @@
+//! The commands of a replicated resource's two processes, and the protocol of its controller.
+//!
+//! The *controller* runs the copy in an unleased leash on every node. The *anchor* runs in a leased leash on the owner, and the
+//! kernel kills the copy when the anchor dies. A controller outlives the agent's upgrade, so messages may only be extended.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Credentials, Host, ProgramSpec, Target, Trouble, program, verbs};
+use crate::engine::Token;
+use crate::engine::replication::{Observation, Orders};
+use crate::package::kind::{PostgresqlResource, Replicated, ReplicationMode, Verb};
+use crate::package::{Check, Millis};
+
+/// The hidden subcommands.
+pub(crate) const CONTROLLER: &str = "replica-controller";
+pub(crate) const ANCHOR: &str = "replica-anchor";
+
+/// A message to a controller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// Answered by an [`Observation`] once it differs from `known`, or after a short time.
+    Exchange {
+        /// New orders, if the sender is the agent's monitor.
+        orders: Option<Box<Orders>>,
+        /// The previous answer.
+        known: Option<Box<Observation>>,
+    },
+    /// From an anchor, with the read end of a pipe that closes when it dies.
+    Bind {
+        /// The ownership.
+        token: Token,
+    },
+    /// From an anchor. Answered by an empty value once the copy accepts no writes and is no longer tied.
+    Demote,
+}
+
+/// What a controller is started with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Settings {
+    /// A database.
+    Postgresql {
+        /// As defined.
+        database: PostgresqlResource,
+        /// Of its user.
+        credentials: Credentials,
+    },
+    /// A script or OCF agent. Its environment is the controller's.
+    Commands {
+        /// The executable, which takes the action as its argument.
+        program: String,
+        /// It is an OCF agent.
+        is_ocf: bool,
+        /// Whether it has the actions for synchronous replication.
+        mode: ReplicationMode,
+        /// Limits each action except `follow`.
+        timeout: Millis,
+        /// The timing of its health check.
+        check: Option<Check>,
+    },
+}
+
+/// The controller's command. `executable` is the agent's program, because a leash may have been forked by an older one.
+pub(crate) async fn controller<H: Host>(
+    host: &H,
+    target: &Target,
+    service: Replicated<'_>,
+    (executable, socket): (String, String),
+) -> Result<ProgramSpec, Trouble> {
+    let timeout = target.resource.start_timeout;
+    let (settings, spec) = match service {
+        Replicated::Postgresql(database) => {
+            host.resolve_user(&database.user, Millis(timeout.0 / 4 * 3)).await?;
+            let credentials = host.credentials(&database.user)?;
+            (
+                Settings::Postgresql { database: database.clone(), credentials },
+                program::as_root(host, target, Vec::new()),
+            )
+        }
+        Replicated::Script(commands, _) | Replicated::Agent(commands) => {
+            commands.directory().inspect(|directory| host.make_directory(directory));
+            let settings = Settings::Commands {
+                program: commands.command(Verb::Start).into_iter().next().unwrap_or_default(),
+                is_ocf: matches!(service, Replicated::Agent(_)),
+                mode: service.mode(),
+                timeout,
+                check: target.resource.check.clone(),
+            };
+            (settings, verbs::spec(host, target, commands, Verb::Start, Vec::new()))
+        }
+    };
+    let settings = serde_json::to_string(&settings).map_err(|error| Trouble::Failed(error.to_string()))?;
+    Ok(ProgramSpec { command: vec![executable, CONTROLLER.to_owned(), socket, settings], ..spec })
+}
+
+/// The anchor's command.
+pub(crate) fn anchor<H: Host>(host: &H, target: &Target, (executable, socket): (String, String)) -> ProgramSpec {
+    program::as_root(host, target, vec![executable, ANCHOR.to_owned(), socket, target.token.to_string()])
+}
+
+/// Stops the controller or the anchor. Either first has the copy demoted.
+pub(crate) async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
+    program::terminate(host, target, libc::SIGTERM, target.resource.stop_timeout).await
+}
