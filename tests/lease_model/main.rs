@@ -2,5 +2,6 @@
 
 mod exhaustive;
 mod keep_running;
+mod replication;
 mod seeded;
 mod sim;

@@ -1,0 +1,162 @@
+//! Replication rules R1 to R11 and invariant I7, checked exhaustively on the production `apply` and `orders`.
+//!
+//! One write is watched. It can be made at any moment on any primary, so it stands for every write. There is no lease:
+//! a primary runs on after its ownership ends. The bounds are one replaced disk, one overtaken primary at a time and
+//! one `Admit` in flight. Timelines, the floor, reports, `min_copies` above 1, a second seed, changes of membership and
+//! asynchronous mode are left out.
+//!
+//! The search does not use stateright, because recoverability needs the reversed graph.
+
+mod log;
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::world::{Model, Step, World, Write};
+
+const COPIES_MAX: usize = 3;
+const TWO: Bounds = Bounds { copies: 2, erases_disks: true };
+const THREE: Bounds = Bounds { copies: 3, erases_disks: true };
+/// A twentieth of the states, and enough for the counterexamples that need three copies.
+const THREE_INTACT: Bounds = Bounds { copies: 3, erases_disks: false };
+
+#[derive(Clone, Copy)]
+struct Bounds {
+    copies: usize,
+    /// Copies are rebuilt, and one disk is replaced.
+    erases_disks: bool,
+}
+
+/// R1 to R11 in order. R6 has two parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    OnlyInSyncCopiesArePromoted,
+    DiskMatchesTheLog,
+    ClaimPrecedesPromotion,
+    CommitsWaitForAll,
+    DropPrecedesShrinking,
+    WaitPrecedesBarrier,
+    BarrierPrecedesAdmit,
+    EntriesNameTheirRevision,
+    OlderOrdersAreIgnored,
+    ReplicasFollowTheNewestClaim,
+    LastCopyIsNeverDropped,
+    RebuildPrecedesOverwriting,
+}
+
+/// The reachable states, in breadth-first order.
+struct Graph {
+    worlds: Vec<World>,
+    /// For each state, the state, step and node by which it was first reached.
+    origins: Vec<Option<(usize, Step, usize)>>,
+    predecessors: Vec<Vec<usize>>,
+}
+
+impl Graph {
+    /// Fails with the shortest trace to a violation.
+    fn explore(model: &mut Model, copies: usize) -> Result<Self, String> {
+        let mut graph = Self { worlds: vec![World::default()], origins: vec![None], predecessors: vec![Vec::new()] };
+        let mut numbers = BTreeMap::from([(World::default().key(), 0)]);
+        let steps: Vec<_> = model.steps().into_iter().flat_map(|step| (0..copies).map(move |at| (step, at))).collect();
+        let mut from = 0;
+        while let Some(&before) = graph.worlds.get(from) {
+            let (log, before_key) = (model.logs.summary(before.log), before.key());
+            if let Some(violation) = before.violation(&log) {
+                return Err(format!("{violation}: {}", graph.trace(from)));
+            }
+            for &(step, at) in &steps {
+                let Some(world) = model.next(&before, &log, step, at) else { continue };
+                let key = world.key();
+                if key == before_key {
+                    continue;
+                }
+                let to = *numbers.entry(key).or_insert_with(|| {
+                    graph.worlds.push(world);
+                    graph.origins.push(Some((from, step, at)));
+                    graph.predecessors.push(Vec::new());
+                    graph.worlds.len() - 1
+                });
+                graph.predecessors[to].push(from);
+            }
+            from += 1;
+        }
+        Ok(graph)
+    }
+
+    fn trace(&self, mut to: usize) -> String {
+        let mut steps = Vec::new();
+        while let Some((from, step, at)) = self.origins[to] {
+            steps.push(format!("n{at} {step:?}"));
+            to = from;
+        }
+        steps.reverse();
+        steps.join(", ")
+    }
+
+    /// Unless a disk was lost, every state leads to a primary that has acknowledged the write, with all copies in sync.
+    fn assert_recoverable(&self, model: &Model, copies: usize) {
+        let (mut is_recoverable, mut queue, mut primaries) =
+            (vec![false; self.worlds.len()], Vec::new(), BTreeSet::new());
+        for (number, world) in self.worlds.iter().enumerate() {
+            let log = model.logs.summary(world.log);
+            let is_whole = log.in_sync.count_ones() as usize == copies && !world.has_lost_disk;
+            if let (Some(primary), Write::Acknowledged) = (world.primary(&log), world.write)
+                && is_whole
+                && log.orders[primary].promote
+            {
+                primaries.insert(primary);
+                queue.push(number);
+            }
+        }
+        assert_eq!(primaries.len(), copies, "some node never serves");
+        while let Some(number) = queue.pop() {
+            if !std::mem::replace(&mut is_recoverable[number], true) {
+                queue.extend_from_slice(&self.predecessors[number]);
+            }
+        }
+        for (number, world) in self.worlds.iter().enumerate() {
+            // A crash can always end a pending write, and leaves a state that is also reached without it.
+            let is_exempt = world.has_lost_disk || matches!(world.write, Write::Pending { .. });
+            assert!(is_exempt || is_recoverable[number], "not recoverable: {}", self.trace(number));
+        }
+    }
+}
+
+fn check_all_rules(bounds: Bounds) {
+    let mut model = Model::new(bounds, None);
+    let graph = Graph::explore(&mut model, bounds.copies).unwrap_or_else(|trace| panic!("{trace}"));
+    println!("{} copies: {} states", bounds.copies, graph.worlds.len());
+    model.logs.assert_late_entries_are_refused();
+    graph.assert_recoverable(&model, bounds.copies);
+}
+
+#[test]
+fn two_copies_keep_every_acknowledged_write_and_recover() {
+    check_all_rules(TWO);
+}
+
+#[test]
+fn three_copies_keep_every_acknowledged_write_and_recover() {
+    check_all_rules(THREE);
+}
+
+#[test]
+fn dropping_any_rule_loses_an_acknowledged_write() {
+    for (rule, bounds) in [
+        (Rule::OnlyInSyncCopiesArePromoted, TWO),
+        (Rule::DiskMatchesTheLog, TWO),
+        (Rule::ClaimPrecedesPromotion, TWO),
+        (Rule::CommitsWaitForAll, THREE_INTACT),
+        (Rule::DropPrecedesShrinking, TWO),
+        (Rule::WaitPrecedesBarrier, TWO),
+        (Rule::BarrierPrecedesAdmit, TWO),
+        (Rule::EntriesNameTheirRevision, TWO),
+        (Rule::OlderOrdersAreIgnored, TWO),
+        (Rule::ReplicasFollowTheNewestClaim, THREE_INTACT),
+        (Rule::LastCopyIsNeverDropped, TWO),
+        (Rule::RebuildPrecedesOverwriting, TWO),
+    ] {
+        let found = Graph::explore(&mut Model::new(bounds, Some(rule)), bounds.copies).err();
+        println!("without {rule:?}, {}", found.unwrap_or_else(|| panic!("{rule:?} is not needed")));
+    }
+}
