@@ -1,0 +1,248 @@
+//! `kind = "postgresql"` with the real server. An outside client writes throughout, and no acknowledged row may be lost.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::process::Command;
+
+use nix::sys::signal::Signal;
+use pkgctl::lab::{Database, Direction, LabSpec, Moment, NodeProcess, Writer};
+use serde_json::Value;
+
+use super::bench::{Bench, PATIENCE, PKGCTL, agent, binary_where_labs_are_allowed, lab_of};
+use super::updates::expect;
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+/// `testpkg1` is a new database on n1 and n2, and both copies are in sync.
+pub struct Pair {
+    pub writer: Writer,
+    pub bench: Bench,
+    database: Database,
+}
+
+/// One copy, as `replica status` shows it.
+pub fn copy(bench: &Bench, node: &str) -> Value {
+    let (_, said) = bench.try_ctl("n3", &["replica", "status", "testpkg1", "--json"]);
+    let all: Value = said.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap_or_default();
+    all["replicas"].as_array().into_iter().flatten().find(|copy| copy["node"] == node).cloned().unwrap_or_default()
+}
+
+/// Waits until a copy has this role and status.
+pub fn until_copy(bench: &Bench, node: &str, role: &str, status: &str) {
+    bench.until(&format!("the copy on {node} is {role} and {status}"), || {
+        let copy = copy(bench, node);
+        copy["role"] == role && copy["status"] == status
+    });
+}
+
+fn installed() -> Option<Database> {
+    let database = Database::find();
+    if database.is_none() {
+        test_support::skip!("PostgreSQL is not installed");
+    }
+    database
+}
+
+impl Pair {
+    fn new(settings: &str) -> Option<Self> {
+        Self::with("vm", settings, |spec| spec)
+    }
+
+    pub fn with(profile: &str, settings: &str, adjust: fn(LabSpec) -> LabSpec) -> Option<Self> {
+        let database = installed()?;
+        let wrapper = database.clone();
+        let lab =
+            lab_of(adjust(LabSpec::new(PKGCTL, &NODES)).command(move |place| wrapper.on_node(place, agent(place))))?;
+        let bench = Bench::founded_in(lab, &NODES, profile)?;
+        NODES[1..].iter().for_each(|node| bench.join(node));
+        bench.until("the cluster supports replication", || bench.cluster()["cluster"]["level"].as_u64() >= Some(3));
+        bench.run_definition(&database.definition("testpkg1", &NODES[..2], settings));
+        until_copy(&bench, "n2", "replica", "in_sync");
+        for node in &NODES[..2] {
+            Database::trust_client(&bench.lab, &Database::data(bench.lab.place(node))).unwrap();
+        }
+        bench.ctl("n3", &["reload", "testpkg1"]);
+        bench.until("the client is admitted", || database.sql(&bench.lab, Database::address(), "SELECT").is_ok());
+        let writer = database.start_writer(&bench.lab, &[Database::address()]).unwrap();
+        Some(Self { writer, bench, database })
+    }
+
+    fn ctl(&self, line: &str) -> (i32, String) {
+        self.bench.try_ctl("n3", &line.split(' ').collect::<Vec<_>>())
+    }
+
+    pub fn sql(&self, node: &str, sql: &str) -> Result<String, String> {
+        self.database.sql(&self.bench.lab, SocketAddr::from((self.bench.lab.address(node), 5432)), sql)
+    }
+
+    /// Waits until `primary` acknowledges writes, and checks that it has all earlier ones.
+    fn is_served_by(&self, primary: &str) {
+        until_copy(&self.bench, primary, "primary", "in_sync");
+        let since = Moment::now();
+        self.bench.until("writes are acknowledged", || self.writer.has_written(since, 5));
+        assert_eq!(self.database.lost_writes(&self.bench.lab, Database::address(), &self.writer), Ok(0));
+    }
+
+    /// False if the primary does not answer. A lost write fails the test.
+    pub fn has_lost_nothing(&self) -> bool {
+        let lost = self.database.lost_writes(&self.bench.lab, Database::address(), &self.writer);
+        lost.inspect(|lost| assert_eq!(*lost, 0, "acknowledged writes were lost")).is_ok()
+    }
+
+    /// Like [`Self::is_served_by`], and waits until the other copy is in sync too.
+    fn is_whole_with(&self, primary: &str) {
+        self.is_served_by(primary);
+        until_copy(&self.bench, if primary == "n1" { "n2" } else { "n1" }, "replica", "in_sync");
+        self.bench.until("the package runs", || self.ctl("run testpkg1").0 == 0);
+    }
+
+    pub fn postmaster(&self, node: &str) -> Option<NodeProcess> {
+        let all = self.bench.lab.processes(node).unwrap();
+        all.into_iter()
+            .find(|process| process.argv.len() > 2 && process.argv[0].ends_with("/postgres") && process.argv[1] == "-D")
+    }
+
+    fn log(&self, node: &str) -> String {
+        fs::read_to_string(self.bench.lab.place(node).disk.join("var/log/pkgctl/packages/testpkg1.log")).unwrap()
+    }
+
+    fn update(&self, settings: &str) -> (i32, String) {
+        let file = self.bench.lab.scratch().join("testpkg1.toml");
+        fs::write(&file, self.database.definition("testpkg1", &NODES[..2], settings)).unwrap();
+        self.ctl(&format!("init testpkg1 --update --restart -f {}", file.display()))
+    }
+}
+
+#[lab]
+fn a_lost_or_frozen_primary_fails_over_without_loss_and_rejoins() {
+    let Some(pair) = Pair::new("") else { return };
+    let (bench, lab) = (&pair.bench, &pair.bench.lab);
+    pair.is_whole_with("n1");
+
+    // The kernel kills the primary although every process of pkgctl on its node is stopped.
+    let (_, frozen) = lab.freeze_ours("n1").unwrap();
+    pair.is_served_by("n2");
+    assert!(pair.postmaster("n1").is_none());
+    lab.thaw(&frozen).unwrap();
+    pair.is_whole_with("n2");
+
+    // A commit that only the isolated primary has makes its copy diverge.
+    lab.cut("n2", Direction::Both).unwrap();
+    let local = "SET synchronous_commit = local; CREATE TABLE diverged ()";
+    let psql = [&pair.database.program("psql"), "-h", "127.0.0.1", "-U", pair.database.user(), "postgres", "-c", local];
+    let rules = Database::data(lab.place("n2")).join("pg_hba.conf");
+    fs::write(&rules, "host all all 127.0.0.1/32 trust\n".to_owned() + &fs::read_to_string(&rules).unwrap()).unwrap();
+    let postmaster = pair.postmaster("n2").unwrap();
+    postmaster.send(Signal::SIGHUP).unwrap();
+    bench.until("n2 commits alone", || lab.run_in("n2", &psql, PATIENCE).unwrap().success());
+    pair.is_served_by("n1");
+    lab.power_off("n2").unwrap();
+    lab.power_on("n2").unwrap();
+    lab.heal("n2").unwrap();
+    pair.is_whole_with("n1");
+    assert!(pair.log("n2").contains("rewound the copy to n1"), "{}", pair.log("n2"));
+    assert!(pair.sql("n2", "TABLE diverged").is_err_and(|why| why.contains("does not exist")));
+
+    pair.postmaster("n1").unwrap().send(Signal::SIGKILL).unwrap();
+    pair.is_whole_with("n2");
+
+    // Existing sessions still work when only the postmaster hangs.
+    expect(pair.update("check = { every = \"1s\", failures = 1 }\n"), 0, "is updated");
+    pair.postmaster("n2").unwrap().send(Signal::SIGSTOP).unwrap();
+    pair.is_whole_with("n1");
+
+    // A restarted agent adopts the primary and its wait set.
+    let postmaster = pair.postmaster("n1").unwrap().pid;
+    bench.kill_role("n1", "agent");
+    bench.agent_up("n1");
+    pair.is_whole_with("n1");
+    assert_eq!(pair.postmaster("n1").unwrap().pid, postmaster);
+}
+
+#[lab]
+fn a_stale_or_wiped_copy_is_never_promoted() {
+    let Some(pair) = Pair::new("") else { return };
+    let (bench, lab) = (&pair.bench, &pair.bench.lab);
+    lab.power_off("n2").unwrap();
+    until_copy(bench, "n2", "stopped", "stale");
+    pair.is_served_by("n1");
+    expect(pair.ctl("doctor"), 1, "the copy of 'testpkg1' on n2 is stopped, stale");
+
+    lab.power_off("n1").unwrap();
+    lab.power_on("n2").unwrap();
+    bench.until("the package waits for n1", || pair.ctl("status testpkg1").1.contains("no current copy is available"));
+    until_copy(bench, "n2", "replica", "stale");
+    expect(pair.ctl("replica seed testpkg1 --from n2"), 4, "--accept-loss");
+    lab.power_on("n1").unwrap();
+    pair.is_whole_with("n1");
+
+    // Both are in sync when the preferred node loses its data.
+    expect(pair.ctl("halt testpkg1"), 0, "halted");
+    ["n1", "n2"].iter().for_each(|node| until_copy(bench, node, "stopped", "in_sync"));
+    bench.until("both servers have stopped", || pair.postmaster("n1").or(pair.postmaster("n2")).is_none());
+    fs::remove_dir_all(Database::data(lab.place("n1"))).unwrap();
+    expect(pair.ctl("run testpkg1"), 0, "runs on n2");
+    pair.is_whole_with("n2");
+
+    // The override does lose writes, and the checker sees that.
+    lab.power_off("n1").unwrap();
+    until_copy(bench, "n1", "stopped", "stale");
+    pair.is_served_by("n2");
+    lab.power_off("n2").unwrap();
+    lab.power_on("n1").unwrap();
+    bench.until("the package waits for n2", || pair.ctl("status testpkg1").1.contains("no current copy is available"));
+    expect(pair.ctl("replica seed testpkg1 --from n1 --accept-loss"), 0, "runs on n1");
+    assert!(pair.database.lost_writes(lab, Database::address(), &pair.writer).unwrap() >= 5);
+    lab.power_on("n2").unwrap();
+    until_copy(bench, "n2", "replica", "in_sync");
+    assert!(pair.log("n2").contains("the previous data is kept in"), "{}", pair.log("n2"));
+}
+
+#[lab]
+fn routine_operations_keep_both_copies_and_all_writes() {
+    let Some(pair) = Pair::new("") else { return };
+    expect(pair.ctl("node drain n1"), 0, "n1 is drained");
+    pair.is_whole_with("n2");
+    expect(pair.ctl("node undrain n1"), 0, "accepts packages again");
+    assert!(!pair.log("n1").contains("rewound"), "a switchover needs no rewind: {}", pair.log("n1"));
+
+    // A lower limit takes effect although a replica must start with the higher one.
+    for node in ["n1", "n2"] {
+        pair.sql(node, "ALTER SYSTEM SET max_connections = 50").unwrap();
+    }
+    expect(pair.ctl("restart testpkg1"), 0, "");
+    pair.is_whole_with("n1");
+    assert_eq!(pair.sql("n1", "SHOW max_connections").as_deref(), Ok("50"));
+
+    // The wait set is restored if a superuser changes it.
+    pair.sql("n1", "ALTER SYSTEM SET synchronous_standby_names = ''").unwrap();
+    pair.sql("n1", "SELECT pg_reload_conf()").unwrap();
+    let stored = "SELECT setting FROM pg_file_settings WHERE name = 'synchronous_standby_names' AND applied";
+    pair.bench.until("the setting is restored", || pair.sql("n1", stored).is_ok_and(|names| names.contains("n2_")));
+
+    expect(pair.ctl("replica rebuild testpkg1 --node n1"), 4, "is the primary");
+    expect(pair.ctl("replica rebuild testpkg1 --node n2"), 0, "on n2 is in sync");
+    expect(pair.update("min_copies = 3\n"), 2, "lists fewer nodes");
+    expect(pair.update("min_copies = 2\nkeep_wal = \"128MB\"\n"), 0, "is updated");
+    pair.is_whole_with("n2");
+    assert_eq!(pair.sql("n2", "SHOW wal_keep_size").as_deref(), Ok("128MB"));
+
+    // With min_copies = 2, commits wait for the lost replica, which stays promotable.
+    pair.bench.lab.power_off("n1").unwrap();
+    let since = Moment::now();
+    pair.bench.until("n1 is down", || copy(&pair.bench, "n1")["problem"] == "the node is down");
+    assert!(!pair.writer.has_written(since, 1) && copy(&pair.bench, "n1")["status"] == "in_sync");
+    pair.bench.lab.power_on("n1").unwrap();
+    pair.is_whole_with("n2");
+}
+
+#[lab(alone)]
+fn the_demo_reports_no_lost_writes() {
+    let Some(binary) = binary_where_labs_are_allowed().filter(|_| installed().is_some()) else { return };
+    let demo = Command::new(binary).args(["demo", "--postgresql", "--fault", "power-off", "--json"]).output().unwrap();
+    assert!(demo.status.success(), "{}", String::from_utf8_lossy(&demo.stderr));
+    let report: Value = serde_json::from_slice(&demo.stdout).unwrap();
+    let fault = &report["faults"][0];
+    assert!(report["ok"] == true && fault["lost_writes"] == 0 && fault["double_activity_ms"] == 0.0, "{report}");
+    assert!(fault["outage_ms"].as_f64() > Some(1000.0) && fault["first_other_ms"].is_f64(), "{report}");
+}

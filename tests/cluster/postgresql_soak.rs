@@ -1,0 +1,135 @@
+//! Random faults against a replicated database under write load. `PKGCTL_SOAK_FAULTS` and `PKGCTL_SOAK_SEED` adjust the run.
+
+use std::fs;
+use std::io::Write;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use pkgctl::lab::{Database, Direction, LabSpec, Moment, wait_until};
+
+use super::postgresql::{Pair, copy};
+
+const DISK_BYTES: u64 = 512 << 20;
+const COPIES: [&str; 2] = ["n1", "n2"];
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    PowerOff,
+    Partition,
+    Freeze,
+    KillServer,
+    KillAgent,
+    PowerOffAll,
+    Wipe,
+    FullDisk,
+}
+
+/// These can overlap in any way without destroying the last copy.
+const TRANSIENT: [Fault; 6] =
+    [Fault::PowerOff, Fault::Partition, Fault::Freeze, Fault::KillServer, Fault::KillAgent, Fault::PowerOffAll];
+
+/// SplitMix64.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        ((mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) >> 32) % bound
+    }
+
+    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[usize::try_from(self.below(from.len() as u64)).unwrap()]
+    }
+
+    /// Up to twice the lease, so that the next step can fall into a takeover, a promotion or a rewind.
+    fn pause(&mut self) {
+        wait_until(Duration::from_millis(self.below(3000)), || None::<()>);
+    }
+}
+
+/// Keeps a fault in place while `meanwhile` runs.
+fn inject(pair: &Pair, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
+    let lab = &pair.bench.lab;
+    let data = Database::data(lab.place(node));
+    match fault {
+        Fault::PowerOff | Fault::PowerOffAll | Fault::Wipe => {
+            let nodes = if matches!(fault, Fault::PowerOffAll) { &["n1", "n2", "n3"][..] } else { &[node] };
+            nodes.iter().for_each(|node| _ = lab.power_off(node).unwrap());
+            if matches!(fault, Fault::Wipe) {
+                fs::remove_dir_all(data).unwrap();
+            }
+            meanwhile();
+            nodes.iter().for_each(|node| _ = lab.power_on(node).unwrap());
+        }
+        Fault::Partition => {
+            lab.cut(node, Direction::Both).unwrap();
+            meanwhile();
+            lab.heal(node).unwrap();
+        }
+        Fault::Freeze => {
+            let (_, frozen) = lab.freeze_ours(node).unwrap();
+            meanwhile();
+            lab.thaw(&frozen).unwrap();
+        }
+        Fault::KillServer => {
+            pair.postmaster(node).inspect(|postmaster| _ = postmaster.send(Signal::SIGKILL).unwrap());
+            meanwhile();
+        }
+        Fault::KillAgent => {
+            let all = lab.processes(node).unwrap();
+            let agents = all.iter().filter(|process| process.argv.iter().any(|word| word == "agent"));
+            agents.for_each(|agent| _ = agent.send(Signal::SIGKILL).unwrap());
+            meanwhile();
+        }
+        Fault::FullDisk => {
+            let filler = data.with_file_name("filler");
+            let mut file = fs::File::create(&filler).unwrap();
+            while file.write_all(&[1; 1 << 16]).is_ok() {}
+            drop(file);
+            // The next WAL segment has no room. The primary may already be gone.
+            COPIES.iter().for_each(|node| drop(pair.sql(node, "SELECT pg_switch_wal()")));
+            meanwhile();
+            fs::remove_file(filler).unwrap();
+        }
+    }
+}
+
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().unwrap())
+}
+
+#[lab]
+#[ignore = "soak test; .ci/full runs it"]
+fn soak_no_acknowledged_write_is_lost_in_random_faults() {
+    let small = |spec| COPIES.iter().fold(spec, |spec: LabSpec, node| spec.small(node, "database", DISK_BYTES));
+    let Some(pair) = Pair::with("default", "keep_wal = \"64MB\"\n", small) else { return };
+    let seed = number("PKGCTL_SOAK_SEED").unwrap_or(Moment::now().0);
+    let (mut random, mut injected) = (Random(seed), 0);
+    while injected < number("PKGCTL_SOAK_FAULTS").unwrap_or(200) {
+        let kinds = [&TRANSIENT[..], &[Fault::Wipe, Fault::FullDisk]].concat();
+        let faults = [(random.pick(&kinds), random.pick(&COPIES)), (random.pick(&TRANSIENT), random.pick(&COPIES))];
+        eprintln!("seed {seed}, after {injected} faults and {} writes: {faults:?}", pair.writer.acknowledged().len());
+        // The second fault hits the recovery from the first.
+        for (fault, node) in faults {
+            inject(&pair, fault, node, || random.pause());
+            random.pause();
+            injected += 1;
+        }
+        let is_in_sync = |node: &&str| copy(&pair.bench, node)["status"] == "in_sync";
+        pair.bench.until("both copies are in sync, and the client has lost nothing", || {
+            let since = Moment::now();
+            let is_written = || wait_until(Duration::from_secs(1), || pair.writer.has_written(since, 3).then_some(()));
+            COPIES.iter().all(is_in_sync)
+                && is_written().is_some()
+                && COPIES.iter().all(is_in_sync)
+                && pair.has_lost_nothing()
+        });
+        for node in COPIES {
+            let all = fs::read_dir(Database::data(pair.bench.lab.place(node)).parent().unwrap()).unwrap().flatten();
+            all.filter(|entry| entry.file_name().to_string_lossy().contains(".old-"))
+                .for_each(|old| fs::remove_dir_all(old.path()).unwrap());
+        }
+    }
+    eprintln!("{injected} faults, {} acknowledged writes, none lost", pair.writer.acknowledged().len());
+}
