@@ -18,7 +18,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Before anything is measured of a cluster in which nothing happens.
 const SETTLE: Duration = Duration::from_secs(5);
-const IDLE: Duration = Duration::from_secs(10);
+const WATCHED: Duration = Duration::from_secs(10);
+/// The longest interval of an agent's periodic checks. A shorter window would miss them or overweight them.
+const IDLE: Duration = Duration::from_secs(60);
 
 pub struct Bed {
     cluster: DemoCluster,
@@ -133,7 +135,7 @@ impl Bed {
         let used = || Ok::<_, anyhow::Error>(crowd.processor_time(&leader)?.values().sum::<Duration>());
         let share = || {
             let (before, at) = (used()?, Moment::now());
-            pause(IDLE);
+            pause(WATCHED);
             Ok::<_, anyhow::Error>(100.0 * (used()? - before).as_secs_f64() / Moment::now().since(at).as_secs_f64())
         };
         let alone = share()?;
