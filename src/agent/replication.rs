@@ -106,7 +106,7 @@ async fn stop_distribution_unit<P: Platform>(
 ) {
     let unit = consensus.read(|state| match state.packages.get(package)?.definition.replicated()? {
         (_, Replicated::Postgresql(database)) if state.maintenance.of(package).is_none() => database.unit(),
-        (_, Replicated::Postgresql(_) | Replicated::Script(..) | Replicated::Agent(_)) => None,
+        (_, Replicated::Postgresql(_) | Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_)) => None,
     });
     let Some(unit) = unit.filter(|_| orders.state.is_some()) else { return };
     let systemctl = |verb: &str| ProgramSpec {

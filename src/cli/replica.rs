@@ -52,9 +52,10 @@ pub enum ReplicaArgs {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Set a node's PostgreSQL data directory aside, and clone the primary
+    /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary
     ///
-    /// This stops and disables the distribution's unit on that node. The old directory is kept beside the new one.
+    /// For PostgreSQL, this stops and disables the distribution's unit on that node, and keeps the old directory beside
+    /// the new one. A DRBD device is overwritten.
     Rebuild {
         /// The package
         package: PackageName,

@@ -82,7 +82,7 @@ impl ProgramVersion {
 }
 
 /// The level of each kind: that of the release which brought it.
-const KINDS: [(&str, Level); 9] = [
+const KINDS: [(&str, Level); 10] = [
     ("ip", Level::FIRST),
     ("program", Level::FIRST),
     ("lun", Level::FIRST),
@@ -92,6 +92,7 @@ const KINDS: [(&str, Level); 9] = [
     ("systemd", Level::SECOND),
     ("volume_group", Level::SECOND),
     ("postgresql", Level::THIRD),
+    ("drbd", Level::THIRD),
 ];
 
 /// What a member must be able to read of a resource.

@@ -93,6 +93,12 @@ pub(crate) fn is_entirely_on(number: DeviceNumber, luns: &BTreeSet<DeviceNumber>
     is_covered(number, luns, &components)
 }
 
+/// The DRBD devices that a device lies on.
+pub(crate) fn drbd_beneath(number: DeviceNumber) -> BTreeSet<DeviceNumber> {
+    const DRBD_MAJOR: u64 = 147;
+    beneath(number).into_iter().filter(|device| device.major == DRBD_MAJOR).collect()
+}
+
 /// Whether a device is assembled from several disks. The paths of a multipath map count as one.
 pub(crate) fn has_several_legs(number: DeviceNumber) -> bool {
     branches(number, &components, &|number| super::pr::map::Map::of(number).is_some())
@@ -122,6 +128,8 @@ pub fn is_free(path: &Path) -> io::Result<bool> {
     match OpenOptions::new().read(true).custom_flags(libc::O_EXCL | libc::O_CLOEXEC).open(path) {
         Ok(_) => Ok(true),
         Err(e) if e.raw_os_error() == Some(Errno::EBUSY as i32) => Ok(false),
+        // A DRBD secondary cannot be opened by anything.
+        Err(e) if e.raw_os_error() == Some(Errno::EMEDIUMTYPE as i32) => Ok(true),
         Err(e) => Err(e),
     }
 }

@@ -56,7 +56,7 @@ impl Database {
     }
 
     /// A node's data directory, as this machine sees it.
-    pub fn data(place: &LabNode) -> PathBuf {
+    pub fn directory(place: &LabNode) -> PathBuf {
         place.disk.join("database/main")
     }
 

@@ -182,6 +182,7 @@ fn mount(hold: Hold<'_>) -> Option<&str> {
 /// Whether a device is there only once this is held.
 fn brings(hold: Hold<'_>, device: &str) -> bool {
     matches!(hold, Hold::Volumes(group) if super::kind::Spec::provides(group, device))
+        || matches!(hold, Hold::Replica(super::kind::Replicated::Drbd(drbd)) if drbd.device() == device)
 }
 
 #[cfg(test)]

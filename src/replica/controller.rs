@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::commands::Commands;
+use super::drbd::Drbd;
 use super::postgresql::Postgresql;
 use super::server::{Inputs, Shared};
 use crate::engine::replication::{Orders, Role};
@@ -87,6 +88,7 @@ fn start(socket: &Path, settings: &str) -> Result<()> {
         Settings::Postgresql { database, credentials } => {
             serve(Postgresql::new(database, &credentials, shared.clone())?, listener, &shared)
         }
+        Settings::Drbd(resource) => serve(Drbd::new(resource, shared.clone()), listener, &shared),
         Settings::Commands { program, is_ocf, mode, timeout, check } => {
             let driver = Commands::new(program, (is_ocf, mode), timeout, check, socket, shared.clone())?;
             serve(driver, listener, &shared)

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Credentials, Host, ProgramSpec, Target, Trouble, program, verbs};
 use crate::engine::Token;
 use crate::engine::replication::{Observation, Orders};
-use crate::package::kind::{PostgresqlResource, Replicated, ReplicationMode, Verb};
+use crate::package::kind::{DrbdResource, PostgresqlResource, Replicated, ReplicationMode, Verb};
 use crate::package::{Check, Millis};
 
 /// The hidden subcommands.
@@ -46,6 +46,8 @@ pub enum Settings {
         /// Of its user.
         credentials: Credentials,
     },
+    /// A mirrored block device.
+    Drbd(DrbdResource),
     /// A script or OCF agent. Its environment is the controller's.
     Commands {
         /// The executable, which takes the action as its argument.
@@ -78,6 +80,7 @@ pub(crate) async fn controller<H: Host>(
                 program::as_root(host, target, Vec::new()),
             )
         }
+        Replicated::Drbd(drbd) => (Settings::Drbd(drbd.clone()), program::as_root(host, target, Vec::new())),
         Replicated::Script(commands, _) | Replicated::Agent(commands) => {
             commands.directory().inspect(|directory| host.make_directory(directory));
             let settings = Settings::Commands {

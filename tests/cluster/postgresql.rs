@@ -59,7 +59,7 @@ impl Pair {
         bench.run_definition(&database.definition("testpkg1", &NODES[..2], settings));
         until_copy(&bench, "n2", "replica", "in_sync");
         for node in &NODES[..2] {
-            Database::trust_client(&bench.lab, &Database::data(bench.lab.place(node))).unwrap();
+            Database::trust_client(&bench.lab, &Database::directory(bench.lab.place(node))).unwrap();
         }
         bench.ctl("n3", &["reload", "testpkg1"]);
         bench.until("the client is admitted", || database.sql(&bench.lab, Database::address(), "SELECT").is_ok());
@@ -130,7 +130,7 @@ fn a_lost_or_frozen_primary_fails_over_without_loss_and_rejoins() {
     lab.cut("n2", Direction::Both).unwrap();
     let local = "SET synchronous_commit = local; CREATE TABLE diverged ()";
     let psql = [&pair.database.program("psql"), "-h", "127.0.0.1", "-U", pair.database.user(), "postgres", "-c", local];
-    let rules = Database::data(lab.place("n2")).join("pg_hba.conf");
+    let rules = Database::directory(lab.place("n2")).join("pg_hba.conf");
     fs::write(&rules, "host all all 127.0.0.1/32 trust\n".to_owned() + &fs::read_to_string(&rules).unwrap()).unwrap();
     let postmaster = pair.postmaster("n2").unwrap();
     postmaster.send(Signal::SIGHUP).unwrap();
@@ -180,7 +180,7 @@ fn a_stale_or_wiped_copy_is_never_promoted() {
     expect(pair.ctl("halt testpkg1"), 0, "halted");
     ["n1", "n2"].iter().for_each(|node| until_copy(bench, node, "stopped", "in_sync"));
     bench.until("both servers have stopped", || pair.postmaster("n1").or(pair.postmaster("n2")).is_none());
-    fs::remove_dir_all(Database::data(lab.place("n1"))).unwrap();
+    fs::remove_dir_all(Database::directory(lab.place("n1"))).unwrap();
     expect(pair.ctl("run testpkg1"), 0, "runs on n2");
     pair.is_whole_with("n2");
 

@@ -51,7 +51,7 @@ impl Random {
 /// Keeps a fault in place while `meanwhile` runs.
 fn inject(pair: &Pair, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
     let lab = &pair.bench.lab;
-    let data = Database::data(lab.place(node));
+    let data = Database::directory(lab.place(node));
     match fault {
         Fault::PowerOff | Fault::PowerOffAll | Fault::Wipe => {
             let nodes = if matches!(fault, Fault::PowerOffAll) { &["n1", "n2", "n3"][..] } else { &[node] };
@@ -126,7 +126,8 @@ fn soak_no_acknowledged_write_is_lost_in_random_faults() {
                 && pair.has_lost_nothing()
         });
         for node in COPIES {
-            let all = fs::read_dir(Database::data(pair.bench.lab.place(node)).parent().unwrap()).unwrap().flatten();
+            let all =
+                fs::read_dir(Database::directory(pair.bench.lab.place(node)).parent().unwrap()).unwrap().flatten();
             all.filter(|entry| entry.file_name().to_string_lossy().contains(".old-"))
                 .for_each(|old| fs::remove_dir_all(old.path()).unwrap());
         }

@@ -103,6 +103,6 @@ fn a_synchronous_script_is_in_sync_only_past_the_barrier() {
 
     write("n1/identity", "replaced");
     bench.until("the replaced copy was dropped", || {
-        ctl(&bench, "status testpkg1 --json").1.contains("wiped or replaced")
+        ctl(&bench, "status testpkg1 --json").1.contains("wiped, replaced or outdated")
     });
 }

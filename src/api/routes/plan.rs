@@ -19,6 +19,7 @@ use crate::engine::forecast::{Forecast, Supposition, forecast};
 use crate::engine::maintenance::Scope;
 use crate::engine::placement::{Candidate, Ruled, place};
 use crate::engine::planner::Observations;
+use crate::engine::replication::Group;
 use crate::engine::state::State as ClusterState;
 use crate::engine::{Command, Rejected, WallMillis};
 
@@ -114,7 +115,13 @@ pub async fn why<D: Backend>(State(backend): State<D>, Called(given): Called) ->
             NodeVerdict { name: candidate.name, may: true, why }
         };
         let out = |ruled: Ruled| NodeVerdict { name: ruled.name, may: false, why: ruled.obstacle.to_string() };
-        let nodes = placement.candidates.into_iter().map(of).chain(placement.ruled_out.into_iter().map(out)).collect();
+        let with_copy = |node: NodeVerdict| {
+            let copy = Group::of(state, entry).and_then(|group| group.view(state.node_named(&node.name)?));
+            let copy = copy.map(|copy| format!(" ({})", copy.summary())).unwrap_or_default();
+            NodeVerdict { why: format!("{}{copy}", node.why), ..node }
+        };
+        let nodes = placement.candidates.into_iter().map(of).chain(placement.ruled_out.into_iter().map(out));
+        let nodes = nodes.map(with_copy).collect();
         let place = view.owner.as_ref().map_or_else(String::new, |owner| format!(" on {owner}"));
         Some(Verdict { sentence: format!("'{package}' is {}{place}: {}", view.state.word(), view.reason), nodes })
     });

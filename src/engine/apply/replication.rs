@@ -6,7 +6,7 @@ use crate::engine::replication::{
 };
 use crate::engine::state::Desired;
 use crate::engine::{LogIndex, NodeId, Rejected, Reply, State};
-use crate::package::kind::ReplicationMode;
+use crate::package::kind::{Replicated, ReplicationMode};
 use crate::package::{Package, PackageName};
 
 /// The event that a change records: its kind, node and text. A change without one does not raise the revision.
@@ -118,7 +118,7 @@ impl Draft<'_> {
         self.stored
             .copies
             .values_mut()
-            .for_each(|copy| *copy = if group.manages_data { replaced } else { Replica::default() });
+            .for_each(|copy| *copy = if group.can_rebuild { replaced } else { Replica::default() });
         self.stored.copies.insert(node, Replica { state: SyncState::InSync, ..Replica::default() });
         self.stored.password.get_or_insert_with(|| Password(clip(&password.0)));
         (self.stored.dataset, self.stored.claim, self.stored.floor) = (None, None, 0);
@@ -190,8 +190,10 @@ impl Draft<'_> {
     /// R11. An operator's request also drops the copy.
     fn rebuild(&mut self, node: NodeId, replace: bool) -> Outcome {
         let (name, copy) = (self.name(node), self.group.copy(node));
-        if !self.group.manages_data {
-            return Err("only PostgreSQL copies can be rebuilt; other services resynchronize themselves".to_owned());
+        if !self.group.can_rebuild {
+            return Err(
+                "only PostgreSQL and DRBD copies can be rebuilt; other services resynchronize themselves".to_owned()
+            );
         }
         let primary = self.name(self.primary()?.node);
         self.check_expendable(node)?;
@@ -214,6 +216,9 @@ pub(super) fn check_definition(state: &State, new: &Package, problems: &mut Vec<
     if let Some((_, service)) = new.replicated().filter(|(_, it)| it.min_copies() as usize > new.nodes.len()) {
         let copies = service.min_copies();
         problems.push(format!("min_copies is {copies}, but '{name}' lists fewer nodes, so no commit would complete"));
+    }
+    if matches!(new.replicated(), Some((_, Replicated::Drbd(_)))) && (new.nodes.len() != 2 || new.wishes.all_nodes) {
+        problems.push(format!("DRBD replicates between exactly two nodes; list those two in 'nodes' of '{name}'"));
     }
     let Some(entry) = state.packages.get(name) else { return };
     if is_other_service(&entry.definition, new) {

@@ -142,7 +142,8 @@ pub(crate) struct Group<'s> {
     pub stored: &'s Replication,
     pub mode: ReplicationMode,
     pub min_copies: u32,
-    pub manages_data: bool,
+    pub manages_files: bool,
+    pub can_rebuild: bool,
 }
 
 static UNSEEDED: Replication = Replication {
@@ -160,8 +161,8 @@ impl<'s> Group<'s> {
     pub(crate) fn of(state: &'s State, entry: &'s PackageEntry) -> Option<Self> {
         let (_, service) = entry.definition.replicated()?;
         let stored = state.replication.get(&entry.definition.name).unwrap_or(&UNSEEDED);
-        let (mode, min_copies, manages_data) = (service.mode(), service.min_copies(), service.manages_data());
-        Some(Self { state, entry, stored, mode, min_copies, manages_data })
+        let (mode, min_copies, manages_files) = (service.mode(), service.min_copies(), service.manages_files());
+        Some(Self { state, entry, stored, mode, min_copies, manages_files, can_rebuild: service.can_rebuild() })
     }
 
     pub(crate) fn is_seeded(self) -> bool {
@@ -207,6 +208,15 @@ impl<'s> Group<'s> {
         self.stored.dataset.is_none() && self.listed().all(|node| self.content(node) == Content::Empty)
     }
 
+    /// Whether [`Self::is_new`] can still turn out to be true for an empty node, once the others have reported.
+    fn may_create(self, node: NodeId) -> bool {
+        let may_be_empty = |other: NodeId| match self.content(other) {
+            Content::Unknown => self.is_up(other),
+            content => content == Content::Empty,
+        };
+        self.stored.dataset.is_none() && self.listed().all(|other| other == node || may_be_empty(other))
+    }
+
     /// Whether what a node has on disk is known not to be the copy that the log names (R2).
     fn is_replaced(self, node: NodeId, content: Content) -> bool {
         self.copy(node).id.is_some_and(|id| content != Content::Unknown && content.id() != Some(id))
@@ -223,7 +233,7 @@ impl<'s> Group<'s> {
             (_, ReplicationMode::Async) if self.is_replaced(node, content) && self.has_better_copy(node) => {
                 "has restarted its copy, and another one is more recent"
             }
-            _ if matches!(content, Content::Empty | Content::Damaged) && !self.is_new() => "has no data",
+            _ if content == Content::Damaged || (content == Content::Empty && !self.may_create(node)) => "has no data",
             _ => return None,
         };
         Some(why.to_owned())
@@ -249,7 +259,7 @@ impl<'s> Group<'s> {
         let seed = format!("pkgctl replica seed {package} --from NODE");
         if !self.is_seeded() {
             let has_data = |node| matches!(self.content(node), Content::Data { .. } | Content::Damaged);
-            let is_undecidable = !self.manages_data || self.listed().any(|node| has_data(node) || !self.is_up(node));
+            let is_undecidable = !self.manages_files || self.listed().any(|node| has_data(node) || !self.is_up(node));
             return is_undecidable.then(|| format!("choose the node whose data to keep with `{seed}`"));
         }
         let problem = |node: NodeId| {

@@ -50,7 +50,8 @@ impl Monitor {
             None => {
                 self.progress.clear();
                 let seed = || {
-                    let is_due = !group.is_seeded() && group.is_new() && group.listed().next() == Some(me);
+                    let is_new = group.manages_files && !group.is_seeded() && group.is_new();
+                    let is_due = is_new && group.listed().next() == Some(me);
                     is_due.then(|| Change::Seed { node: me, accept_loss: false, password: password() })
                 };
                 seed()
@@ -202,7 +203,7 @@ fn withdraw(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> 
     }
     let why = match group.is_replaced(me, seen.content) {
         true if group.mode == ReplicationMode::Async => "it has restarted",
-        true => "its data was wiped or replaced",
+        true => "its data was wiped, replaced or outdated",
         false if is_reverted(group, seen) => "its data was reverted to an older state",
         false => return None,
     };
@@ -252,7 +253,7 @@ impl Group<'_> {
     pub(super) fn is_foreign(self, node: NodeId, content: Content) -> bool {
         let is_known = self.stored.copies.contains_key(&node);
         match content {
-            _ if !self.manages_data => false,
+            _ if !self.manages_files => false,
             Content::Unknown | Content::Empty => false,
             Content::Damaged => !is_known,
             Content::Data { dataset, .. } => !is_known || self.stored.dataset.is_some_and(|ours| ours != dataset),

@@ -74,7 +74,7 @@ pub fn orders(state: &State, package: &PackageName, me: NodeId) -> Option<Orders
     };
     let wait_for = group.members().filter(|node| *node != me && is_sync && promote.is_some()).filter_map(member);
     // PostgreSQL can safely fetch the rest of the log from a former primary. Other services might copy an empty one.
-    let source = match group.manages_data {
+    let source = match group.manages_files {
         true => stored.claim,
         false => group.primary().filter(|claim| !group.is_replaced(claim.node, group.content(claim.node))),
     };

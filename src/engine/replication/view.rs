@@ -113,7 +113,10 @@ impl Group<'_> {
         let report = self.stored.reports.get(&id).filter(|_| self.runs_copy(id));
         let is_being_replaced = copy.rebuild.is_some_and(|rebuild| rebuild.replace);
         let status = match (copy.state, self.mode) {
-            _ if content == Content::Empty => ReplicaStatus::Empty,
+            // DRBD has no usable data during a resynchronization.
+            _ if content == Content::Empty && (self.manages_files || !self.stored.copies.contains_key(&id)) => {
+                ReplicaStatus::Empty
+            }
             _ if !self.is_seeded() => ReplicaStatus::Unseeded,
             _ if self.is_foreign(id, content) && !is_being_replaced => ReplicaStatus::Foreign,
             _ if self.is_replaced(id, content) => ReplicaStatus::Stale,

@@ -15,9 +15,8 @@ use crate::package::kind::program::{RESTART_WINDOW_MAX, RESTART_WINDOW_MIN, REST
 const NEVER: &str = "INFINITY";
 
 /// What to do where a package's data is on DRBD.
-const DRBD: &str = "DRBD must be promoted on one node, and pkgctl has no promotable resources: leave this service and its DRBD in \
-     Pacemaker, or move its data to a shared LUN and specify that here. Neither a `lun` nor `unfenced = true` \
-     promotes DRBD";
+const DRBD: &str = "DRBD is not imported: add a resource with kind = \"drbd\" before the filesystem or volume group, or leave \
+     this service in Pacemaker. Neither a `lun` nor `unfenced = true` promotes DRBD";
 
 /// Whether DRBD's agent is in it.
 pub fn is_drbd(top: Node<'_, '_>) -> bool {
@@ -41,8 +40,8 @@ pub fn parts(cib: &Cib<'_, '_>, top: Node<'_, '_>, wishes: &ImportOptions, impor
         let why = match is_drbd(top) {
             true => DRBD,
             false => {
-                "pkgctl has no promotable resources: a replicated service that elects its own primary can run with \
-                 on = \"every-node\""
+                "promotable clones are not imported: use kind = \"postgresql\" or replication = \"async\"; a service that \
+                 elects its own primary can run with on = \"every-node\""
             }
         };
         imported.note((cib.file, cib.line(top)), ImportOutcome::LeftOut, id(top), why);

@@ -44,7 +44,7 @@ fn what_pacemaker_does_about_a_resource_and_pkgctl_does_not_is_told() {
 }
 
 #[test]
-fn data_on_drbd_is_told_to_stay_or_to_move_to_a_lun() {
+fn data_on_drbd_is_reported_with_a_remedy() {
     let files =
         pairs("instance_attributes", &[("device", "/dev/drbd4"), ("directory", "/srv/shop"), ("fstype", "xfs")]);
     let promoted = format!(

@@ -64,14 +64,20 @@ fn lies_on_luns(group: &Group, others: &Others) -> Result<(), String> {
         Task::Lun { lun, .. } => block::number(Path::new(&lun.device)).ok(),
         Task::Filesystem(_) | Task::VolumeGroup(_) => None,
     });
-    let luns: BTreeSet<DeviceNumber> = luns.collect();
+    let mut luns: BTreeSet<DeviceNumber> = luns.collect();
+    if luns.is_empty() {
+        // A fenced group without a lun resource follows a drbd resource, which has one device.
+        let first = group.devices.first().and_then(|device| block::number(Path::new(device)).ok());
+        luns.extend(first.and_then(|number| block::drbd_beneath(number).pop_first()));
+    }
     let is_reserved = |number| block::is_entirely_on(number, &luns);
     match group.devices.iter().find(|device| !block::number(Path::new(device)).is_ok_and(is_reserved)) {
         None => Ok(()),
         Some(device) => Err(format!(
-            "physical volume {device} is not fully covered by the package's lun resources, so another node could \
+            "physical volume {device} is not fully covered by the package's lun or drbd resources, so another node could \
              write to it. Add a [[resource]] with kind = \"lun\" before the volume group for each of its devices and \
-             for each member of a RAID array"
+             for each member of a RAID array. With DRBD, exclude its backing device with global_filter in \
+             /etc/lvm/lvm.conf"
         )),
     }
 }

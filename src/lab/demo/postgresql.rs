@@ -53,7 +53,7 @@ impl DatabaseCluster {
         cluster.verb("n3", &["run", PACKAGE])?;
         until("both copies are in sync", || is_in_sync(&cluster))?;
         for node in &NODES[..2] {
-            Database::trust_client(&cluster.lab, &Database::data(cluster.lab.place(node)))?;
+            Database::trust_client(&cluster.lab, &Database::directory(cluster.lab.place(node)))?;
         }
         cluster.verb("n3", &["reload", PACKAGE])?;
         until("the client is admitted", || database.sql(&cluster.lab, Database::address(), "SELECT").is_ok())?;

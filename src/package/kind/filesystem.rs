@@ -22,7 +22,7 @@ pub static SCHEMA: Schema = Schema {
             "device",
             "path below `/dev`",
             "required",
-            "an earlier `lun`, a partition of one (`…-part1`), or a logical volume of an earlier `volume_group`",
+            "an earlier `drbd` or `lun`, a partition of a `lun` (`…-part1`), or a logical volume of an earlier `volume_group`",
         ),
         Field::new(
             "mount",

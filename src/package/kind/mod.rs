@@ -8,6 +8,7 @@
 //! - `verbs`: what commands start, stop and ask.
 //! - `named`: what the resources of one file are to each other, read before anything else of them.
 
+pub(crate) mod drbd;
 pub mod filesystem;
 mod hold;
 pub mod ip;
@@ -27,6 +28,7 @@ pub mod volume_group;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::drbd::DrbdResource;
 pub use self::filesystem::FilesystemResource;
 pub use self::hold::Hold;
 pub use self::ip::IpResource;
@@ -153,6 +155,8 @@ kinds! {
     VolumeGroup(VolumeGroupResource) in volume_group;
     /// A PostgreSQL database, promoted on the owner.
     Postgresql(PostgresqlResource) in postgresql;
+    /// A DRBD device, promoted on the owner.
+    Drbd(DrbdResource) in drbd;
 }
 
 impl Kind {

@@ -292,7 +292,7 @@ mod tests {
             ("nginx", "write provider and type"),
             ("heartbeat:../nginx", "write provider and type"),
             ("ocf::heartbeat:IPaddr2", "use kind = \"ip\""),
-            ("ocf:linbit:drbd", "requires promotion"),
+            ("ocf:linbit:drbd", "kind = \"drbd\""),
         ] {
             let said = read(written).unwrap_err();
             assert!(said.contains(words), "{written}: {said}");

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use super::{Field, Guarantee, Hold, Kind, PostgresqlResource, Schema, Spec, Verbs, ocf};
+use super::{DrbdResource, Field, Guarantee, Hold, Kind, PostgresqlResource, Schema, Spec, Verbs, ocf};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::{Millis, Thing};
@@ -38,6 +38,8 @@ pub enum ReplicationMode {
 pub enum Replicated<'s> {
     /// A database that pkgctl manages itself.
     Postgresql(&'s PostgresqlResource),
+    /// A mirrored block device.
+    Drbd(&'s DrbdResource),
     /// A control script.
     Script(&'s dyn Verbs, ReplicationMode),
     /// A promotable OCF agent.
@@ -47,7 +49,7 @@ pub enum Replicated<'s> {
 impl Replicated<'_> {
     pub(crate) fn mode(self) -> ReplicationMode {
         match self {
-            Self::Postgresql(_) => ReplicationMode::Sync,
+            Self::Postgresql(_) | Self::Drbd(_) => ReplicationMode::Sync,
             Self::Script(_, mode) => mode,
             Self::Agent(_) => ReplicationMode::Async,
         }
@@ -56,18 +58,24 @@ impl Replicated<'_> {
     pub(crate) fn min_copies(self) -> u32 {
         match self {
             Self::Postgresql(database) => database.min_copies,
-            Self::Script(..) | Self::Agent(_) => 1,
+            Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => 1,
         }
     }
 
     /// Whether pkgctl creates, clones and rewinds the data itself.
-    pub(crate) fn manages_data(self) -> bool {
+    pub(crate) fn manages_files(self) -> bool {
         matches!(self, Self::Postgresql(_))
+    }
+
+    /// Whether a copy can be overwritten on request.
+    pub(crate) fn can_rebuild(self) -> bool {
+        matches!(self, Self::Postgresql(_) | Self::Drbd(_))
     }
 
     pub(crate) fn restarts(self) -> (u32, Millis) {
         match self {
             Self::Postgresql(database) => (database.restarts, database.restart_window),
+            Self::Drbd(_) => (0, super::program::RESTART_WINDOW_DEFAULT),
             Self::Script(verbs, _) | Self::Agent(verbs) => verbs.restarts(),
         }
     }

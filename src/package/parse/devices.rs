@@ -7,10 +7,13 @@ use super::super::problem::quoted;
 use super::super::storage::{lies_on, overlap};
 use crate::package::file::Diagnostics;
 use crate::package::kind::Named;
+use crate::package::kind::drbd::DEVICE_PREFIX;
 use crate::package::kind::volume_group::has_volume;
 
 const FENCE_IT: &str = "add a [[resource]] with kind = \"lun\" for the whole device above this resource. If the storage does not \
      support reservations and you accept the risk of two nodes writing simultaneously, write unfenced = true";
+const PROMOTE_IT: &str =
+    "add a [[resource]] with kind = \"drbd\" and the same 'device' (/dev/drbdN) above this resource";
 
 /// Reports what is wrong between the resources of a file.
 pub fn check(named: &[Named<'_>], report: &mut Diagnostics) {
@@ -93,7 +96,7 @@ fn check_fence(
                 "a node could still write to {} after its lease expires: no earlier lun resource covers that device",
                 quoted(device)
             );
-            report.add(span.clone(), what, FENCE_IT);
+            report.add(span.clone(), what, if device.starts_with(DEVICE_PREFIX) { PROMOTE_IT } else { FENCE_IT });
         }
         Some((_, true | false)) | None => {}
     }

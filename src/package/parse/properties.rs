@@ -158,7 +158,7 @@ fn package() -> impl Strategy<Value = Package> {
         resources.retain(|r| match &r.kind {
             Kind::Ip(ip) => addresses.insert(ip.address),
             Kind::Program(_) | Kind::Script(_) | Kind::Ocf(_) => true,
-            Kind::Postgresql(_) | Kind::Promotable(_) => paths.insert("replicated".to_owned()),
+            Kind::Postgresql(_) | Kind::Drbd(_) | Kind::Promotable(_) => paths.insert("replicated".to_owned()),
             Kind::Systemd(service) => paths.insert(service.unit.clone()),
             Kind::Unfenced(_) => r.kind.hold().unit().is_none_or(|unit| paths.insert(unit.to_owned())),
             Kind::VolumeGroup(group) => paths.insert(group.group.clone()),

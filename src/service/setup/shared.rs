@@ -19,6 +19,7 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files![
     "conf/alerts.yml",
     "conf/dashboard.json",
+    "pkg-templates/drbd.toml",
     "pkg-templates/haproxy.toml",
     "pkg-templates/nginx-ocf.toml",
     "pkg-templates/nginx.toml",

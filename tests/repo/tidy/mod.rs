@@ -195,7 +195,7 @@ fn is_core(source: &Source) -> bool {
 }
 
 fn names_tokio_only_where_it_may(source: &Source) -> Found {
-    if matches!(source.layer(), "main" | "net" | "api" | "host" | "cli" | "daemon" | "service" | "lab") {
+    if matches!(source.layer(), "main" | "net" | "api" | "host" | "cli" | "daemon" | "service" | "lab" | "replica") {
         return vec![];
     }
     // Crates of openraft's that have the word in their names are about its runtimes, not about ours.

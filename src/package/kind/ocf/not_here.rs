@@ -132,7 +132,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
         "xinetd is outside the agent's PID namespace; run the service directly with kind = \"program\"",
     ),
     ("heartbeat:ZFS", "its pool outlasts the lease; use kind = \"volume_group\""),
-    ("linbit:drbd", "it requires promotion, and its device outlasts the lease"),
+    ("linbit:drbd", "its device outlasts the lease; use `kind = \"drbd\"`"),
     ("linbit:drbd-attr", "it only sets Pacemaker attributes"),
     ("pacemaker:attribute", "it only sets Pacemaker attributes"),
     ("pacemaker:ClusterMon", "it reports Pacemaker's status; use `pkgctl status --json`"),
