@@ -8,15 +8,18 @@ use futures::channel::oneshot;
 use openraft::AsyncRuntime;
 use pkgctl::agent::platform::Platform;
 use pkgctl::agent::{Agent, Parts};
+use pkgctl::engine::replication::Observation;
 use pkgctl::engine::state::DatagramKey;
 use pkgctl::engine::{NodeId, Nonce, VoterTime, WallMillis};
 use pkgctl::package::{PackageName, Question};
 use pkgctl::raft::{Consensus, DiskTime, Identity, Options, PeerCall, PeerError, Peers, StartError};
+use pkgctl::resource::replica::Request;
 use pkgctl::resource::{Credentials, Trouble};
 
 use crate::link;
 use crate::machine::Machine;
 use crate::process::Process;
+use crate::replicated::controller;
 use crate::rt::HostRt;
 use crate::table::SimTable;
 use crate::world::{World, now};
@@ -73,6 +76,10 @@ impl Platform for SimPlatform {
             true => Err("no answer".to_owned()),
             false => Ok(()),
         }
+    }
+
+    async fn ask_replica(&self, _package: &PackageName, pid: i32, request: Request) -> Result<Observation, String> {
+        controller::exchange(&self.machine, pid, request).await
     }
 
     fn turned(&self, _status: &str) {}
@@ -140,11 +147,7 @@ impl AgentLife {
         within: Duration,
         what: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
-        drop(self.process.spawn(async move {
-            let _ = reply.send(what.await);
-        }));
-        HostRt::timeout(within, answer).await.ok()?.ok()
+        self.process.ask(within, what).await
     }
 }
 

@@ -174,7 +174,7 @@ impl Life {
                 self.agent = None;
             }
             Effect::Configure(configuration) => self.machine.configured(configuration),
-            Effect::Spawn { place, program, deadline } => self.spawn(place, &program.command, deadline),
+            Effect::Spawn { place, program, deadline } => self.spawn(place, program.command, deadline),
             Effect::Arm { deadline } => {
                 let kernel = self.machine.kernel();
                 let leased = kernel.leashes.iter().filter(|(place, _)| place.is_leased());
@@ -197,12 +197,13 @@ impl Life {
         }
     }
 
-    fn spawn(&self, place: Place, command: &[String], deadline: Option<HolderTime>) {
+    fn spawn(&self, place: Place, command: Vec<String>, deadline: Option<HolderTime>) {
         let is_missing = command.first().is_some_and(|path| path == MISSING_PROGRAM);
         let fails = is_missing || self.machine.kernel().broken.contains(&place.package);
+        let command = (!fails).then_some(command);
         let leash = leash::Leash::new(deadline.unwrap_or(HolderTime(leash::FOR_EVER)));
         self.machine.kernel().leashes.insert(place.clone(), leash.clone());
-        spawn(leash::run(self.world.clone(), self.machine.clone(), place, leash, fails, self.keeper.inbox.clone()));
+        spawn(leash::run(self.world.clone(), self.machine.clone(), place, leash, command, self.keeper.inbox.clone()));
     }
 
     fn leash(&self, place: &Place, order: impl FnOnce(&leash::Leash)) {

@@ -8,7 +8,7 @@
 //! - [`keeper`], [`guard`], [`link`], [`wire`], [`agent`]: the shipped parts, driven.
 //! - [`world`], [`acts`], [`trace`]: what there is, what acts, what happened.
 //! - [`setup`], [`storm`], [`clients`], [`keys`], [`members`]: what is done to it. [`check`]: what must hold.
-//! - [`routine`]: planned operations without faults.
+//! - [`routine`]: planned operations without faults. [`replicated`]: a replicated database under faults.
 //! - [`plant`]: bugs to be found. [`run`]: one seed from beginning to end.
 
 pub mod acts;
@@ -28,6 +28,7 @@ pub mod members;
 pub mod net;
 pub mod plant;
 pub mod process;
+pub mod replicated;
 pub mod routine;
 pub mod rt;
 pub mod run;

@@ -40,6 +40,9 @@ struct Args {
     /// Run routine operations instead of faults
     #[arg(long, conflicts_with_all = ["plot", "tunes"])]
     routine: bool,
+    /// Run the faults against a replicated database
+    #[arg(long, conflicts_with_all = ["plot", "tunes", "routine"])]
+    replicated: bool,
     /// Print everything that happens
     #[arg(long)]
     log: bool,
@@ -64,8 +67,8 @@ fn main() -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let jobs = if args.log { 1 } else { args.jobs.unwrap_or(cores).max(1) };
     let (next, total) = (AtomicU64::new(args.first), Mutex::new(Total::default()));
-    let options =
-        Options { plant: args.plant, plot: args.plot, tunes: args.tunes, routine: args.routine, log: args.log };
+    let Args { plant, plot, tunes, routine, replicated, log, .. } = args;
+    let options = Options { plant, plot, tunes, routine, replicated, log };
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {

@@ -93,6 +93,7 @@ pub async fn remove(world: &Arc<World>, machine: &Arc<Machine>, within: Duration
 /// Takes away what a machine without power has of the node it was.
 pub fn wipe(machine: &Machine) -> std::io::Result<()> {
     machine.set_node(None);
+    machine.wipe_data();
     fs::remove_dir_all(&machine.dir)?;
     fs::create_dir(&machine.dir)?;
     machine.disk.settle(&machine.dir)

@@ -41,6 +41,10 @@ pub enum Plant {
     Unguarded,
     /// An operator's move skips the preflight. Only routine operations find it.
     NoPreflight,
+    /// A primary stops waiting for a silent replica before its `Drop` commits (R5). It needs a replicated resource.
+    EarlyDrop,
+    /// A promoted copy survives its anchor. It needs a replicated resource.
+    Untied,
 }
 
 impl Plant {
@@ -62,6 +66,8 @@ impl Plant {
             Self::Nameless,
             Self::Unguarded,
             Self::NoPreflight,
+            Self::EarlyDrop,
+            Self::Untied,
         ];
         Rule::ALL.into_iter().map(Self::Rule).chain(others).collect()
     }

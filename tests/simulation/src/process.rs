@@ -5,7 +5,7 @@
 //! what it had given to the disk is the disk's. And every poll may come late by a little, so that seeds order what the
 //! executor would always run in one order.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
@@ -13,13 +13,32 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use futures::channel::oneshot;
 use openraft::AsyncRuntime;
 use openraft_rt_sim::{SimJoinHandle, SimRuntime, SimSleep};
 
+use crate::rt::HostRt;
 use test_support::Random;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };
+    /// The timeouts that the current task has set since it last yielded.
+    static TIMEOUTS: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Far more than a task needs to work off its backlog after a freeze.
+const TIMEOUTS_PER_POLL_MAX: u32 = 20_000;
+
+/// Counts a timeout of the current task.
+///
+/// # Panics
+/// If the task is in a busy loop, which would otherwise hang the run instead of failing it.
+pub fn count_timeout() {
+    TIMEOUTS.set(TIMEOUTS.get() + u32::from(current().is_some()));
+    assert!(
+        TIMEOUTS.get() < TIMEOUTS_PER_POLL_MAX,
+        "busy loop: a task keeps waiting for something that returns at once"
+    );
 }
 
 /// The process whose task is being polled.
@@ -37,6 +56,7 @@ impl Entered {
 
 impl Drop for Entered {
     fn drop(&mut self) {
+        TIMEOUTS.set(0);
         let before = self.0.take();
         CURRENT.with(|current| *current.borrow_mut() = before);
     }
@@ -101,6 +121,19 @@ impl Process {
             id
         };
         SimRuntime::spawn(Gate { process: self.clone(), id, body, hold: None, late: true })
+    }
+
+    /// Runs a task in this process and returns its result; none if the process is killed or does not answer in time.
+    pub async fn ask<T: Send + 'static>(
+        self: &Arc<Self>,
+        within: Duration,
+        what: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let (reply, answer) = oneshot::channel();
+        drop(self.spawn(async move {
+            let _ = reply.send(what.await);
+        }));
+        HostRt::timeout(within, answer).await.ok()?.ok()
     }
 
     /// Whether it has been killed.

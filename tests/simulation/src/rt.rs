@@ -51,6 +51,7 @@ impl AsyncRuntime for HostRt {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+        process::count_timeout();
         SimRuntime::timeout(stretched(duration), future)
     }
 

@@ -39,6 +39,8 @@ pub struct Options {
     pub tunes: bool,
     /// Whether [`crate::routine`] operations replace the storms.
     pub routine: bool,
+    /// Whether the storms hit a [`crate::replicated`] database instead of the usual packages.
+    pub replicated: bool,
     /// Whether every line of the log is printed.
     pub log: bool,
 }
@@ -47,12 +49,13 @@ impl Options {
     /// What is typed to run that seed again, with everything that happens in it.
     pub fn again(self, seed: u64) -> String {
         // Named one by one, so that a new option cannot be left out.
-        let Self { plant, plot, tunes, routine, log: _ } = self;
+        let Self { plant, plot, tunes, routine, replicated, log: _ } = self;
         let mut words = format!("cargo run --release --bin pkgctl-sim -- --seeds 1 --first {seed}");
         words.extend(plant.map(|plant| format!(" --plant {plant}")));
         words.extend(plot.map(|plot| format!(" --plot {plot}")));
         words.extend(tunes.then_some(" --tunes"));
         words.extend(routine.then_some(" --routine"));
+        words.extend(replicated.then_some(" --replicated"));
         words + " --log"
     }
 }
@@ -175,9 +178,14 @@ async fn whole(seed: u64, options: Options) -> Outcome {
         tunes: options.tunes,
     };
     let told = {
-        let story = match options.routine {
-            true => Either::Left(crate::routine::play(&world, shape.members)),
-            false => Either::Right(story.tell()),
+        let story = async {
+            if options.routine {
+                crate::routine::play(&world, shape.members).await
+            } else if options.replicated {
+                crate::replicated::play(&world, &storm, shape.members).await
+            } else {
+                story.tell().await
+            }
         };
         let (story, failing) = (std::pin::pin!(story), std::pin::pin!(failing(&world)));
         match select(story, failing).await {
@@ -198,7 +206,7 @@ async fn whole(seed: u64, options: Options) -> Outcome {
         lasted: Duration::from_nanos(now()),
         faults: storm.begun(),
         acts: world.acts.count(),
-        answered: history.answered() + keys.answered(),
+        answered: history.answered() + keys.answered() + world.writes.count(),
         healed_within: story.healed,
     };
     world.machines().iter().for_each(|machine| machine.kill(&world, Part::Both));

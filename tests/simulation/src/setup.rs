@@ -112,7 +112,7 @@ async fn all_vote(world: &World, members: usize) -> Result<(), String> {
 }
 
 /// Submits a command through any member, again and again until it is taken.
-async fn submit(world: &World, command: Command) -> Result<(), String> {
+pub(crate) async fn submit(world: &World, command: Command) -> Result<(), String> {
     for _ in 0..20 {
         if let Some(life) = members::any_agent(world)
             && let Some(agent) = life.agent()

@@ -11,6 +11,7 @@ use pkgctl::engine::lease::Rules;
 use pkgctl::engine::{NodeId, Profile};
 
 use crate::acts::Acts;
+use crate::check::writes::Writes;
 use crate::machine::Machine;
 use crate::net::Net;
 use crate::plant::Plant;
@@ -55,6 +56,8 @@ pub struct World {
     pub recording: Recording,
     /// What acts.
     pub acts: Acts,
+    /// What the replicated database has acknowledged.
+    pub writes: Writes,
     /// The bug planted, if any.
     pub plant: Option<Plant>,
     /// The cluster's intervals.
@@ -96,6 +99,7 @@ impl World {
             trace: Mutex::new(trace),
             recording: Recording::default(),
             acts: Acts::default(),
+            writes: Writes::default(),
             plant,
             profile,
             weather: Mutex::default(),

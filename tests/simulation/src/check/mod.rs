@@ -5,9 +5,11 @@
 //! - [`linear`]: what operators were told is linearizable, and I3: nothing acknowledged is lost.
 //! - [`live`]: I4: within a bound after the last fault, everything that should run runs.
 //! - [`idle`]: I5: what touches no package disturbs none.
+//! - [`writes`]: I7: a promoted copy has every acknowledged write.
 
 pub mod idle;
 pub mod keys;
 pub mod linear;
 pub mod live;
 pub mod states;
+pub mod writes;

@@ -12,6 +12,7 @@ use crate::acts::{Act, ActId};
 use crate::keeper::Inbox;
 use crate::machine::Machine;
 use crate::plant::Plant;
+use crate::replicated::program::Program;
 use crate::world::{World, now, sleep, sleep_until};
 
 /// A leash is armed before T by rule 22's margin; the kernel is late by less than that.
@@ -31,6 +32,8 @@ struct Orders {
     deadline: HolderTime,
     asked: bool,
     killed: bool,
+    /// The status with which its [`Program`] has exited.
+    exit: Option<i32>,
     act: Option<ActId>,
     /// Its program runs.
     up: bool,
@@ -39,7 +42,7 @@ struct Orders {
 impl Leash {
     /// Armed from its first moment.
     pub fn new(deadline: HolderTime) -> Arc<Self> {
-        let orders = Orders { deadline, asked: false, killed: false, act: None, up: false };
+        let orders = Orders { deadline, asked: false, killed: false, exit: None, act: None, up: false };
         Arc::new(Self { orders: Mutex::new(orders), bell: async_channel::bounded(1) })
     }
 
@@ -61,6 +64,17 @@ impl Leash {
     /// Asks the program to end.
     pub fn ask(&self) {
         self.orders().asked = true;
+        self.ring();
+    }
+
+    /// Whether the program has been asked to end.
+    pub fn is_asked(&self) -> bool {
+        self.orders().asked
+    }
+
+    /// The program exits with that status.
+    pub fn exit(&self, status: i32) {
+        self.orders().exit.get_or_insert(status);
         self.ring();
     }
 
@@ -113,13 +127,13 @@ enum End {
     Itself(Exit),
 }
 
-/// Runs a program until nothing of it is left. A task of the world's own.
+/// Runs a program until nothing of it is left. A task of the world's own. `command` is none if it cannot be executed.
 pub async fn run(
     world: Arc<World>,
     machine: Arc<Machine>,
     place: Place,
     leash: Arc<Leash>,
-    fails: bool,
+    command: Option<Vec<String>>,
     to: async_channel::Sender<Inbox>,
 ) {
     let character = character(&world);
@@ -132,15 +146,19 @@ pub async fn run(
     let begins = now() + character.starts_after.as_nanos() as u64;
     let end = match wait(&world, &machine, &leash, late, Some(begins).filter(|_| !character.hangs), None).await {
         Some(end) => end,
-        None if fails || character.fails => {
+        None if command.is_none() || character.fails => {
             tell(ProgramEvent::Failed { why: "it could not be executed".to_owned() });
             wait(&world, &machine, &leash, late, None, None).await.unwrap_or(End::Killed)
         }
         None => {
             let act = begin(&world, &machine, &place, &leash, late);
-            tell(ProgramEvent::Started { pid: (FIRST_PID + world.acts.count()) as i32 });
+            let pid = (FIRST_PID + world.acts.count()) as i32;
+            let program = command.and_then(|command| Program::start(&world, &machine, &leash, &command, pid));
+            tell(ProgramEvent::Started { pid });
             let ends = character.ends_after.map(|after| now() + after.as_nanos() as u64);
-            let end = wait(&world, &machine, &leash, late, ends, character.obeys_after).await;
+            let obeys_after = character.obeys_after.filter(|_| program.is_none());
+            let end = wait(&world, &machine, &leash, late, ends, obeys_after).await;
+            program.into_iter().for_each(Program::end);
             act.map(|act| world.acts.end(act, now()));
             leash.orders().up = false;
             end.unwrap_or(End::Itself(Exit::Code(1)))
@@ -192,9 +210,9 @@ async fn wait(
 ) -> Option<End> {
     let mut obeys_at = None;
     loop {
-        let (deadline, asked, killed, act) = {
+        let (deadline, asked, killed, exit, act) = {
             let orders = leash.orders();
-            (orders.deadline, orders.asked, orders.killed, orders.act)
+            (orders.deadline, orders.asked, orders.killed, orders.exit, orders.act)
         };
         let dies_at = ends_by(world, machine, deadline, late);
         if let Some(act) = act {
@@ -208,6 +226,9 @@ async fn wait(
         }
         if dies_at <= now() {
             return Some(End::Deadline);
+        }
+        if let Some(status) = exit {
+            return Some(End::Itself(Exit::Code(status)));
         }
         if obeys_at.is_some_and(|at| at <= now()) {
             return Some(End::Itself(Exit::Code(0)));

@@ -15,6 +15,7 @@ use pkgctl::package::PackageName;
 
 use self::element::Element;
 use self::leash::Leash;
+use crate::replicated::controller::Controller;
 
 /// What is up on a machine.
 #[derive(Default)]
@@ -27,6 +28,8 @@ pub struct Kernel {
     pub elements: BTreeMap<Place, Element>,
     /// Packages whose programs cannot be executed on this machine.
     pub broken: BTreeSet<PackageName>,
+    /// The controller of the replicated resource, while it runs.
+    pub controller: Option<Arc<Controller>>,
 }
 
 /// A program that no machine can execute.

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use pkgctl::engine::replication::CopyId;
 use pkgctl::engine::{HolderTime, NodeId, WallMillis};
 use pkgctl::keeper::core::Now;
 use pkgctl::keeper::protocol::Configuration;
@@ -21,6 +22,7 @@ use crate::clock::Clock;
 use crate::disk::SimDisk;
 use crate::keeper::Keeper;
 use crate::kernel::Kernel;
+use crate::replicated::server::Data;
 use crate::world::now;
 
 /// A machine.
@@ -37,6 +39,7 @@ pub struct Machine {
     pub disk: Arc<SimDisk>,
     /// Its state directory.
     pub dir: PathBuf,
+    data: Mutex<Data>,
     kernel: Mutex<Kernel>,
     running: Mutex<Running>,
     breaks: (async_channel::Sender<()>, async_channel::Receiver<()>),
@@ -61,6 +64,8 @@ struct Running {
     link_held: bool,
     disk_takes: Duration,
     wall_offset_ms: i64,
+    /// The copies of the replicated resource that were wiped here.
+    wiped: Vec<CopyId>,
 }
 
 /// The wall clock at the beginning of every run, in milliseconds.
@@ -74,7 +79,18 @@ impl Machine {
         let running = Running { disk_takes: Duration::from_micros(300), ..Running::default() };
         let (kernel, running) = (Mutex::default(), Mutex::new(running));
         let breaks = async_channel::bounded(1);
-        Self { index, name, address, clock, disk: Arc::default(), dir, kernel, running, breaks }
+        Self {
+            index,
+            name,
+            address,
+            clock,
+            disk: Arc::default(),
+            dir,
+            data: Mutex::new(Data::EMPTY),
+            kernel,
+            running,
+            breaks,
+        }
     }
 
     fn running(&self) -> MutexGuard<'_, Running> {
@@ -84,6 +100,22 @@ impl Machine {
     /// Its kernel.
     pub fn kernel(&self) -> MutexGuard<'_, Kernel> {
         self.kernel.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The data directory of the replicated resource.
+    pub fn data(&self) -> MutexGuard<'_, Data> {
+        self.data.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Empties that directory. No server may be running.
+    pub fn wipe_data(&self) {
+        let old = std::mem::replace(&mut *self.data(), Data::EMPTY);
+        self.running().wiped.extend(old.content.id());
+    }
+
+    /// Whether that copy was wiped here.
+    pub fn has_wiped(&self, id: CopyId) -> bool {
+        self.running().wiped.contains(&id)
     }
 
     /// Its clocks, read now.

@@ -104,10 +104,11 @@ impl Machine {
     }
 
     fn processes(&self, part: Part) -> Vec<Arc<Process>> {
+        let controller = self.kernel().controller.as_ref().filter(|_| part == Part::Both).map(|it| it.process.clone());
         let running = self.running();
         let agent = running.agent.as_ref().filter(|_| part.has_agent()).map(|agent| agent.process.clone());
         let keeper = running.keeper.as_ref().filter(|_| part.has_keeper()).map(|keeper| keeper.process.clone());
-        agent.into_iter().chain(keeper).collect()
+        agent.into_iter().chain(keeper).chain(controller).collect()
     }
 
     /// Processes stand still.

@@ -63,6 +63,15 @@ fn a_move_without_the_preflight_is_found() {
     assert!(failure.contains("a healthy package is down"), "{failure}");
 }
 
+#[test]
+fn a_primary_that_stops_waiting_early_or_outlives_its_anchor_is_found() {
+    for (plant, first, expected) in [(Plant::EarlyDrop, 7, "I7 does not hold"), (Plant::Untied, 1, "two primaries")] {
+        let options = Options { plant: Some(plant), replicated: true, ..Options::default() };
+        let mut failures = (first..first + 16).filter_map(|seed| run(seed, options).failure);
+        assert!(failures.any(|failure| failure.contains(expected)), "no seed finds {plant}");
+    }
+}
+
 /// Rules that no storm finds soon, each with the plot that was arranged for it and the first of its eight seeds. Two more show in tests/lease_model/seeded.rs alone: where
 /// they are missing here, an agent that gives back what it cannot start stands in for them.
 const ARRANGED: [(&str, Plot, u64); 10] = [
