@@ -369,7 +369,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         if self.read(|state| state.applied) <= after {
             let mut progress = self.inner.raft.watch_apply_progress();
             let later = progress.wait_until(|applied| applied.is_some_and(|id| id.index > after.0));
-            let _ = Rt::timeout(within, later).await;
+            // Raft has stopped. Callers wait in loops, which must not spin.
+            if let Ok(Err(_)) = Rt::timeout(within, later).await {
+                Rt::sleep(within).await;
+            }
         }
         self.read(|state| state.applied)
     }

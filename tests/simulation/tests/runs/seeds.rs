@@ -60,9 +60,7 @@ fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
 #[test]
 fn a_replicated_database_keeps_every_acknowledged_write_and_recovers() {
     let options = Options { replicated: true, ..Options::default() };
-    // Seeds 0 and 2 to 5 fail: once Raft has stopped, `Consensus::applied_after` returns at once and the agent's replica
-    // monitor spins. Use 0..4 when that is fixed.
-    for seed in 1..2 {
+    for seed in 0..3 {
         let outcome = run(seed, options);
         assert_eq!(outcome.failure, None, "again: {}", options.again(seed));
         assert!(outcome.faults > 0 && outcome.answered > 0, "seed {seed} tested nothing: {outcome:?}");
