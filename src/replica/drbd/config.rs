@@ -4,7 +4,7 @@ use crate::package::kind::DrbdResource;
 
 /// Options that could lose acknowledged writes: their section, their default, and the values that are safe.
 const OPTIONS: [(&str, &str, &str, &[&str]); 7] = [
-    ("fencing", "disk", "dont-care", &["resource-and-stonith"]),
+    ("fencing", "disk", "dont-care", &[super::FENCING]),
     ("protocol", "net", "C", &["C", "c"]),
     ("allow-two-primaries", "net", "no", &["no"]),
     ("after-sb-0pri", "net", "disconnect", &["disconnect", "discard-zero-changes"]),

@@ -26,6 +26,7 @@ use crate::package::kind::DrbdResource;
 use crate::package::kind::drbd::DRBDADM;
 
 const PROC_DRBD: &str = "/proc/drbd";
+const FENCING: &str = "resource-and-stonith";
 const COMMAND_WITHIN: Duration = Duration::from_secs(60);
 const CONFIG_EVERY: Duration = Duration::from_secs(10);
 /// The pause between two attempts to attach or connect.
@@ -109,11 +110,14 @@ impl Drbd {
         // The device may have been brought up before the configuration was corrected.
         let was_safe = matches!(self.config, Some((Ok(()), _)));
         if !was_safe && self.status()?.is_some_and(|status| status.disk != Disk::Absent) {
-            let minor = self.drbd.minor.to_string();
-            let arguments = ["disk-options", &minor, "--fencing=resource-and-stonith"];
-            tool::run(Command::new("drbdsetup").args(arguments), COMMAND_WITHIN).await?.output()?;
+            self.set_fencing(FENCING).await?;
         }
         Ok(())
+    }
+
+    async fn set_fencing(&self, policy: &str) -> Result<()> {
+        let arguments = ["disk-options".to_owned(), self.drbd.minor.to_string(), format!("--fencing={policy}")];
+        tool::run(Command::new("drbdsetup").args(arguments), COMMAND_WITHIN).await?.output().map(drop)
     }
 
     fn is_retry_due(&mut self) -> bool {
@@ -256,9 +260,11 @@ impl Driver for Drbd {
             // The former owner's writes freeze from here on, and the disk's state can no longer change.
             let disk = self.disconnect().await?.disk;
             ensure!(self.content(disk).id().is_some(), "its disk is {disk:?}");
-            // Without a handler, this is the only way to tell DRBD that the peer is outdated.
-            self.drbdadm(&["primary", "--force"]).await?;
+            // The claim has fenced the peer. `--force` would start a new data generation, which looks like a split-brain.
+            self.set_fencing("dont-care").await?;
+            self.drbdadm(if self.seeded == Some(disk) { &["primary", "--force"] } else { &["primary"] }).await?;
         }
+        self.set_fencing(FENCING).await?;
         (self.seeded, self.had_wait_set, self.retry_at) = (None, false, boot_now());
         Ok(())
     }
