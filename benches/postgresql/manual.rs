@@ -43,7 +43,8 @@ impl<'a> Manual<'a> {
             (peer(primary), format!("primary_conninfo = '{source}'")),
         ];
         for (node, role) in roles {
-            let [from, to] = [Database::data(lab.place(node)), manual.data(node)].map(|it| it.display().to_string());
+            let [from, to] =
+                [Database::directory(lab.place(node)), manual.data(node)].map(|it| it.display().to_string());
             run_in(lab, node, &["cp", "-a", &from, &to], PATIENCE)?;
             fs::write(manual.data(node).join("postgresql.auto.conf"), format!("{}\n{role}\n", settings.join("\n")))?;
         }
@@ -69,7 +70,7 @@ impl<'a> Manual<'a> {
     }
 
     fn data(&self, node: &str) -> PathBuf {
-        Database::data(self.cluster.lab().place(node)).with_file_name("manual")
+        Database::directory(self.cluster.lab().place(node)).with_file_name("manual")
     }
 
     fn pg_ctl(&self, node: &str, action: &str) -> Result<()> {

@@ -52,7 +52,7 @@ impl Installation {
             "[ -d {MOUNT} ] || {{ mkdir {MOUNT} && mount --bind \"$1\" {MOUNT}; install -d -o \"$2\" /run/postgresql; \
              rm -f \"$3/postmaster.pid\"; }}; shift 3; exec \"$@\""
         );
-        let [venv, data, config] = [self.venv.clone(), Database::data(place), config_file(place)];
+        let [venv, data, config] = [self.venv.clone(), Database::directory(place), config_file(place)];
         let [venv, data, config] = [venv, data, config].map(|path| path.display().to_string());
         let python = format!("{MOUNT}/bin/python3");
         let patroni = as_user(&self.database, &["env", "HOME=/run/postgresql", &python, "-m", "patroni", &config]);
@@ -88,7 +88,7 @@ fn config(lab: &Lab, database: &Database, node: &str) -> Value {
         "postgresql": {
             "listen": server(lab, node),
             "connect_address": server(lab, node),
-            "data_dir": Database::data(lab.place(node)),
+            "data_dir": Database::directory(lab.place(node)),
             "bin_dir": Path::new(&database.program("postgres")).parent(),
             "basebackup": { "checkpoint": "fast" },
             "pg_hba": ["local all all peer", "host all,replication all samenet trust"],

@@ -1,7 +1,7 @@
 //! A replicated PostgreSQL database in a lab, for the demo, the tests and the benchmark.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -87,8 +87,11 @@ impl Database {
     /// # Errors
     /// The copy does not exist.
     pub fn trust_client(lab: &Lab, data: &Path) -> io::Result<()> {
-        let mut rules = fs::OpenOptions::new().append(true).open(data.join("pg_hba.conf"))?;
-        writeln!(rules, "host all all {}/32 trust", lab.address(CLIENT))
+        // From inside the lab, because only its nodes can see into a small disk.
+        let (rule, file) = (format!("host all all {}/32 trust", lab.address(CLIENT)), data.join("pg_hba.conf"));
+        let append = ["sh", "-c", "echo \"$1\" >>\"$2\"", "sh", &rule, &file.display().to_string()];
+        let ran = lab.run_in(CLIENT, &append, SQL_LIMIT).map_err(|error| io::Error::other(error.to_string()))?;
+        if ran.success() { Ok(()) } else { Err(io::Error::other(ran.stderr)) }
     }
 
     /// The floating address and the port.

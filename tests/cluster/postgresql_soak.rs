@@ -1,12 +1,11 @@
 //! Random faults against a replicated database under write load. `PKGCTL_SOAK_FAULTS` and `PKGCTL_SOAK_SEED` adjust the run.
 
-use std::fs;
-use std::io::Write;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use pkgctl::lab::{Database, Direction, LabSpec, Moment, wait_until};
+use pkgctl::lab::{CLIENT, Database, Direction, LabSpec, Moment, wait_until};
 
+use super::bench::PATIENCE;
 use super::postgresql::{Pair, copy};
 
 const DISK_BYTES: u64 = 512 << 20;
@@ -48,16 +47,23 @@ impl Random {
     }
 }
 
+/// Runs a command beside a node's data directory, which is visible only inside the lab.
+fn on_disk(pair: &Pair, node: &str, command: &str) {
+    let disk = Database::directory(pair.bench.lab.place(node)).with_file_name("");
+    let script = format!("cd '{}' && {command}", disk.display());
+    let ran = pair.bench.lab.run_in(CLIENT, &["sh", "-c", &script], PATIENCE).unwrap();
+    assert!(ran.success(), "{script}: {}", ran.stderr);
+}
+
 /// Keeps a fault in place while `meanwhile` runs.
 fn inject(pair: &Pair, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
     let lab = &pair.bench.lab;
-    let data = Database::directory(lab.place(node));
     match fault {
         Fault::PowerOff | Fault::PowerOffAll | Fault::Wipe => {
             let nodes = if matches!(fault, Fault::PowerOffAll) { &["n1", "n2", "n3"][..] } else { &[node] };
             nodes.iter().for_each(|node| _ = lab.power_off(node).unwrap());
             if matches!(fault, Fault::Wipe) {
-                fs::remove_dir_all(data).unwrap();
+                on_disk(pair, node, "rm -r main");
             }
             meanwhile();
             nodes.iter().for_each(|node| _ = lab.power_on(node).unwrap());
@@ -83,14 +89,11 @@ fn inject(pair: &Pair, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
             meanwhile();
         }
         Fault::FullDisk => {
-            let filler = data.with_file_name("filler");
-            let mut file = fs::File::create(&filler).unwrap();
-            while file.write_all(&[1; 1 << 16]).is_ok() {}
-            drop(file);
+            on_disk(pair, node, "! cat /dev/zero >filler");
             // The next WAL segment has no room. The primary may already be gone.
             COPIES.iter().for_each(|node| drop(pair.sql(node, "SELECT pg_switch_wal()")));
             meanwhile();
-            fs::remove_file(filler).unwrap();
+            on_disk(pair, node, "rm filler");
         }
     }
 }
@@ -125,12 +128,7 @@ fn soak_no_acknowledged_write_is_lost_in_random_faults() {
                 && COPIES.iter().all(is_in_sync)
                 && pair.has_lost_nothing()
         });
-        for node in COPIES {
-            let all =
-                fs::read_dir(Database::directory(pair.bench.lab.place(node)).parent().unwrap()).unwrap().flatten();
-            all.filter(|entry| entry.file_name().to_string_lossy().contains(".old-"))
-                .for_each(|old| fs::remove_dir_all(old.path()).unwrap());
-        }
+        COPIES.iter().for_each(|node| on_disk(&pair, node, "rm -rf main.old-*"));
     }
     eprintln!("{injected} faults, {} acknowledged writes, none lost", pair.writer.acknowledged().len());
 }

@@ -67,7 +67,7 @@ fn a_broken_line_does_not_hide_the_problems_after_it() {
 #[test]
 fn a_key_of_the_other_kind_is_told_where_it_belongs() {
     let text = problems(&GOOD.replace("device = \"eth0\"", "device = \"eth0\"\nuser = \"x\"")).to_string();
-    assert!(text.contains("only a program resource accepts this key"), "{text}");
+    assert!(text.contains("only a program resource or a postgresql resource accepts this key"), "{text}");
 }
 
 #[test]
