@@ -311,7 +311,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         match Rt::timeout(within, asking).await {
             Ok(Ok((read, _))) => Ok(LogIndex(read.index())),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => Err(LEADS_NO_MORE.to_owned()),
-            Ok(Err(RaftError::APIError(e @ LinearizableReadError::QuorumNotEnough(_)))) => Err(e.to_string()),
+            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => Err(UNFOLLOWED.to_owned()),
             Ok(Err(RaftError::Fatal(fatal))) => Err(self.fatal(&fatal)),
             Err(_) => Err(UNFOLLOWED.to_owned()),
         }

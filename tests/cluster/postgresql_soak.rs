@@ -8,7 +8,8 @@ use pkgctl::lab::{CLIENT, Database, Direction, LabSpec, Moment, wait_until};
 use super::bench::PATIENCE;
 use super::postgresql::{Pair, copy};
 
-const DISK_BYTES: u64 = 512 << 20;
+/// Each promotion starts a timeline with a WAL segment of its own.
+const DISK_BYTES: u64 = 2 << 30;
 const COPIES: [&str; 2] = ["n1", "n2"];
 
 #[derive(Clone, Copy, Debug)]
@@ -48,11 +49,12 @@ impl Random {
 }
 
 /// Runs a command beside a node's data directory, which is visible only inside the lab.
-fn on_disk(pair: &Pair, node: &str, command: &str) {
+fn on_disk(pair: &Pair, node: &str, command: &str) -> String {
     let disk = Database::directory(pair.bench.lab.place(node)).with_file_name("");
     let script = format!("cd '{}' && {command}", disk.display());
     let ran = pair.bench.lab.run_in(CLIENT, &["sh", "-c", &script], PATIENCE).unwrap();
     assert!(ran.success(), "{script}: {}", ran.stderr);
+    ran.stdout
 }
 
 /// Keeps a fault in place while `meanwhile` runs.
@@ -128,7 +130,8 @@ fn soak_no_acknowledged_write_is_lost_in_random_faults() {
                 && COPIES.iter().all(is_in_sync)
                 && pair.has_lost_nothing()
         });
-        COPIES.iter().for_each(|node| on_disk(&pair, node, "rm -rf main.old-*"));
+        let used = COPIES.map(|node| on_disk(&pair, node, "rm -rf main.old-* && df -m --output=used . | tail -n 1"));
+        eprintln!("MB in use: {}", used.map(|used| used.trim().to_owned()).join(", "));
     }
     eprintln!("{injected} faults, {} acknowledged writes, none lost", pair.writer.acknowledged().len());
 }
