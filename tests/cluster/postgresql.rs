@@ -167,6 +167,7 @@ fn a_stale_or_wiped_copy_is_never_promoted() {
     until_copy(bench, "n2", "stopped", "stale");
     pair.is_served_by("n1");
     expect(pair.ctl("doctor"), 1, "the copy of 'testpkg1' on n2 is stopped, stale");
+    expect(pair.ctl("why testpkg1"), 0, "(primary, in sync");
 
     lab.power_off("n1").unwrap();
     lab.power_on("n2").unwrap();
@@ -234,6 +235,25 @@ fn routine_operations_keep_both_copies_and_all_writes() {
     assert!(!pair.writer.has_written(since, 1) && copy(&pair.bench, "n1")["status"] == "in_sync");
     pair.bench.lab.power_on("n1").unwrap();
     pair.is_whole_with("n2");
+}
+
+#[lab]
+fn a_promotion_by_hand_and_a_configuration_error_are_noticed() {
+    let Some(pair) = Pair::new("") else { return };
+    // The controller may end the session first.
+    drop(pair.sql("n2", "SELECT pg_promote(false)"));
+    pair.bench.until("the copy is set aside", || pair.log("n2").contains("the previous data is kept in"));
+    pair.is_whole_with("n1");
+
+    let file = Database::directory(pair.bench.lab.place("n1")).join("postgresql.conf");
+    let correct = fs::read_to_string(&file).unwrap();
+    fs::write(&file, format!("{correct}shared_buffers = = x\n")).unwrap();
+    pair.bench.until("doctor names the file", || {
+        let (code, said) = pair.ctl("doctor");
+        code == 1 && said.contains("syntax error in /run/database/main/postgresql.conf")
+    });
+    fs::write(&file, correct).unwrap();
+    pair.bench.until("the problem is gone", || copy(&pair.bench, "n1")["problem"].is_null());
 }
 
 #[lab(alone)]

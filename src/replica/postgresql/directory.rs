@@ -17,6 +17,8 @@ use crate::package::kind::PostgresqlResource;
 const MARKER: &str = "pkgctl.id";
 /// In the work directory from the start of a rewind until the copy streams again.
 const REWINDING: &str = "rewinding";
+/// In the work directory from a promotion without a claim until the copy is cloned or seeded.
+const PROMOTED: &str = "promoted";
 
 pub(super) struct Directory {
     pub data: PathBuf,
@@ -101,6 +103,19 @@ impl Directory {
     pub(super) fn begin_rewind(&self) -> Result<()> {
         replace(&self.work.join(REWINDING), "")?;
         self.remove_marker()
+    }
+
+    /// Such a copy may share a timeline number with the primary, so neither streaming nor a rewind can be trusted.
+    pub(super) fn was_promoted_by_hand(&self) -> bool {
+        self.work.join(PROMOTED).exists()
+    }
+
+    pub(super) fn set_promoted_by_hand(&self, is_promoted: bool) -> Result<()> {
+        if !is_promoted {
+            return remove(&self.work.join(PROMOTED));
+        }
+        self.remove_marker()?;
+        replace(&self.work.join(PROMOTED), "")
     }
 
     pub(super) fn remove_marker(&self) -> Result<()> {

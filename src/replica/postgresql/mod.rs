@@ -18,7 +18,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use nix::errno::Errno;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
@@ -33,12 +33,18 @@ use self::process::Server;
 use self::standby::Standby;
 use super::controller::Driver;
 use super::server::Shared;
+use crate::engine::BootTime;
 use crate::engine::replication::{Orders, Positions, Role};
+use crate::host::clock::boot_now;
 use crate::package::kind::PostgresqlResource;
 use crate::resource::Credentials;
 
 /// The default socket directory of most distributions, which their own units create.
 const RUN_DIRECTORY: &str = "/run/postgresql";
+const FILES_CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Errors that make the server ignore every reload, including a change of the wait set.
+const FILE_ERRORS: &str = "SELECT format('%s in %s, line %s', error, sourcefile, sourceline) FROM pg_file_settings
+    WHERE error ~ '^(syntax error|unrecognized|could not open)' LIMIT 1";
 
 pub(super) struct Postgresql {
     database: PostgresqlResource,
@@ -48,6 +54,8 @@ pub(super) struct Postgresql {
     server: Option<Server>,
     standby: Standby,
     leadership: Leadership,
+    /// The first error in the configuration files, or an empty string, and when it was read.
+    file_error: Option<(String, BootTime)>,
 }
 
 impl Postgresql {
@@ -63,7 +71,7 @@ impl Postgresql {
         shared.observe(|seen| seen.positions = Some(Positions::default()));
         let node = std::env::var("PKG_NODE").unwrap_or_default();
         let (standby, leadership) = Default::default();
-        Ok(Self { database, node, shared, directory, server: None, standby, leadership })
+        Ok(Self { database, node, shared, directory, server: None, standby, leadership, file_error: None })
     }
 
     fn program(&self, name: &str) -> Command {
@@ -74,6 +82,17 @@ impl Postgresql {
 
     fn set_activity(&self, activity: Option<String>) {
         self.shared.observe(|seen| seen.activity = activity);
+    }
+
+    async fn check_files(&mut self) -> Result<()> {
+        let Some(server) = self.server.as_mut().filter(|server| server.is_ready()) else { return Ok(()) };
+        if self.file_error.as_ref().is_none_or(|(_, at)| *at + FILES_CHECK_EVERY <= boot_now()) {
+            // The next pass reports a server that does not answer.
+            self.file_error = Some((server.execute(FILE_ERRORS, sql::QUICK).await.unwrap_or_default(), boot_now()));
+        }
+        let error = self.file_error.as_ref().map_or("", |(error, _)| error);
+        ensure!(error.is_empty(), "{error}; correct it, or losing a copy blocks commits and this one cannot restart");
+        Ok(())
     }
 
     /// A fast shutdown.
@@ -91,7 +110,8 @@ impl Postgresql {
 
 impl Driver for Postgresql {
     async fn replicate(&mut self, orders: &Orders) -> Result<Duration> {
-        self.replica_pass(orders).await
+        let pause = self.replica_pass(orders).await?;
+        self.check_files().await.map(|()| pause)
     }
 
     async fn promote(&mut self, orders: &Orders) -> Result<()> {
@@ -99,7 +119,8 @@ impl Driver for Postgresql {
     }
 
     async fn lead(&mut self, orders: &Orders) -> Result<Duration> {
-        self.primary_pass(orders).await
+        let pause = self.primary_pass(orders).await?;
+        self.check_files().await.map(|()| pause)
     }
 
     async fn demote(&mut self) -> Result<()> {
@@ -117,6 +138,7 @@ impl Driver for Postgresql {
     }
 
     async fn reload(&mut self) -> Result<()> {
+        self.file_error = None;
         self.server.as_ref().context("the server is not running")?.signal(Signal::SIGHUP)
     }
 

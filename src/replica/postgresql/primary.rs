@@ -68,6 +68,7 @@ pub(super) struct Leadership {
 impl Postgresql {
     pub(super) async fn become_primary(&mut self, orders: &Orders) -> Result<()> {
         (self.leadership, self.standby) = Default::default();
+        self.directory.set_promoted_by_hand(false)?;
         let server = self.server()?;
         server.execute(&format!("{END_READERS};\nSELECT pg_promote(false)"), QUICK).await?;
         while server.execute(&format!("{END_READERS};\nSELECT pg_is_in_recovery()"), QUICK).await?.ends_with('t') {

@@ -75,7 +75,8 @@ impl Postgresql {
         content: Content,
     ) -> Result<()> {
         let source = self.source(upstream);
-        if matches!(content, Content::Data { .. }) && !rebuild.replace && !self.standby.is_rewound {
+        let needs_clone = rebuild.replace || self.standby.is_rewound || self.directory.was_promoted_by_hand();
+        if matches!(content, Content::Data { .. }) && !needs_clone {
             self.set_activity(Some(format!("rewinding to {}", upstream.node)));
             self.finish_replay(orders).await?;
             self.directory.begin_rewind()?;
@@ -102,11 +103,12 @@ impl Postgresql {
         if let Err(error) = self.run_with_progress(&mut backup, &format!("cloning {}", upstream.node)).await {
             // A partial clone must not keep the disk full.
             self.empty_directory("new").await?;
-            return Err(match format!("{error:#}").contains("No space left") {
-                true => {
+            return Err(match format!("{error:#}") {
+                why if why.contains("No space left") => {
                     anyhow!("the disk is full; free some space, or empty {} by hand", self.directory.data.display())
                 }
-                false => error,
+                why if why.contains("is not empty") => anyhow!("{why}; move that tablespace's files away on this node"),
+                _ => error,
             });
         }
         self.install(&new, rebuild.index).await?;
@@ -158,11 +160,13 @@ impl Postgresql {
         let is_useless = self.directory.is_rewinding() || self.directory.inspect()?.0 == Content::Empty;
         let aside = (!is_useless).then(|| data.with_added_extension(format!("old-{}", wall_now().0 / 1000)));
         if data.exists() {
-            fs::rename(data, aside.as_ref().unwrap_or(&old))?;
+            fs::rename(data, aside.as_ref().unwrap_or(&old))
+                .with_context(|| format!("cannot rename {}", data.display()))?;
             aside.inspect(|aside| log(&format!("the previous data is kept in {}", aside.display())));
         }
         fs::rename(new, data).and_then(|()| sync_parent(data))?;
         self.directory.end_rewind()?;
+        self.directory.set_promoted_by_hand(false)?;
         self.empty_directory("old").await.map(drop)
     }
 }

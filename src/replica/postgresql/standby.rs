@@ -96,7 +96,10 @@ impl Postgresql {
         }
         if self.server.is_none() && self.directory.is_in_use() {
             self.shared.observe(|seen| seen.is_in_use = true);
-            bail!("a PostgreSQL server that pkgctl did not start is using {}; stop it", self.directory.data.display());
+            bail!(
+                "a PostgreSQL server that pkgctl did not start is using {} and has to stop first",
+                self.directory.data.display()
+            );
         }
         // Together, or the agent would take the outdated problem for a failed start.
         self.shared.observe(|seen| {
@@ -180,7 +183,8 @@ impl Postgresql {
     async fn follow(&mut self, orders: &Orders) -> Result<Duration> {
         let status = self.status().await?;
         if !status.is_replica {
-            bail!(Fatal("the server was promoted without a claim; restarting it as a replica".to_owned()));
+            self.directory.set_promoted_by_hand(true).unwrap_or_else(|error| log(&format!("{error:#}")));
+            bail!(Fatal("the server was promoted outside pkgctl; its copy will be set aside and cloned".to_owned()));
         }
         self.shared.observe(|seen| seen.role = Role::Replica);
         let server = self.server()?;
@@ -253,7 +257,7 @@ impl Postgresql {
         };
         self.standby.unreachable_since = None;
         let (now, replayed) = (boot_now(), status.replayed.unwrap_or_default());
-        let is_streaming = status.timeline == Some(probe.timeline);
+        let is_streaming = status.timeline == Some(probe.timeline) && !self.directory.was_promoted_by_hand();
         let behind = probe.flushed.saturating_sub(status.flushed.unwrap_or_default());
         // A receiver briefly shows as streaming even when the primary no longer has the WAL that it asks for.
         let has_received = status.flushed.is_some_and(|flushed| flushed >= replayed && behind <= JOIN_LAG_MAX_BYTES);
