@@ -21,7 +21,7 @@ const SLACK: Duration = Duration::from_secs(30);
 pub struct Reload {
     /// The package
     pub package: PackageName,
-    /// The resource [default: all programs, scripts, OCF agents and units]
+    /// The resource [default: all that have processes or are replicated]
     pub resource: Option<ResourceName>,
     /// Send this signal to the main process of a program or unit, such as USR1
     #[arg(short, long, value_parser = signal_name)]
