@@ -119,7 +119,7 @@ pub enum VerbArgs {
     /// `move` without `--force`, for callers of the library.
     #[command(skip)]
     Move(Move),
-    /// Restart a package on its current node; a replicated one switches over
+    /// Restart a package in place; a replicated one switches over
     ///
     /// Resources with `on = "every-node"` restart one node at a time. Dependent packages stop first and start again
     /// afterwards.
