@@ -75,7 +75,9 @@ impl Way {
         let sized = || {
             let name = name()?;
             let size = fs::read_to_string(device.join(&name).join("size")).ok()?;
-            (size.trim() == (BYTES / 512).to_string()).then(|| Path::new("/dev").join(name))
+            let node = Path::new("/dev").join(name);
+            // The kernel lists a disk in sysfs before its node can be opened.
+            (size.trim() == (BYTES / 512).to_string() && fs::File::open(&node).is_ok()).then_some(node)
         };
         let disk = wait_until(SCAN_LIMIT, sized).unwrap_or_else(|| panic!("no disk at {}", device.display()));
         Self { disk, portal }
