@@ -13,6 +13,29 @@ use super::{CLIENT, Lab, LabNode, floating_address};
 
 /// Where each node sees its own directory for the database.
 const MOUNT: &str = "/run/database";
+/// Where each node has links to the installation's programs.
+const BIN: &str = "/run/database-bin";
+/// Prepares a node. Many builds put their socket in `/tmp`, which the nodes share with each other and with this machine, so a
+/// wrapper of `initdb` moves it. Without privileges, there is no other owner to give the directory to.
+const SETUP: &str = r#"
+mount=$1 bin=$2 own=$3 owner=$4 real=$5
+[ -d "$mount" ] || {
+  mkdir -p "$mount" "$bin" "$own" && mount --bind "$own" "$mount"
+  chown "$owner" "$mount" 2>/dev/null
+  mkdir -m 1777 /run/postgresql
+  ln -s "$real/postgres" "$real/psql" "$real"/pg_* "$bin"
+  ln -s "$real/initdb" "$bin/initdb.real"
+  cat >"$bin/initdb" <<'END'
+#!/bin/sh
+"$(readlink "$0.real")" "$@" || exit
+for data; do :; done
+echo "unix_socket_directories = '/run/postgresql'" >>"$data/postgresql.conf"
+END
+  chmod 755 "$bin" "$bin/initdb"
+}
+shift 5
+exec "$@"
+"#;
 const PORT: u16 = 5432;
 const SQL_LIMIT: Duration = Duration::from_secs(120);
 /// Where distributions install the server, with a directory for each version.
@@ -63,21 +86,17 @@ impl Database {
     /// Wraps a node's command so that the node has its own directory for the database.
     pub fn on_node(&self, place: &LabNode, command: Vec<String>) -> Vec<String> {
         let (own, owner) = (place.disk.join("database").display().to_string(), self.user.uid.to_string());
-        // Without privileges, there is no other owner to give it to.
-        let script = format!(
-            "[ -d {MOUNT} ] || {{ mkdir -p {MOUNT} \"$1\" && mount --bind \"$1\" {MOUNT}; chown \"$2\" {MOUNT} 2>/dev/null; }}; \
-             shift 2; exec \"$@\""
-        );
-        ["/bin/sh", "-c", &script, "sh", &own, &owner].map(str::to_owned).into_iter().chain(command).collect()
+        let real = self.bin.display().to_string();
+        let setup = ["/bin/sh", "-c", SETUP, "sh", MOUNT, BIN, &own, &owner, &real];
+        setup.map(str::to_owned).into_iter().chain(command).collect()
     }
 
     /// The package file. `settings` are further lines of the postgresql resource.
     pub fn definition(&self, name: &str, nodes: &[&str], settings: &str) -> String {
         format!(
             "name = \"{name}\"\nnodes = {nodes:?}\n\n[[resource]]\nkind = \"ip\"\naddress = \"{}/24\"\ndevice = \"eth0\"\n\n\
-             [[resource]]\nkind = \"postgresql\"\ndata = \"{MOUNT}/main\"\nbin = {}\nuser = \"{}\"\n{settings}",
+             [[resource]]\nkind = \"postgresql\"\ndata = \"{MOUNT}/main\"\nbin = \"{BIN}\"\nuser = \"{}\"\n{settings}",
             floating_address(0),
-            toml::Value::from(self.bin.display().to_string()),
             self.user.name
         )
     }
