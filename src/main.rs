@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use pkgctl::cli::args::{NodeArgs, VerbArgs};
 use pkgctl::host::process::name_thread;
-use pkgctl::{cli, keeper, lab, replica, service};
+use pkgctl::{cli, host, keeper, lab, replica, service};
 
 /// What one hidden role does with the arguments after its name.
 type Role = fn(&[OsString]) -> ExitCode;
@@ -22,6 +22,8 @@ const ROLES: &[(&str, Role)] = &[
     ("keeper", keeper::daemon::command::main),
     ("replica-controller", replica::controller_main),
     ("replica-anchor", replica::anchor_main),
+    ("health-port", host::health_port::run),
+    ("leased-route", host::leased_route::run),
     ("manual", cli::manual::run),
     ("lab-bed", |words| lab::testbed_main(&texts(words))),
     ("lab-init", |words| lab::init_main(&texts(words))),

@@ -8,7 +8,7 @@ use super::ask::{AgentRequest, AgentResponse};
 use super::platform::Platform;
 use crate::api::types::Examined;
 use crate::engine::state::ResourceState;
-use crate::engine::{NodeId, State};
+use crate::engine::{NodeId, State, steering};
 use crate::package::{Conflict, Examination, Finding, Package, ResourceName, Thing, addresses, conflicts, needs};
 
 /// How long a node may take: a little longer than it gives each of its looks.
@@ -54,21 +54,21 @@ impl<P: Platform> Agent<P> {
             held.map(|(resource, _)| resource.clone()).collect()
         };
         let mounted: Vec<ResourceName> = {
-            let all = needs(&package).into_iter().filter(|need| self.has_mounted(&need.thing));
+            let all = needs(&package).into_iter().filter(|need| self.is_in_use_by_package(&need.thing));
             all.map(|need| need.resource).collect()
         };
         let mut said = self.platform.examine(package).await;
         said.findings.retain(|finding| match finding.key.as_str() {
             "address" => !held.contains(&finding.resource),
-            "device" | "mount" => !mounted.contains(&finding.resource),
+            "device" | "mount" | "port" => !mounted.contains(&finding.resource),
             _ => true,
         });
         said
     }
 
-    /// Whether a package has it mounted here, as this node has said itself.
-    fn has_mounted(&self, thing: &Thing) -> bool {
-        let Thing::Unmounted(_) = thing else { return false };
+    /// Whether a package has mounted it or listens on it here, as this node has said itself.
+    fn is_in_use_by_package(&self, thing: &Thing) -> bool {
+        let (Thing::Unmounted(_) | Thing::FreePort(_)) = thing else { return false };
         self.consensus.read(|state| {
             let mut owned = state.packages.values().filter(|p| p.owner.as_ref().is_some_and(|o| o.node == self.me));
             owned.any(|entry| {
@@ -129,7 +129,8 @@ fn taken(state: &State, package: &Package) -> Vec<Finding> {
         })
     });
     let others = state.packages.values().map(|entry| &entry.definition);
-    own.chain(conflicts(package, others).iter().map(Conflict::finding)).collect()
+    let routes = steering::routes_to_members(state, package);
+    own.chain(routes).chain(conflicts(package, others).iter().map(Conflict::finding)).collect()
 }
 
 fn other() -> String {

@@ -35,12 +35,10 @@ pub(super) fn configuration(state: &State, me: NodeId, lease: &LeaseView) -> Opt
 fn devices(state: &State, me: NodeId) -> BTreeSet<String> {
     let Some(name) = state.nodes.get(&me).map(|node| &node.name) else { return BTreeSet::new() };
     let mine = state.packages.values().filter(|entry| entry.definition.nodes.contains(name));
-    let named: BTreeSet<&str> = mine
-        .flat_map(|entry| &entry.definition.resources)
+    mine.flat_map(|entry| &entry.definition.resources)
         .filter_map(|resource| resource.kind.hold().address())
-        .map(|ip| ip.device.as_str())
-        .collect();
-    named.into_iter().map(str::to_owned).collect()
+        .map(crate::package::IpResource::interface)
+        .collect()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use openraft::AsyncRuntime;
 use super::ops::Hands;
 use super::platform::Platform;
 use crate::engine::event::FORCED;
+use crate::engine::steering::route_metric;
 use crate::engine::{NodeId, State, VoterTime};
 use crate::package::kind::{Hold, Verb};
 use crate::package::{Millis, PackageName};
@@ -26,6 +27,9 @@ impl<P: Platform> Hands<P> {
         consensus: &Consensus<P::Rt, P::Peers>,
         target: &Target,
     ) -> Result<String, Trouble> {
+        let mut target = target.clone();
+        target.resource.kind.set_route_metric(consensus.read(|state| route_metric(state, &target.package)));
+        let target = &target;
         let Some(inspector) = self.inspector_for(target) else { return resource::start(self, target).await };
         let (instances, place, asked) = (inspector.instances(), target.place(), self.platform.now());
         let must_be_contained = consensus.read(|state| state.requires_containment(&target.package, &target.resource));

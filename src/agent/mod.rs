@@ -59,6 +59,7 @@ mod runner;
 mod secrets;
 mod self_report;
 mod stalled_change;
+mod steering;
 mod tenures;
 mod tuning;
 mod units;

@@ -9,7 +9,9 @@ use super::platform::Platform;
 use super::secrets::Secrets;
 use crate::engine::VoterTime;
 use crate::engine::output::quoted;
-use crate::keeper_protocol::{Op, OperationOutcome, Running, RunningKind, ToKeeper, killed_resource};
+use crate::engine::steering::Schedule;
+use crate::keeper_protocol::{AddressStep, Op, OperationOutcome, Running, RunningKind, ToKeeper, killed_resource};
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName, Question};
 use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Trouble};
 
@@ -27,6 +29,8 @@ struct Waiting {
     killed: BTreeSet<(PackageName, String)>,
     /// The main process of each open leash.
     pids: BTreeMap<Place, i32>,
+    /// The calls to the provider of each open `cloud_ip` leash.
+    schedules: BTreeMap<Place, Schedule>,
 }
 
 impl Ops {
@@ -77,6 +81,19 @@ impl Ops {
         self.with(|w| match pid {
             Some(pid) => w.pids.insert(place.clone(), pid),
             None => w.pids.remove(place),
+        });
+        self.with(|w| w.schedules.remove(place));
+    }
+
+    pub(super) fn schedule(&self, place: &Place) -> Schedule {
+        self.with(|w| w.schedules.get(place).cloned().unwrap_or_default())
+    }
+
+    /// Stores a schedule, and drops those of earlier ownerships.
+    pub(super) fn set_schedule(&self, place: Place, schedule: Schedule) {
+        self.with(|w| {
+            w.schedules.retain(|other, _| other.package != place.package || other.token >= place.token);
+            w.schedules.insert(place, schedule);
         });
     }
 
@@ -146,6 +163,16 @@ impl<P: Platform> Host for Hands<P> {
 
     async fn ip_up(&self, place: Place, ip: IpResource) -> Result<(), Trouble> {
         self.settle(Op::StartIp { place, ip }).await.map(|_| ())
+    }
+
+    async fn ip_take(
+        &self,
+        place: Place,
+        ip: IpResource,
+        options: IpOptions,
+        step: AddressStep,
+    ) -> Result<(), Trouble> {
+        self.settle(Op::TakeIp { place, ip, options, step }).await.map(|_| ())
     }
 
     async fn ip_down(&self, place: Place) -> Result<(), Trouble> {

@@ -16,8 +16,9 @@ use crate::engine::supervisor::{
     Action, Course, Duty, Ended, Finding, Grounds, Input, Report, Settled, Supervisor, Turn,
 };
 use crate::engine::{SessionId, Token, VoterTime};
+use crate::keeper_protocol::STEERS;
 use crate::keeper_protocol::{Exit, RUNS_COMMANDS, RunningKind, ToKeeper};
-use crate::package::kind::Hold;
+use crate::package::kind::{Hold, Steering};
 use crate::package::{Millis, On, ResourceName};
 use crate::raft::ProposeError;
 use crate::resource::{self, Place, Target, Trouble};
@@ -281,8 +282,11 @@ impl<P: Platform> EventLoop<P> {
     /// Why this node's keeper cannot start it, if it is that of an older release: it outlives its agent's upgrade.
     fn why_too_old(&self, part: &Part, action: &Action) -> Option<String> {
         let Action::Start { resource, .. } = action else { return None };
-        let keeper = self.keeper.as_ref().filter(|keeper| keeper.version < RUNS_COMMANDS)?;
+        let steers = resource.has_address_options() || resource.kind.spec().steering().is_some();
+        let keeper =
+            self.keeper.as_ref().filter(|keeper| keeper.version < if steers { STEERS } else { RUNS_COMMANDS })?;
         let is_newer = match resource.kind.hold() {
+            _ if steers => true,
             Hold::Verbs(_) | Hold::Unit(_) | Hold::Volumes(_) | Hold::Replica(_) => true,
             Hold::Address(_) | Hold::Program(_) | Hold::Reservation(_) | Hold::Mount(_) => part.on == On::EveryNode,
         };
@@ -299,8 +303,13 @@ impl<P: Platform> EventLoop<P> {
     fn check(&self, part: Part, target: Target) {
         let (hands, back) = (self.hands.clone(), self.to_self.clone());
         let knows_commands = self.keeper.as_ref().is_some_and(|keeper| keeper.version >= RUNS_COMMANDS);
+        let consensus = self.consensus.clone();
         spawn::<P>(async move {
-            let finding = check::finding(&hands, &target, knows_commands).await;
+            let steering = target.resource.kind.spec().steering();
+            let finding = match steering {
+                Some(Steering::Provider(cloud)) => hands.steer(&consensus, &target, cloud).await,
+                Some(Steering::Advertisement) | None => check::finding(&hands, &target, knows_commands).await,
+            };
             let Target { resource, token, .. } = target;
             let _ = back.send(AgentEvent::Checked { part, resource: resource.name, token, finding }).await;
         });

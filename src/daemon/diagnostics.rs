@@ -113,7 +113,7 @@ fn checksums(packages: &[Package]) -> BTreeMap<String, String> {
             Thing::Agent { agent, .. } => paths.extend(agent.command(Verb::Start).into_iter().take(1)),
             Thing::Unit(unit) => units.extend([unit]),
             Thing::Interface(_) | Thing::FreeAddress(_) | Thing::User(_) | Thing::Directory(_) => {}
-            Thing::Device(_) | Thing::Unmounted(_) | Thing::VolumeGroup(_) => {}
+            Thing::Device(_) | Thing::Unmounted(_) | Thing::VolumeGroup(_) | Thing::FreePort(_) | Thing::Tun => {}
             // A checksum would let a short secret be guessed.
             Thing::Secret(_) => {}
             Thing::Certificates(path) => paths.extend([path]),

@@ -12,8 +12,8 @@ use crate::package::NodeName;
 
 /// Interfaces of one node that are kept.
 const KEPT_MAX: usize = 64;
-/// Longest name of an interface that Linux takes, in bytes.
-const NAME_MAX_BYTES: usize = 15;
+/// An interface is identified by its name or by its subnet, and an IPv6 subnet is the longest of those.
+const NAME_MAX_BYTES: usize = 43;
 
 /// Interfaces that carry nothing, by name: `eth1` → `has no link (cable or switch port)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -82,7 +82,7 @@ impl ProgramVersion {
 }
 
 /// The level of each kind: that of the release which brought it.
-const KINDS: [(&str, Level); 10] = [
+const KINDS: [(&str, Level); 12] = [
     ("ip", Level::FIRST),
     ("program", Level::FIRST),
     ("lun", Level::FIRST),
@@ -93,6 +93,8 @@ const KINDS: [(&str, Level); 10] = [
     ("volume_group", Level::SECOND),
     ("postgresql", Level::THIRD),
     ("drbd", Level::THIRD),
+    ("health_port", Level::THIRD),
+    ("cloud_ip", Level::THIRD),
 ];
 
 /// What a member must be able to read of a resource.
@@ -102,7 +104,7 @@ fn resource_level(resource: &Resource) -> Level {
     if reads_files || has_request {
         return Level::THIRD;
     }
-    if resource.is_unfenced() || resource.is_replicated() {
+    if resource.is_unfenced() || resource.is_replicated() || resource.has_address_options() {
         return Level::THIRD;
     }
     let listed = KINDS.iter().find(|(word, _)| *word == resource.kind.word());

@@ -14,6 +14,7 @@
 //! - [`replication`]: the in-sync set of replicated resources.
 //! - `rollout`: updates and restarts of running packages.
 //! - [`interfaces`]: failed network interfaces and address conflicts.
+//! - `steering`: route metrics, and the schedule of calls to a cloud provider.
 //! - `containment`: inspection reports, and the guarantee that follows from them.
 //! - [`kv`]: the key/value store. [`operator`]: remote API users and their roles.
 //! - `backup`: the contents of a cluster backup, and the commands that restore them.
@@ -64,6 +65,7 @@ pub mod retry;
 pub(crate) mod rollout;
 pub mod standalone;
 pub mod state;
+pub(crate) mod steering;
 pub mod supervisor;
 pub(crate) mod switchover;
 pub mod time;

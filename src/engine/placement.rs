@@ -346,9 +346,10 @@ pub fn unreached(state: &State, entry: &PackageEntry, node: NodeId) -> Option<St
 /// Why nobody reaches an address of the package on that node, if its interface there carries nothing.
 pub fn no_link(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
     let dead = state.interfaces.get(&node)?;
-    let mut devices =
-        entry.definition.resources.iter().filter_map(|resource| Some(&resource.kind.hold().address()?.device));
-    devices.find_map(|device| dead.why(device).map(|why| format!("its {device} {why}")))
+    entry.definition.resources.iter().filter_map(|resource| resource.kind.hold().address()).find_map(|ip| {
+        let (interface, by) = (ip.interface(), if ip.device.is_empty() { "interface on " } else { "" });
+        dead.why(&interface).map(|why| format!("its {by}{interface} {why}"))
+    })
 }
 
 /// Whether the package may run on that node at all.

@@ -206,6 +206,7 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         down: [(me, wall)].into(),
         packages: state.packages.clone(),
         containment: state.containment.clone(),
+        ownerships: state.ownerships.clone(),
         kv: state.kv.clone(),
         events: state.events.clone(),
         ..State::default()

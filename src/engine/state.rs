@@ -91,6 +91,9 @@ pub struct State {
     /// Readiness reports and the results of switchovers, from level 3 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub switchovers: BTreeMap<PackageName, Switchovers>,
+    /// How many owners each package with `announce = "route"` has had, from level 3 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ownerships: BTreeMap<PackageName, u32>,
     /// Members without a session: since when.
     #[serde(default)]
     pub down: BTreeMap<NodeId, WallMillis>,

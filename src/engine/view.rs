@@ -161,10 +161,15 @@ pub struct NodeView {
     pub resources: Vec<ResourceReport>,
 }
 
+/// Why clients may get no answer from the owner. An unconfirmed provider is shown, but is no reason to move.
+fn unserved(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<String> {
+    unreached(state, entry, owner.node).or_else(|| super::steering::unconfirmed(entry).map(str::to_owned))
+}
+
 /// How a package is; none when there is no such package.
 pub fn package_view(state: &State, name: &PackageName) -> Option<PackageView> {
     let entry = state.packages.get(name)?;
-    let unreached = entry.owner.as_ref().and_then(|owner| unreached(state, entry, owner.node)).is_some();
+    let unreached = entry.owner.as_ref().and_then(|owner| unserved(state, entry, owner)).is_some();
     let (word, since, reason) = match &entry.owner {
         Some(owner) => owned(state, entry, owner),
         None => unowned(state, entry),
@@ -215,7 +220,7 @@ fn owned(state: &State, entry: &PackageEntry, owner: &Ownership) -> Condition {
         }
         (Desired::Running, None, Some(Phase::Stopping | Phase::Held)) => (StateWord::Stopping, since, note()),
         (Desired::Running, None, Some(Phase::Running)) => {
-            let reason = match (unreached(state, entry, owner.node), name) {
+            let reason = match (unserved(state, entry, owner), name) {
                 (None, _) if worked_on.is_some() => worked_on.unwrap_or_default(),
                 (Some(why), Some(name)) => format!("{name} cannot serve clients: {why}"),
                 (Some(_) | None, _) => owner.why.to_string(),

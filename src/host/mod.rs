@@ -21,6 +21,7 @@
 //! - [`pressure`]: pressure stall information for CPU, I/O and memory.
 //! - [`systemd`]: non-blocking service notifications. [`units`]: control of systemd services.
 //! - [`fence_agent`]: runs fence agents with time and output limits.
+//! - `health_port`, `leased_route`: the processes that advertise an owner to load balancers and routers.
 //! - [`watchdog`]: the watchdog device.
 //! - [`arp`], [`nd`]: encoding of address probes and announcements. [`tap`]: the packet socket that carries them.
 
@@ -29,9 +30,13 @@ pub mod block;
 pub mod clock;
 pub(crate) mod containment;
 pub mod fence_agent;
+#[doc(hidden)]
+pub mod health_port;
 pub mod inherited;
 pub mod keeper_link;
 pub mod kill_timer;
+#[doc(hidden)]
+pub mod leased_route;
 pub mod mounts;
 pub mod nd;
 pub mod needs;

@@ -2,6 +2,7 @@
 
 mod blockers;
 mod network;
+mod steering;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,7 +13,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
-use nix::net::if_::if_nametoindex;
 use nix::unistd::{AccessFlags, access};
 use tokio::time::timeout;
 
@@ -62,7 +62,7 @@ pub async fn examine(package: &Package) -> Examination {
         all.findings.extend(said.findings);
         all.advice.extend(said.advice);
     }
-    all.findings.extend(warnings);
+    all.findings.extend(warnings.into_iter().chain(steering::warning(package)));
     // A device that is mounted where the package has it is in the way of both of its keys.
     all.findings.dedup_by(|later, earlier| (&later.resource, &later.what) == (&earlier.resource, &earlier.what));
     all
@@ -101,6 +101,7 @@ async fn look_closely(need: &Need) -> Examination {
         Thing::Agent { agent, is_complete } => return agent_and_parameters(need, agent, *is_complete).await,
         Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::Script(_) => see(need).await,
         Thing::User(_) | Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => see(need).await,
+        Thing::FreePort(_) | Thing::Tun => see(need).await,
     };
     match (amiss, &need.thing) {
         (Some((what, remedy)), thing) => {
@@ -120,7 +121,7 @@ fn is_needed_to_start(thing: &Thing) -> bool {
     match thing {
         Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => true,
         Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => true,
-        Thing::Secret(_) | Thing::Certificates(_) => true,
+        Thing::Secret(_) | Thing::Certificates(_) | Thing::FreePort(_) | Thing::Tun => true,
         Thing::Script(_) | Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } => false,
     }
 }
@@ -209,10 +210,9 @@ fn says_how_it_is(path: &str) -> Result<(), Amiss> {
 fn at_rest(thing: &Thing) -> Result<(), Amiss> {
     let amiss = |what: String, remedy: &str| Err((what, remedy.to_owned()));
     match thing {
-        Thing::Interface(name) if if_nametoindex(name.as_str()).is_err() => amiss(
-            format!("there is no interface {name}"),
-            "specify an interface that `ip link` shows on every node of the package",
-        ),
+        Thing::Interface(interface) => steering::interface(interface),
+        Thing::FreePort(port) => steering::free_port(*port),
+        Thing::Tun => steering::tun(),
         Thing::FreeAddress(address) => match interface_with(*address) {
             Some(interface) => Err((
                 format!("{address} is already on {interface}, and pkgctl did not add it"),
@@ -266,7 +266,7 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
         },
         Thing::Executable(path) => first_line(path),
         Thing::Script(path) => first_line(path).and_then(|()| says_how_it_is(path)),
-        Thing::Interface(_) | Thing::Directory(_) | Thing::Secret(_) | Thing::Certificates(_) => Ok(()),
+        Thing::Directory(_) | Thing::Secret(_) | Thing::Certificates(_) => Ok(()),
         Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } => Ok(()),
     }
 }

@@ -15,11 +15,13 @@ use crate::engine::lease::Learn;
 use crate::engine::lease::coverage::{Order, Report};
 use crate::engine::state::{DatagramKey, Watchdog};
 use crate::engine::{ClusterId, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token};
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
+pub use crate::resource::port::AddressStep;
 pub use crate::resource::{Credentials, Place, ProgramSpec, Storage};
 
 /// Version of this protocol.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 /// Oldest version that is served.
 pub const OLDEST_VERSION: u32 = 1;
 /// The version from which on a keeper runs commands beside programs.
@@ -28,6 +30,8 @@ pub const RUNS_COMMANDS: u32 = 2;
 pub const UPGRADES: u32 = 3;
 /// The first version in which a keeper can extend its lease during maintenance.
 pub(crate) const EXTENDS_LEASES: u32 = 4;
+/// The first version in which a keeper supports address options, health ports and announced routes.
+pub(crate) const STEERS: u32 = 5;
 /// Largest frame accepted, in bytes.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
 
@@ -135,6 +139,17 @@ pub enum Op {
         place: Place,
         /// Which address.
         ip: IpResource,
+    },
+    /// [`Op::SetIp`] or [`Op::StartIp`] for an address with options. Known from version 5 on.
+    TakeIp {
+        /// Which resource.
+        place: Place,
+        /// Which address.
+        ip: IpResource,
+        /// Its options.
+        options: IpOptions,
+        /// When to answer.
+        step: AddressStep,
     },
     /// Give an address up: destroy its sockets, delete element and address.
     StopIp {

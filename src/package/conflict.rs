@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use super::kind::filesystem::is_below;
 use super::kind::volume_group::has_volume;
 use super::storage::overlap;
@@ -21,6 +23,10 @@ pub enum Claim {
     Mount(String),
     /// A service of systemd's.
     Unit(String),
+    /// A TCP port on all addresses.
+    Port(u16),
+    /// The destination of a route.
+    Route(IpNet),
 }
 
 impl Claim {
@@ -31,9 +37,7 @@ impl Claim {
             (Claim::Volumes(group), Claim::Device(device)) | (Claim::Device(device), Claim::Volumes(group)) => {
                 has_volume(group, device)
             }
-            (Claim::Address(_) | Claim::Mount(_) | Claim::Device(_) | Claim::Volumes(_) | Claim::Unit(_), _) => {
-                self == other
-            }
+            _ => self == other,
         }
     }
 
@@ -44,17 +48,21 @@ impl Claim {
             Claim::Volumes(_) => "volume group",
             Claim::Mount(_) => "mount point",
             Claim::Unit(_) => "unit",
+            Claim::Port(_) => "port",
+            Claim::Route(_) => "route",
         }
     }
 
     /// The key of a file that makes it.
-    fn key(&self) -> &'static str {
+    pub(super) fn key(&self) -> &'static str {
         match self {
             Claim::Address(_) => "address",
             Claim::Device(_) => "device",
             Claim::Volumes(_) => "group",
             Claim::Mount(_) => "mount",
             Claim::Unit(_) => "unit",
+            Claim::Port(_) => "port",
+            Claim::Route(_) => "routes",
         }
     }
 }
@@ -63,6 +71,8 @@ impl fmt::Display for Claim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Claim::Address(address) => address.fmt(f),
+            Claim::Port(port) => port.fmt(f),
+            Claim::Route(to) => to.fmt(f),
             Claim::Device(name) | Claim::Volumes(name) | Claim::Mount(name) | Claim::Unit(name) => name.fmt(f),
         }
     }

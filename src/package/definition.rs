@@ -4,8 +4,12 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use super::Kind;
-use super::kind::{Guarantee, Replicated};
+use super::kind::{Guarantee, Replicated, Steering};
 use super::{Check, Constraints, Millis, NodeName, PackageName, Question, ResourceName};
+
+/// The agent answers most of these checks from memory; `engine::steering` decides when the provider is called.
+const PROVIDER_CHECK: Check =
+    Check { question: Question::Own, every: Millis(500), timeout: Millis::from_secs(20), failures: 1 };
 
 /// An ordered list of resources that runs on one node at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +101,32 @@ impl Resource {
         if let Some(check) = resource.check.as_mut().filter(|_| on != self.on) {
             check.question = Question::Own;
         }
+        if self.uses_provider() {
+            resource.check = Some(PROVIDER_CHECK);
+        }
         resource
+    }
+
+    /// Whether it is an address that has options or no device. Release 0.2.0 supports neither.
+    pub(crate) fn has_address_options(&self) -> bool {
+        self.kind.ip_options().is_some() || self.kind.hold().address().is_some_and(|ip| ip.device.is_empty())
+    }
+
+    /// Whether it attracts clients, and must therefore exist only while the service is up.
+    pub(crate) fn is_advertisement(&self) -> bool {
+        matches!(self.kind.spec().steering(), Some(Steering::Advertisement))
+    }
+
+    /// Whether it is a setting in a provider's API.
+    pub(crate) fn uses_provider(&self) -> bool {
+        matches!(self.kind.spec().steering(), Some(Steering::Provider(_)))
+    }
+
+    /// The implicit resource that holds the route of an address with `announce = "route"`.
+    pub(crate) fn route_holder(&self) -> Option<Self> {
+        let kind = self.kind.route_holder()?;
+        let name = ResourceName::new(format!("{}.route", self.name)).ok()?;
+        Some(Self { name, kind, check: None, ..self.clone() })
     }
 
     /// Whether it consists of processes and sets `unfenced = true`.
@@ -146,9 +175,12 @@ impl Package {
         self.resources.iter().find_map(|resource| Some((resource, resource.kind.hold().replicated()?)))
     }
 
-    /// The same package with only those that run there.
+    /// The same package with only those that run there, in start order.
     pub fn part(&self, on: On) -> Self {
-        let resources = self.on(on).map(|resource| resource.seen_from(on)).collect();
+        let mut resources: Vec<Resource> = self.on(on).map(|resource| resource.seen_from(on)).collect();
+        resources.extend(self.on(on).filter_map(Resource::route_holder));
+        // A slow API must delay nothing else.
+        resources.sort_by_key(|resource| (resource.uses_provider(), resource.is_advertisement()));
         let (name, description, nodes) = (self.name.clone(), self.description.clone(), self.nodes.clone());
         Self { name, description, nodes, wishes: self.wishes.clone(), resources }
     }

@@ -22,7 +22,7 @@ pub struct Need {
 /// What a node has, or has not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Thing {
-    /// A network interface.
+    /// A network interface, by its name or by its subnet (`10.0.0.0/24`).
     Interface(String),
     /// That nobody but this package's owner has put the address on the machine.
     FreeAddress(IpAddr),
@@ -53,6 +53,10 @@ pub enum Thing {
         /// Whether nothing of the package has to be mounted first.
         is_complete: bool,
     },
+    /// That no other process listens on this TCP port.
+    FreePort(u16),
+    /// The kernel's tun driver.
+    Tun,
 }
 
 /// What a node has found amiss with a definition.
@@ -158,6 +162,8 @@ pub fn needs(package: &Package) -> Vec<Need> {
                 }
                 Thing::Interface(_)
                 | Thing::FreeAddress(_)
+                | Thing::FreePort(_)
+                | Thing::Tun
                 | Thing::User(_)
                 | Thing::Unmounted(_)
                 | Thing::Unit(_)

@@ -89,9 +89,9 @@ pub fn diff(old: &Package, new: &Package) -> String {
 pub fn restart_needed(old: &Package, new: &Package) -> Vec<String> {
     let mut reasons = Vec::new();
     for on in [On::Owner, On::EveryNode] {
-        let before = old.part(on).resources;
-        for was in &before[unchanged_prefix(&before, &new.part(on).resources)..] {
-            let why = match new.resources.iter().find(|is| is.name == was.name) {
+        let (before, after) = (old.part(on).resources, new.part(on).resources);
+        for was in &before[unchanged_prefix(&before, &after)..] {
+            let why = match new.resources.iter().chain(&after).find(|is| is.name == was.name) {
                 None => "is removed",
                 Some(is) if !(runs_unchanged(was, is) || (was.is_replicated() && was.kind.runs_alike(&is.kind))) => {
                     "is changed"

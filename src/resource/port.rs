@@ -6,6 +6,7 @@ use std::future::Future;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{SessionId, Token, VoterTime};
+use crate::package::kind::IpOptions;
 use crate::package::{
     FilesystemResource, IpResource, LunResource, Millis, PackageName, Question, ResourceName, VolumeGroupResource,
 };
@@ -61,6 +62,19 @@ pub enum Storage {
     Filesystem(FilesystemResource),
 }
 
+/// How far the takeover of an address proceeds before it is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AddressStep {
+    /// As [`Host::ip_set`].
+    Set {
+        /// The previous owner has just released the address.
+        vacated: bool,
+    },
+    /// As [`Host::ip_up`].
+    Open,
+}
+
 /// A command that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ran {
@@ -102,6 +116,17 @@ pub trait Host: Clone + Send + Sync + 'static {
 
     /// Takes an address over, duplicate check and announcement included.
     fn ip_up(&self, place: Place, ip: IpResource) -> impl Future<Output = Result<(), Trouble>> + Send;
+
+    /// Takes over an address that has options. By default they are not supported.
+    fn ip_take(
+        &self,
+        _place: Place,
+        _ip: IpResource,
+        _options: IpOptions,
+        _step: AddressStep,
+    ) -> impl Future<Output = Result<(), Trouble>> + Send {
+        async { Err(Trouble::Failed("this host does not support announce, label or routes".to_owned())) }
+    }
 
     /// Gives an address up.
     fn ip_down(&self, place: Place) -> impl Future<Output = Result<(), Trouble>> + Send;

@@ -7,12 +7,14 @@
 #[macro_use]
 extern crate lab_test;
 
+mod address_options;
 mod addresses;
 mod agents;
 mod backup;
 mod bench;
 mod blocking;
 mod checks;
+mod cloud;
 mod crowds;
 mod definitions;
 mod description;
@@ -64,6 +66,7 @@ mod silence;
 mod standalone;
 mod status_codes;
 mod status_listener;
+mod steering;
 mod stops;
 mod store;
 mod switchovers;

@@ -76,10 +76,10 @@ chmod 755 /etc/pkgctl/scripts/script"#,
 
 /// Gives a node files of its own where templates look for them, and a place that all nodes see. This machine's stay as they are.
 /// False where the kernel cannot.
-fn has_own_files(bench: &Bench, node: &str) -> bool {
+pub(super) fn has_own_files(bench: &Bench, node: &str) -> bool {
     let scratch = bench.lab.scratch().display();
     let script = format!(
-        "set -e; for d in etc usr/sbin var; do
+        "set -e; for d in etc usr/sbin usr/share var; do
            own={scratch}/own/{node}/$d; mkdir -p $own/up $own/work
            mount -t overlay overlay -o lowerdir=/$d,upperdir=$own/up,workdir=$own/work /$d
          done
@@ -92,7 +92,7 @@ fn has_own_files(bench: &Bench, node: &str) -> bool {
     ran.code == Some(0)
 }
 
-fn on(bench: &Bench, node: &str, script: &str) {
+pub(super) fn on(bench: &Bench, node: &str, script: &str) {
     let ran = bench.lab.run_in(node, &["sh", "-c", script], PATIENCE).unwrap();
     assert_eq!(ran.code, Some(0), "{node}: {script}: {ran:?}");
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::survey::{Survey, active};
 use super::{Finding, list};
 use crate::engine::replication::{ReplicaStatus, ReplicaView};
+use crate::engine::steering::UNANSWERED;
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::kind::Guarantee;
 
@@ -22,6 +23,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         findings.extend(failures(view));
         findings.extend(replicas(survey, view));
         findings.extend(guarantee(survey, view));
+        findings.extend(providers(view));
     }
     findings.extend(standbys(survey));
     findings
@@ -132,5 +134,13 @@ fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
             view.name
         );
         Finding::problem("guarantee", message, "add fence devices with `pkgctl fence set`; see docs/guides/fencing.md")
+    })
+}
+
+/// Providers whose API has stopped answering. Clients are still served, but would not follow a failover.
+fn providers(view: &PackageView) -> impl Iterator<Item = Finding> {
+    view.resources.iter().filter(|one| one.detail.starts_with(UNANSWERED)).map(|one| {
+        let message = format!("traffic for '{}' might not follow a failover: {}", view.name, one.detail);
+        Finding::problem("package", message, "check the provider's status, the credentials and the rate limits")
     })
 }

@@ -6,8 +6,9 @@ use super::contradiction::contradictions;
 use super::step::{Line, Step, listed};
 use crate::engine::command::{PACKAGES_MAX, StopScope};
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
+use crate::engine::steering;
 use crate::engine::{LogIndex, NodeId, Rejected, Reply, Token, wording};
-use crate::package::{NodeName, On, Package, PackageName, addresses, conflicts};
+use crate::package::{Finding, NodeName, On, Package, PackageName, addresses, conflicts};
 
 /// Stores a new definition, halted, or replaces one at a given revision.
 pub(super) fn define(step: &mut Step, definition: &Package, replaces: Option<LogIndex>) -> Result<Reply, Rejected> {
@@ -178,6 +179,7 @@ fn check_addresses(step: &Step, definition: &Package, problems: &mut Vec<String>
             ));
         }
     }
+    problems.extend(steering::routes_to_members(step.state, definition).iter().map(Finding::with_remedy));
     let others = step.state.packages.values().map(|entry| &entry.definition);
     problems.extend(conflicts(definition, others).iter().map(ToString::to_string));
 }
@@ -213,6 +215,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     step.state.rollouts.remove(package);
     step.state.replication.remove(package);
     step.state.switchovers.remove(package);
+    step.state.ownerships.remove(package);
     step.record(Line::new("deleted", wording::package_deleted(step.state.level)).package(package));
     Ok(Reply::Done)
 }

@@ -166,6 +166,7 @@ impl<'a> Step<'a> {
             entry.report = None;
             entry.unowned = None;
         }
+        crate::engine::steering::count_ownership(self.state, package);
     }
 
     /// Packages whose node was lost, and that do not start by themselves then: they wait for `run`.

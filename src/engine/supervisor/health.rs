@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::progress::HANDS_OFF;
 use super::{Action, Duty, Phase, ResourceState, Slot, Supervisor, Work};
+use crate::engine::steering::UNCONFIRMED;
 use crate::engine::{Token, VoterTime};
 use crate::package::kind::Hold;
 use crate::package::{Millis, ResourceName};
@@ -110,9 +111,18 @@ impl Slot {
         Some(format!("it was not healthy within {}: {seen}", self.resource.start_timeout))
     }
 
+    /// Ends the wait for a provider, which another node could not reach either. Returns the note to report.
+    pub(super) fn run_unconfirmed(&mut self) -> Option<String> {
+        self.resource.uses_provider().then(|| {
+            (self.state, self.health.trial_ends) = (ResourceState::Up, None);
+            format!("{}: {}", self.resource.name, self.health.seen.get_or_insert_with(|| UNCONFIRMED.to_owned()))
+        })
+    }
+
     /// What there is to show: how it runs, and what is wrong with it.
     pub(super) fn shown(&self) -> String {
         match &self.health.seen {
+            Some(seen) if self.resource.uses_provider() => seen.clone(),
             Some(seen) if self.health.is_on_trial() => format!("{}; not healthy yet: {seen}", self.detail),
             Some(_) | None => self.detail.clone(),
         }
@@ -159,6 +169,8 @@ impl Supervisor {
         let Some(work) = self.work.as_mut().filter(|work| work.token == token) else { return };
         let Some(slot) = work.slots.iter_mut().find(|slot| slot.resource.name == *name) else { return };
         let Some(check) = slot.resource.check.clone().filter(|_| slot.health.is_asked) else { return };
+        // An adopted resource has no previous result, so its first one is reported.
+        let previous = slot.health.next_at.map(|_| slot.health.seen.clone());
         slot.health.is_asked = false;
         slot.health.next_at = Some(now + check.every.duration());
         slot.health.seen = match &finding {
@@ -170,6 +182,13 @@ impl Supervisor {
         let is_gone = matches!(finding, Finding::Gone { .. });
         match (finding, slot.health.is_on_trial()) {
             (Finding::Unknown, _) => slot.health.next_at = Some(now + AGAIN_SOON.min(check.every.duration())),
+            (_, false) if slot.resource.uses_provider() => {
+                if previous.as_ref() != Some(&slot.health.seen) {
+                    let seen = slot.health.seen.as_deref().unwrap_or("the provider sends traffic to this node");
+                    let note = format!("{name}: {seen}");
+                    self.reports.push(work.report(note));
+                }
+            }
             (Finding::Well, true) => {
                 slot.health.trial_ends = None;
                 slot.health.failed = 0;

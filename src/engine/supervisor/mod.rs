@@ -22,6 +22,7 @@ mod health;
 mod manual;
 mod progress;
 mod restarts;
+mod steering;
 mod update;
 
 pub use course::{Course, Turn};

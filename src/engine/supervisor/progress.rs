@@ -172,6 +172,11 @@ impl Supervisor {
 
     fn failed_trial(&mut self, name: &ResourceName, why: String) {
         let Some(work) = &mut self.work else { return };
+        if let Some(note) =
+            work.slots.iter_mut().find(|slot| slot.resource.name == *name).and_then(Slot::run_unconfirmed)
+        {
+            return self.reports.push(work.report(note));
+        }
         work.set(name, ResourceState::Failed, why.clone());
         if work.giving_up.is_none() {
             work.give_up(format!("{name} did not start: {why}"), &mut self.reports);
@@ -426,7 +431,7 @@ impl Work {
         let is_due = self.retry_at.is_none_or(|at| at <= now) && self.slots.iter().any(due);
         let is_updated =
             || self.update.is_active() || !same_resources(&self.definition.resources, &definition.resources);
-        goes_up && !opens && is_due && !is_updated()
+        goes_up && !opens && is_due && !is_updated() && self.false_advertisement().is_none()
     }
 
     fn go_up(&mut self, definition: &Package, now: VoterTime, reports: &mut Vec<Report>) -> Option<Action> {
@@ -446,12 +451,13 @@ impl Work {
         if self.hands_off && !self.slots.iter().all(Slot::is_up) {
             return None;
         }
-        if let Some(stop) = self.stop_ill() {
+        if let Some(stop) = self.stop_advertising().or_else(|| self.stop_ill()) {
             return Some(stop);
         }
         if let Some(index) = self.slots.iter().take(limit.unwrap_or(usize::MAX)).position(Slot::is_to_be_started) {
             // What comes next relies on all before it.
-            if self.slots[..index].iter().any(|slot| slot.health.is_on_trial()) {
+            let waits_for_service = self.slots[index].resource.is_advertisement() && !self.is_serving();
+            if waits_for_service || self.slots[..index].iter().any(|slot| slot.health.is_on_trial()) {
                 return None;
             }
             if !self.take_up_loss(index, now, reports) {

@@ -19,6 +19,7 @@ pub(crate) async fn start_blocker(need: &Need) -> Option<Finding> {
             Thing::VolumeGroup(_) => None,
             Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => see(need).await,
             Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => see(need).await,
+            Thing::FreePort(_) | Thing::Tun => see(need).await,
         }
     };
     let (what, remedy) = timeout(LOOK_WITHIN, unmet).await.ok()??;

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, AddressScope, CacheInfo,
@@ -146,6 +147,15 @@ impl Route {
         Ok(self.links()?.into_iter().find(|link| link.name == name))
     }
 
+    /// The link that has one of the node's own addresses in a subnet. Among several, the one with the lowest index.
+    pub(crate) fn link_on(&mut self, subnet: IpNet) -> Result<Option<Link>, NetlinkError> {
+        let mut own = self.addresses()?;
+        // Kernels before 5.18 do not mark floating addresses, but those never have a subnet.
+        own.retain(|address| address.prefix < host_prefix(address.ip) && subnet.contains(&address.ip));
+        let has_one = |link: &Link| !link.loopback && own.iter().any(|address| address.index == link.index);
+        Ok(self.links()?.into_iter().filter(has_one).min_by_key(|link| link.index))
+    }
+
     /// Every address of every link.
     ///
     /// # Errors
@@ -170,7 +180,18 @@ impl Route {
     /// # Errors
     /// `EEXIST` when the link already has the address; ENODEV when it is gone.
     pub fn add_address(&mut self, ip: IpAddr, index: u32) -> Result<(), NetlinkError> {
+        self.add_labelled_address(ip, index, None)
+    }
+
+    /// [`Route::add_address`] with a label, which only IPv4 supports.
+    pub(crate) fn add_labelled_address(
+        &mut self,
+        ip: IpAddr,
+        index: u32,
+        label: Option<&str>,
+    ) -> Result<(), NetlinkError> {
         let mut message = address_message(ip, host_prefix(ip), index);
+        message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
         let flags = AddressFlags::Permanent | AddressFlags::Nodad | AddressFlags::Noprefixroute;
         message.header.flags = AddressHeaderFlags::Nodad | AddressHeaderFlags::Permanent;
         message.attributes.push(AddressAttribute::Flags(flags));
@@ -203,6 +224,11 @@ impl Route {
     pub fn request(&mut self, what: &str, message: RouteNetlinkMessage, flags: u16) -> Result<(), NetlinkError> {
         self.socket.request(what, message, flags)
     }
+}
+
+/// Explains why [`Route::link_on`] has found nothing.
+pub(crate) fn no_interface_on(subnet: IpNet) -> String {
+    format!("no interface has an address in {subnet}")
 }
 
 /// The prefix length of an address by itself.

@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE};
 use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
@@ -98,20 +99,55 @@ impl SubnetRoute {
     }
 }
 
+/// A route that a package lists, with its floating address as the source.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SourceRoute {
+    pub to: IpNet,
+    pub via: Option<IpAddr>,
+    pub index: u32,
+    pub table: Option<u32>,
+    pub source: IpAddr,
+}
+
+impl SourceRoute {
+    fn message(&self) -> RouteMessage {
+        let to = Subnet { first: self.to.addr(), prefix: self.to.prefix_len() };
+        let direct = SubnetRoute { to, index: self.index, table: self.table, source: Some(self.source) };
+        let mut message = direct.message(to.first, to.prefix, RouteType::Unicast);
+        if let Some(via) = self.via {
+            message.header.scope = RouteScope::Universe;
+            message.attributes.push(RouteAttribute::Gateway(via.into()));
+        }
+        message
+    }
+}
+
 impl Route {
+    /// Adds a route, unless it exists. It never replaces one, which would be missing after a switchover.
+    pub(crate) fn add_source_route(&mut self, route: &SourceRoute) -> Result<(), NetlinkError> {
+        self.append(&format!("add a route to {}", route.to), route.message())
+    }
+
+    /// Deletes a route, if it exists.
+    pub(crate) fn delete_source_route(&mut self, route: &SourceRoute) -> Result<(), NetlinkError> {
+        self.delete(&format!("delete the route to {}", route.to), route.message())
+    }
+
     /// Adds a route; that it is there is no error.
     ///
     /// # Errors
     /// ENETDOWN when the interface is down; whatever else the kernel says.
     pub fn add_route(&mut self, route: &SubnetRoute) -> Result<(), NetlinkError> {
         let what = format!("add a route to {}/{}", route.to.first, route.to.prefix);
-        route.messages().into_iter().try_for_each(|message| {
-            // Beside one of another source, which is about to go.
-            match self.request(&what, RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_APPEND) {
-                Err(e) if e.refusal() == Some(Errno::EEXIST) => Ok(()),
-                other => other,
-            }
-        })
+        route.messages().into_iter().try_for_each(|message| self.append(&what, message))
+    }
+
+    fn append(&mut self, what: &str, message: RouteMessage) -> Result<(), NetlinkError> {
+        // Beside one of another source, which is about to go.
+        match self.request(what, RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_APPEND) {
+            Err(e) if e.refusal() == Some(Errno::EEXIST) => Ok(()),
+            other => other,
+        }
     }
 
     /// Deletes a route; that it is gone is no error.

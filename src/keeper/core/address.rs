@@ -3,15 +3,18 @@
 use super::limits::{STUCK_RETRY, WAITERS_MAX};
 use super::outbox::Outbox;
 use super::ports::{AddressEvent, Effect};
+use super::snapshot::Up;
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
 use crate::keeper_protocol::{OperationOutcome, Place, RunningKind};
 use crate::package::IpResource;
+use crate::package::kind::IpOptions;
 
 /// An address.
 #[derive(Clone, Debug)]
 pub struct Address {
     ip: IpResource,
+    options: IpOptions,
     phase: Phase,
     /// Who waits until it is set.
     sets: Vec<Waiter>,
@@ -58,21 +61,23 @@ pub enum ItemState {
 
 impl Address {
     /// An address being taken over.
-    pub fn starting(ip: IpResource, until: Until, waiter: Waiter) -> Self {
-        let mut address =
-            Self { ip, phase: Phase::Starting, sets: Vec::new(), starts: Vec::new(), stops: Vec::new(), lapsed: None };
+    pub fn starting(ip: IpResource, options: IpOptions, until: Until, waiter: Waiter) -> Self {
+        let mut address = Self { phase: Phase::Starting, ..Self::resume(ip, options) };
         address.waiting(until).push(waiter);
         address
     }
 
     /// One that is up already.
-    pub fn resume(ip: IpResource) -> Self {
-        Self { ip, phase: Phase::Up, sets: Vec::new(), starts: Vec::new(), stops: Vec::new(), lapsed: None }
+    pub fn resume(ip: IpResource, options: IpOptions) -> Self {
+        Self { ip, options, phase: Phase::Up, sets: Vec::new(), starts: Vec::new(), stops: Vec::new(), lapsed: None }
     }
 
     /// Which it is, if it is plainly up.
-    pub fn up(&self) -> Option<IpResource> {
-        (self.phase == Phase::Up).then(|| self.ip.clone())
+    pub fn up(&self) -> Option<Up> {
+        (self.phase == Phase::Up).then(|| match self.options.is_default() {
+            true => Up::Address(self.ip.clone()),
+            false => Up::AddressWithOptions(self.ip.clone(), self.options.clone()),
+        })
     }
 
     fn waiting(&mut self, until: Until) -> &mut Vec<Waiter> {

@@ -17,7 +17,9 @@ use super::waiter::Waiter;
 use crate::engine::HolderTime;
 use crate::engine::lane::Lane;
 use crate::keeper::storage::Task;
+use crate::keeper_protocol::AddressStep;
 use crate::keeper_protocol::{FromKeeper, OperationOutcome, Place, ProgramSpec, Running};
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
 /// What is up.
@@ -39,7 +41,7 @@ pub struct Inventory {
 #[derive(Clone, Debug)]
 enum Start {
     Program(ProgramSpec),
-    Address { ip: IpResource, vacated: bool },
+    Address { ip: IpResource, options: IpOptions, vacated: bool },
     Storage(Task),
 }
 
@@ -94,11 +96,15 @@ impl Inventory {
         &mut self,
         place: Place,
         ip: IpResource,
-        vacated: bool,
-        until: Until,
+        options: IpOptions,
+        step: AddressStep,
         waiter: Waiter,
         out: &mut Outbox,
     ) {
+        let (until, vacated) = match step {
+            AddressStep::Set { vacated } => (Until::Set, vacated),
+            AddressStep::Open => (Until::Up, false),
+        };
         if let Some(here) = self.occupied(&place) {
             let answer = match &mut here.body {
                 Body::Address(address) => address.start_again(until, waiter),
@@ -106,8 +112,8 @@ impl Inventory {
             };
             return answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
         }
-        if self.add(&place, Body::Address(Address::starting(ip.clone(), until, waiter)), waiter, out) {
-            self.waiting.push_back((place, Start::Address { ip, vacated }));
+        if self.add(&place, Body::Address(Address::starting(ip.clone(), options.clone(), until, waiter)), waiter, out) {
+            self.waiting.push_back((place, Start::Address { ip, options, vacated }));
         }
     }
 
@@ -131,9 +137,14 @@ impl Inventory {
             && let Some((place, start)) = self.waiting.pop_front()
         {
             self.lane.enter(place.clone(), now);
+            if let Start::Address { options, .. } = &start
+                && !options.is_default()
+            {
+                out.push(Effect::ConfigureAddress { place: place.clone(), options: options.clone() });
+            }
             out.push(match start {
                 Start::Program(program) => Effect::Spawn { place, program, deadline },
-                Start::Address { ip, vacated } => Effect::StartAddress { place, ip, vacated },
+                Start::Address { ip, vacated, .. } => Effect::StartAddress { place, ip, vacated },
                 Start::Storage(task) => Effect::StartStorage { place, task, deadline },
             });
         }

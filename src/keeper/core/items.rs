@@ -8,6 +8,7 @@ use super::snapshot::{Up, UpItem};
 use super::storage::Storage;
 use crate::engine::HolderTime;
 use crate::keeper_protocol::Place;
+use crate::package::kind::IpOptions;
 use crate::package::{PackageName, ResourceName};
 
 /// Every item.
@@ -122,7 +123,7 @@ impl ResourceItem {
     pub fn up(&self) -> Option<UpItem> {
         let what = match &self.body {
             Body::Program(program) => program.up().map(Up::Program),
-            Body::Address(address) => address.up().map(Up::Address),
+            Body::Address(address) => address.up(),
             Body::Storage(storage) => storage.up().map(Up::Storage),
         };
         what.map(|what| UpItem { place: self.place.clone(), number: self.number, what })
@@ -174,7 +175,8 @@ impl From<UpItem> for ResourceItem {
     fn from(UpItem { place, number, what }: UpItem) -> Self {
         let body = match what {
             Up::Program(pid) => Body::Program(Program::resume(pid)),
-            Up::Address(ip) => Body::Address(Address::resume(ip)),
+            Up::Address(ip) => Body::Address(Address::resume(ip, IpOptions::default())),
+            Up::AddressWithOptions(ip, options) => Body::Address(Address::resume(ip, options)),
             Up::Storage(task) => Body::Storage(Storage::resume(task)),
         };
         Self { place, number, body }

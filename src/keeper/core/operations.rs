@@ -1,14 +1,14 @@
 //! What the agent wants done, and what rules say to it.
 
 use super::Core;
-use super::address::Until;
 use super::outbox::Outbox;
 use super::ports::{Effect, Now};
 use super::survey::Subject;
 use super::waiter::Waiter;
 use crate::engine::{NodeId, Token};
 use crate::keeper::storage::Task;
-use crate::keeper_protocol::{Op, OperationOutcome, Place, Storage};
+use crate::keeper_protocol::{AddressStep, Op, OperationOutcome, Place, Storage};
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 use crate::resource::reservation::ReservationKey;
 
@@ -20,8 +20,13 @@ pub(super) fn waiter(out: &Outbox, id: u64) -> Waiter {
 impl Core {
     pub(super) fn operate(&mut self, waiter: Waiter, op: Op, now: Now) {
         match op {
-            Op::SetIp { place, ip, vacated } => self.take_address(place, ip, vacated, Until::Set, waiter, now),
-            Op::StartIp { place, ip } => self.take_address(place, ip, false, Until::Up, waiter, now),
+            Op::SetIp { place, ip, vacated } => {
+                self.take_address(place, ip, IpOptions::default(), AddressStep::Set { vacated }, waiter, now);
+            }
+            Op::StartIp { place, ip } => {
+                self.take_address(place, ip, IpOptions::default(), AddressStep::Open, waiter, now)
+            }
+            Op::TakeIp { place, ip, options, step } => self.take_address(place, ip, options, step, waiter, now),
             Op::StartProgram { place, program } => match self.admit_program(&place, now) {
                 Ok(()) => self.holdings.at(&place).start_program(place, program, waiter, &mut self.out),
                 Err(why) => self.out.answer(waiter, OperationOutcome::Refused { why }),
@@ -62,9 +67,17 @@ impl Core {
         self.holdings.at(place).stop_grace(place).unwrap_or_default()
     }
 
-    fn take_address(&mut self, place: Place, ip: IpResource, vacated: bool, until: Until, waiter: Waiter, now: Now) {
+    fn take_address(
+        &mut self,
+        place: Place,
+        ip: IpResource,
+        options: IpOptions,
+        step: AddressStep,
+        waiter: Waiter,
+        now: Now,
+    ) {
         match self.admit(&place, now) {
-            Ok(()) => self.holdings.leased.start_address(place, ip, vacated, until, waiter, &mut self.out),
+            Ok(()) => self.holdings.leased.start_address(place, ip, options, step, waiter, &mut self.out),
             Err(why) => self.out.answer(waiter, OperationOutcome::Refused { why }),
         }
     }

@@ -8,6 +8,7 @@ use crate::engine::lease::{Message, Rules};
 use crate::engine::{HolderTime, NodeId, Nonce, VoterTime};
 use crate::keeper::storage::Task;
 use crate::keeper_protocol::{Configuration, Exit, FromKeeper, Place, ProgramSpec, ToKeeper};
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
 /// One reading of the node's clocks, made right before the input is handed in. Sends happen after it, so its `holder`
@@ -325,6 +326,13 @@ pub enum Effect {
     Kill {
         /// Which one.
         place: Place,
+    },
+    /// Set the options for the [`Effect::StartAddress`] that follows.
+    ConfigureAddress {
+        /// Its place.
+        place: Place,
+        /// Its options.
+        options: IpOptions,
     },
     /// Take an address over.
     StartAddress {

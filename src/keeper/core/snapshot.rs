@@ -19,6 +19,7 @@ use crate::engine::lease::extension::Extension;
 use crate::engine::{HolderTime, Nonce, SessionId, Token};
 use crate::keeper::storage::Task;
 use crate::keeper_protocol::{Ceiling, Configuration, Place};
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
 /// A core at rest.
@@ -82,6 +83,8 @@ pub enum Up {
     Address(IpResource),
     /// A LUN, volume group or filesystem.
     Storage(Task),
+    /// An address with options.
+    AddressWithOptions(IpResource, IpOptions),
 }
 
 impl Core {

@@ -204,7 +204,7 @@ impl Bench {
                 Effect::Upgrade => done.push("upgrade".to_owned()),
                 Effect::Exit => done.push("exit".to_owned()),
                 Effect::Disconnect { .. } => done.push("disconnect".to_owned()),
-                Effect::Log { .. } | Effect::Configure(_) | Effect::Announce => {}
+                Effect::Log { .. } | Effect::Configure(_) | Effect::Announce | Effect::ConfigureAddress { .. } => {}
                 other @ (Effect::Send { .. } | Effect::Tell(_)) => left.push(other),
             }
         }

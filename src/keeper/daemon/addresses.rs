@@ -7,6 +7,7 @@ use crate::engine::HolderTime;
 use crate::keeper::core::{AddressEvent, Input};
 use crate::keeper::ip::{AddressAction, IpEvent, IpWorker, Lease, Order};
 use crate::keeper_protocol::Place;
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis};
 
 /// The worker, or why there is none.
@@ -27,6 +28,11 @@ impl Addresses {
             Addresses::Guarded(worker) => Some(worker.as_fd()),
             Addresses::Unguarded { .. } => None,
         }
+    }
+
+    /// Sets the options for the next start at that place, which fails too if the worker takes no orders.
+    pub fn configure(&self, place: Place, options: IpOptions) {
+        let _ = self.order(Order::Configure { place, options });
     }
 
     /// Takes an address over. Answers what to tell the core if it could not even be ordered.

@@ -71,7 +71,7 @@ pub(super) fn resume(
 /// The address worker, with every address that is up.
 fn addresses(run_dir: &Path, clock: &Arc<Clock>, fifo: bool, core: &Snapshot) -> Result<Addresses, KeeperError> {
     let held = core.up.iter().filter_map(|item| match &item.what {
-        Up::Address(ip) => Some((item.place.clone(), ip.clone())),
+        Up::Address(ip) | Up::AddressWithOptions(ip, _) => Some((item.place.clone(), ip.clone())),
         Up::Program(_) | Up::Storage(_) => None,
     });
     let held: Vec<_> = held.collect();
@@ -81,7 +81,12 @@ fn addresses(run_dir: &Path, clock: &Arc<Clock>, fifo: bool, core: &Snapshot) ->
         Err(why) => return Err(KeeperError::Inherited { why: why.to_string() }),
     };
     let lease = core.session.and_then(|HeldSession { ttl, until, .. }| Some(Lease { until: until?, ttl }));
-    let told = worker.order(Order::SetLease(lease)).and_then(|()| worker.order(Order::Adopt(held)));
+    let options = core.up.iter().filter_map(|item| {
+        let Up::AddressWithOptions(_, options) = &item.what else { return None };
+        Some(Order::Configure { place: item.place.clone(), options: options.clone() })
+    });
+    let mut orders = [Order::SetLease(lease)].into_iter().chain(options).chain([Order::Adopt(held)]);
+    let told = orders.try_for_each(|order| worker.order(order));
     told.map_err(|why| KeeperError::Inherited { why: why.to_string() })?;
     Ok(Addresses::Guarded(worker))
 }

@@ -25,16 +25,29 @@ impl Worker {
         let there = self.route.addresses().unwrap_or_default();
         let there: BTreeMap<_, _> = there.iter().map(|address| (address.ip, address.index)).collect();
         let (now, mut next) = (self.now(), Shape::default());
-        for (place, ip) in addresses {
+        for (place, mut ip) in addresses {
             let link = there.get(&ip.address).and_then(|index| self.interfaces.at(*index)).cloned();
             let phase = if link.is_some() { Phase::Up(Announcing::begin(now)) } else { Phase::Away { until: None } };
+            if let Some(subnet) = ip.interface_subnet() {
+                let found = link.clone().or_else(|| self.route.link_on(subnet).ok().flatten());
+                ip.device = found.map(|link| link.name).unwrap_or_default();
+            }
             let link = link.unwrap_or_else(|| gone(&ip.device));
+            let options = self.configured.remove(&place).unwrap_or_default();
             if link.index != 0 {
                 next.devices.insert(link.index, link.name.clone());
             }
             next.addresses.insert(ip.address, Seat { device: link.index, path: Path::Leased });
-            let mut held =
-                Held { ip, link, tap: None, phase, conflict_noted: None, contest: None, put_back: PutBack::default() };
+            let mut held = Held {
+                ip,
+                options,
+                link,
+                tap: None,
+                phase,
+                conflict_noted: None,
+                contest: None,
+                put_back: PutBack::default(),
+            };
             if held.link.index != 0 {
                 settle(&mut held, &self.closer);
             }

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use ipnet::IpNet;
+
 use crate::engine::HolderTime;
 use crate::host::netlink::route::Link;
 
@@ -51,6 +53,8 @@ pub(super) struct Interfaces {
     all: BTreeMap<u32, Link>,
     /// Those that packages of this node name.
     named: BTreeSet<String>,
+    /// The interface index for each of those names that is a subnet.
+    subnets: BTreeMap<String, u32>,
     /// How those that matter are, and what was said of them.
     standings: BTreeMap<String, Standing>,
 }
@@ -163,6 +167,11 @@ impl Interfaces {
         self.named = named;
     }
 
+    /// Records the interface index that `find` returns for each watched subnet.
+    pub fn resolve_subnets(&mut self, mut find: impl FnMut(IpNet) -> Option<u32>) {
+        self.subnets = self.named.iter().filter_map(|name| Some((name.clone(), find(name.parse().ok()?)?))).collect();
+    }
+
     /// Looks at those that matter: the named ones, and those that hold an address (by the name that its package knows them
     /// by, which may have changed since). All that are ill, if that is news.
     pub fn news(&mut self, holding: &BTreeMap<&str, u32>, now: HolderTime) -> Option<BTreeMap<String, String>> {
@@ -170,7 +179,7 @@ impl Interfaces {
         let found: BTreeMap<String, Option<InterfaceFault>> = names
             .into_iter()
             .map(|name| {
-                let link = self.named(name).or_else(|| self.at(*holding.get(name)?));
+                let link = self.named(name).or_else(|| self.at(*holding.get(name).or(self.subnets.get(name))?));
                 (name.to_owned(), self.fault_of(link))
             })
             .collect();

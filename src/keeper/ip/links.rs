@@ -51,6 +51,13 @@ impl Worker {
     /// one stroke.
     pub fn links_changed(&mut self, changes: Vec<Change>) {
         let mut in_doubt = false;
+        let is_readdressed = changes.iter().any(|change| match change {
+            Change::AddressNew(address) | Change::AddressGone(address) => !address.ours,
+            other => matches!(other, Change::Missed),
+        });
+        if is_readdressed {
+            self.find_subnet_interfaces();
+        }
         for change in changes {
             match change {
                 Change::Link(link) => in_doubt |= self.link_is(&link, false),
@@ -61,13 +68,22 @@ impl Worker {
                     let is_it = |held: &Held| (held.ip.address, held.link.index) == (address.ip, address.index);
                     in_doubt |= self.held.values().any(is_it) || self.is_another_here(&address);
                 }
-                Change::RouteGone { index } => in_doubt |= self.routes.iter().any(|route| route.index == index),
+                Change::RouteGone { index } => {
+                    in_doubt |= self.routes.iter().any(|route| route.index == index)
+                        || self.held.values().any(|held| held.link.index == index && !held.options.routes.is_empty());
+                }
                 Change::Missed => in_doubt = true,
             }
         }
         if in_doubt {
             self.compare();
         }
+    }
+
+    /// Looks up the interfaces that packages identify by their subnet.
+    pub fn find_subnet_interfaces(&mut self) {
+        let route = &mut self.route;
+        self.interfaces.resolve_subnets(|subnet| Some(route.link_on(subnet).ok()??.index));
     }
 
     /// Says which interfaces carry nothing, when that has changed.
@@ -176,6 +192,7 @@ impl Worker {
             self.is_missing(&place, &links);
         }
         self.mind_routes(&addresses, None, true);
+        self.restore_listed_routes();
     }
 
     /// What is due would be so again at once, and fail again.
@@ -235,7 +252,9 @@ impl Worker {
 
     /// Guard first, address then, as at the start. Nobody is asked who has it: the lease says whose it is.
     fn set_again(&mut self, place: &Place, link: &Link) -> Result<(), String> {
-        let Some(ip) = self.held.get(place).map(|held| held.ip.address) else { return Ok(()) };
+        let Some((ip, label)) = self.held.get(place).map(|held| (held.ip.address, held.options.label.clone())) else {
+            return Ok(());
+        };
         let mut next = self.shape.clone();
         next.devices.insert(link.index, link.name.clone());
         if let Some(seat) = next.addresses.get(&ip).copied() {
@@ -244,7 +263,7 @@ impl Worker {
         if next != self.shape {
             self.reshape(next).map_err(|e| format!("cannot guard the address on that interface: {e}"))?;
         }
-        match self.route.add_address(ip, link.index) {
+        match self.route.add_labelled_address(ip, link.index, label.as_deref()) {
             Err(e) if e.refusal() != Some(Errno::EEXIST) => return Err(e.to_string()),
             Ok(()) | Err(_) => {}
         }

@@ -11,7 +11,7 @@
 //! - `claim`: that one keeper of a machine does it.
 //! - `loss`: why an element ended, in words.
 //! - `links`: what happens to interfaces and addresses. `interfaces`: what keeps one from carrying anything.
-//! - `subnets`: the routes that come with addresses.
+//! - `subnets`: the routes that come with addresses. `routes`: those that their definitions list.
 //! - `own_macs`: which claims are our own voice.
 //! - `announcing`: when an address is announced. `voice`: that it is not after the lease's end.
 //! - `closer`: closes packet sockets, and `connections` ends those of an address: what takes long, on threads of their own.
@@ -31,6 +31,7 @@ mod own_macs;
 mod record;
 mod renewer;
 mod repair;
+mod routes;
 mod start;
 mod stop;
 mod subnets;
@@ -54,6 +55,7 @@ use crate::engine::time::BootTime;
 use crate::host::clock;
 use crate::host::netlink::NetlinkError;
 use crate::keeper_protocol::Place;
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
 /// Orders that may wait; an operator's node holds far fewer addresses.
@@ -149,6 +151,13 @@ pub enum Order {
     Adopt(Vec<(Place, IpResource)>),
     /// Take away everything an earlier keeper life left (rule 5). Answered by [`IpEvent::Cleaned`].
     CleanAll,
+    /// Set the options for the next [`Order::Up`] or [`Order::Adopt`] of that place.
+    Configure {
+        /// Which resource.
+        place: Place,
+        /// Its options.
+        options: IpOptions,
+    },
 }
 
 /// Which order was done.
@@ -296,6 +305,7 @@ impl IpWorker {
             | Order::Announce
             | Order::Watch(_)
             | Order::Adopt(_)
+            | Order::Configure { .. }
             | Order::CleanAll => {
                 let orders = self.orders.as_ref().ok_or(IpError::Ended)?;
                 orders.try_send(order).map_err(|e| match e {

@@ -13,10 +13,11 @@ use super::links::PutBack;
 use super::voice::announce;
 use super::worker::{Held, Phase, Worker, probe_failed};
 use crate::host::netlink::nft::{Path, Seat};
-use crate::host::netlink::route::{Address, Link, host_prefix};
+use crate::host::netlink::route::{Address, Link, host_prefix, no_interface_on};
 use crate::host::tap::{Hears, Tap};
 use crate::keeper_protocol::Place;
 use crate::package::IpResource;
+use crate::package::kind::IpOptions;
 
 /// When each probe goes out, counted from the one before. RFC 5227's own timing would take 4–7 s.
 const PROBES: [Duration; 2] = [Duration::ZERO, Duration::from_millis(10)];
@@ -31,6 +32,11 @@ impl Worker {
     /// protect from was looked for while its last owner had it.
     pub fn start(&mut self, place: Place, ip: IpResource, vacated: bool) {
         self.retry_stuck();
+        let options = self.configured.remove(&place).unwrap_or_default();
+        let ip = match self.with_device(ip) {
+            Ok(ip) => ip,
+            Err(why) => return self.failed(&place, AddressAction::Up, why),
+        };
         if self.leaving.remove(&place).is_some() {
             self.failed(&place, AddressAction::Down, "the address was started again before it had stopped".to_owned());
         }
@@ -51,9 +57,21 @@ impl Worker {
             }
             None => {}
         }
-        match self.set(&place, &ip, vacated) {
+        match self.set(&place, &ip, options, vacated) {
             Ok(()) => self.is_set(&place),
             Err(why) => self.failed(&place, AddressAction::Up, why),
+        }
+    }
+
+    /// Names this node's interface on the address's subnet, if the definition names no device.
+    fn with_device(&mut self, ip: IpResource) -> Result<IpResource, String> {
+        let Some(subnet) = ip.interface_subnet() else { return Ok(ip) };
+        match self.route.link_on(subnet) {
+            Ok(Some(link)) => Ok(IpResource { device: link.name, ..ip }),
+            Ok(None) => {
+                Err(format!("{}; nothing was started. Set 'device' in the package file", no_interface_on(subnet)))
+            }
+            Err(e) => Err(format!("cannot list interfaces: {e}; nothing was started")),
         }
     }
 
@@ -66,14 +84,14 @@ impl Worker {
     }
 
     /// Everything up to the first probe. On an error nothing is left.
-    fn set(&mut self, place: &Place, ip: &IpResource, vacated: bool) -> Result<(), String> {
+    fn set(&mut self, place: &Place, ip: &IpResource, options: IpOptions, vacated: bool) -> Result<(), String> {
         self.check_free(place, ip)?;
         if !self.claim()? {
             return Err(ANOTHER_KEEPER.to_owned());
         }
         let (link, is_reached) = self.usable_link(&ip.device)?;
         let others = self.absent(ip)?;
-        let tap = match link.speaks() && is_reached {
+        let tap = match link.speaks() && is_reached && options.announce.is_arp() {
             true => {
                 let tap = Tap::open(link.index, ip.address, Hears::BeforeTheGuard);
                 Some(self.closer.mind(tap.map_err(|e| probe_failed(ip, &link.name, &e))?))
@@ -87,18 +105,24 @@ impl Worker {
         let index = link.index;
         let sent = if vacated { PROBES.len() } else { 0 };
         let (phase, put_back) = (Phase::Probing { sent, due: self.now() }, PutBack::default());
-        let held = Held { ip: ip.clone(), link, tap, phase, conflict_noted: None, contest: None, put_back };
+        let label = options.label.clone();
+        let held = Held { ip: ip.clone(), options, link, tap, phase, conflict_noted: None, contest: None, put_back };
         self.held.insert(place.clone(), held);
         if let Err(e) = self.reshape(next) {
             self.forget(place);
             return Err(format!("{} cannot be guarded: {e}; nothing was started", ip.address));
         }
-        if let Err(why) = self.add_address(ip, index) {
+        if let Err(why) = self.add_address(ip, index, label.as_deref()) {
             self.take_rules_away(place);
             self.forget(place);
             return Err(why);
         }
         self.mind_routes(&others, None, false);
+        // An interface that is down takes no routes, and gets them when it comes up.
+        if let Some(why) = self.add_listed_routes(place).err().filter(|_| is_reached) {
+            let left = self.take_away(place).err().map(|left| format!(". Cleanup also failed: {left}"));
+            return Err(format!("{why}{}", left.unwrap_or_default()));
+        }
         // Probes, or the verdict, follow in the next turn of the loop, within microseconds.
         Ok(())
     }
@@ -158,7 +182,7 @@ impl Worker {
         Err(not_ours(&format!("{}/{}", found.ip, found.prefix), name))
     }
 
-    fn add_address(&mut self, ip: &IpResource, index: u32) -> Result<(), String> {
+    fn add_address(&mut self, ip: &IpResource, index: u32, label: Option<&str>) -> Result<(), String> {
         let prefix = host_prefix(ip.address);
         self.record.add(ip.address, prefix).map_err(|e| {
             format!(
@@ -166,7 +190,7 @@ impl Worker {
                 ip.address
             )
         })?;
-        let added = self.route.add_address(ip.address, index);
+        let added = self.route.add_labelled_address(ip.address, index, label);
         added.map_err(|e| {
             let _ = self.record.remove(ip.address, prefix);
             let (address, device) = (format!("{}/{prefix}", ip.address), &ip.device);
@@ -264,6 +288,7 @@ fn remedy(fault: &InterfaceFault) -> String {
 /// From hearing everything before the guard to hearing what an address that is up needs to hear.
 pub(super) fn settle(held: &mut Held, closer: &Closer) {
     if held.link.speaks()
+        && held.options.announce.is_arp()
         && let Ok(tap) = Tap::open(held.link.index, held.ip.address, Hears::Later)
     {
         held.tap = Some(closer.mind(tap));

@@ -168,6 +168,7 @@ impl Worker {
         let Ok(all) = self.route.addresses() else {
             return self.route.delete_address(ip, host_prefix(ip), index).map_err(|e| e.to_string());
         };
+        self.delete_listed_routes(place);
         self.mind_routes(&all, Some(place), false);
         all.iter().filter(|address| address.ip == ip).try_for_each(|address| {
             let device = self.interfaces.at(address.index).map_or("", |link| &link.name);

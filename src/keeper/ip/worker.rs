@@ -33,6 +33,7 @@ use crate::host::netlink::route::{Link, Route};
 use crate::host::netlink::subnet::SubnetRoute;
 use crate::host::netlink::watch::RouteWatch;
 use crate::keeper_protocol::Place;
+use crate::package::kind::IpOptions;
 use crate::package::{IpResource, PackageName};
 
 /// Packets read from one tap before the others get their turn.
@@ -67,6 +68,8 @@ pub(super) struct Worker {
     pub shape: Shape,
     /// Every address that is up or on its way.
     pub held: BTreeMap<Place, Held>,
+    /// The options of addresses that are about to be started or adopted.
+    pub configured: BTreeMap<Place, IpOptions>,
     /// The grant by which addresses are open.
     pub grant: Option<u64>,
     pub interfaces: Interfaces,
@@ -84,7 +87,9 @@ pub(super) struct Worker {
 
 /// An address that is up or on its way.
 pub(super) struct Held {
+    /// Its device is always a name.
     pub ip: IpResource,
+    pub options: IpOptions,
     pub link: Link,
     /// None on an interface without neighbours to ask or tell.
     pub tap: Option<Minded>,
@@ -172,6 +177,7 @@ impl Worker {
             leaving: BTreeMap::new(),
             shape: Shape::default(),
             held: BTreeMap::new(),
+            configured: BTreeMap::new(),
             grant: None,
             nft,
             rules,
@@ -318,7 +324,11 @@ impl Worker {
                 Ok(Order::Up { place, ip, vacated }) => self.start(place, ip, vacated),
                 Ok(Order::Down { place }) => self.stop(&place),
                 Ok(Order::Announce) => self.announce_all(),
-                Ok(Order::Watch(devices)) => self.interfaces.matter(devices),
+                Ok(Order::Watch(devices)) => {
+                    self.interfaces.matter(devices);
+                    self.find_subnet_interfaces();
+                }
+                Ok(Order::Configure { place, options }) => drop(self.configured.insert(place, options)),
                 Ok(Order::Adopt(addresses)) => self.adopt(addresses),
                 Ok(Order::CleanAll) => self.clean_all(),
                 // The handle gives it to the renewer.

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
@@ -23,7 +24,25 @@ pub static SCHEMA: Schema = Schema {
             "required",
             "IPv4 or IPv6, with the prefix length of its network",
         ),
-        Field::new("device", "string, 1 to 15 bytes", "required", "network interface, the same on every listed node"),
+        Field::new(
+            "device",
+            "string, 1 to 15 bytes",
+            "each node's interface on that subnet",
+            "network interface, the same on every listed node",
+        ),
+        Field::new(
+            "announce",
+            "`\"arp\"`, `\"none\"` or `\"route\"`",
+            "`\"arp\"`",
+            "how the network finds the owner; see [Routed networks](../guides/routed-networks.md)",
+        ),
+        Field::new("label", "string, 1 to 15 bytes", "none", "label of an IPv4 address, as `ip address` shows it"),
+        Field::new(
+            "routes",
+            "list of tables with `to` and optional `via`",
+            "none",
+            "routes that use the address as their source",
+        ),
     ],
     has_processes: false,
     asks_itself: false,
@@ -37,13 +56,27 @@ pub struct IpResource {
     pub address: IpAddr,
     /// Prefix length in bits.
     pub prefix: u8,
-    /// Interface name, for example `eth0`.
+    /// Interface name, for example `eth0`. Empty if each node uses its own interface on the address's subnet.
     pub device: String,
+}
+
+impl IpResource {
+    /// The subnet by which each node finds its interface, if no device is named.
+    pub(crate) fn interface_subnet(&self) -> Option<IpNet> {
+        IpNet::new(self.address, self.prefix).ok().filter(|_| self.device.is_empty()).map(|network| network.trunc())
+    }
+
+    /// Identifies the interface on every node: by name, or by subnet. No interface name contains a slash.
+    pub(crate) fn interface(&self) -> String {
+        self.interface_subnet().map_or_else(|| self.device.clone(), |subnet| subnet.to_string())
+    }
 }
 
 impl Spec for IpResource {
     fn values(&self) -> Vec<(&'static str, Value)> {
-        vec![("address", format!("{}/{}", self.address, self.prefix).into()), ("device", self.device.as_str().into())]
+        let mut values = vec![("address", format!("{}/{}", self.address, self.prefix).into())];
+        values.extend((!self.device.is_empty()).then(|| ("device", self.device.as_str().into())));
+        values
     }
 
     fn hold(&self) -> Hold<'_> {
@@ -55,7 +88,7 @@ impl Spec for IpResource {
     }
 
     fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("device", Thing::Interface(self.device.clone())), ("address", Thing::FreeAddress(self.address))]
+        vec![("device", Thing::Interface(self.interface())), ("address", Thing::FreeAddress(self.address))]
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
@@ -72,7 +105,11 @@ const DEVICE: &str = "device = \"eth0\"";
 /// Reads an ip resource; none when something was reported.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<IpResource> {
     let address = keys.need_text("address", ADDRESS, report).and_then(|given| address(&given, report));
-    let device = keys.need_text("device", DEVICE, report).and_then(|given| device(&given, report));
+    let has_no_subnet = address.is_some_and(|(address, prefix)| prefix == IpNet::from(address).prefix_len());
+    let device = match has_no_subnet || keys.get("device").is_some() {
+        true => keys.need_text("device", DEVICE, report).and_then(|given| device(&given, report)),
+        false => Some(String::new()),
+    };
     let ((address, prefix), device) = (address?, device?);
     Some(IpResource { address, prefix, device })
 }

@@ -8,10 +8,13 @@
 //! - `verbs`: what commands start, stop and ask.
 //! - `named`: what the resources of one file are to each other, read before anything else of them.
 
+mod cloud_ip;
 pub(crate) mod drbd;
 pub mod filesystem;
+mod health_port;
 mod hold;
 pub mod ip;
+mod ip_options;
 pub mod lun;
 mod named;
 pub mod ocf;
@@ -28,10 +31,13 @@ pub mod volume_group;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::cloud_ip::CloudIpResource;
 pub use self::drbd::DrbdResource;
 pub use self::filesystem::FilesystemResource;
+pub use self::health_port::HealthPortResource;
 pub use self::hold::Hold;
 pub use self::ip::IpResource;
+pub use self::ip_options::{Announce, IpOptions, IpRoute, IpWithOptions};
 pub use self::lun::LunResource;
 pub use self::named::{Given, Named};
 pub use self::ocf::OcfResource;
@@ -40,7 +46,7 @@ pub use self::program::ProgramResource;
 pub use self::replicated::{Promotable, Replicated, ReplicationMode};
 pub use self::schema::{Field, Schema};
 pub use self::script::ScriptResource;
-pub use self::spec::{Guarantee, MASK, Spec, mask_arguments};
+pub use self::spec::{Guarantee, MASK, Spec, Steering, mask_arguments};
 pub use self::systemd::SystemdResource;
 pub use self::unfenced::Unfenced;
 use self::unfenced::{Flag, UNFENCED};
@@ -59,6 +65,8 @@ macro_rules! kinds {
             Unfenced(Unfenced),
             /// A script or OCF agent with the `replication` key.
             Promotable(Promotable),
+            /// An address with `announce`, `label` or `routes`.
+            IpWithOptions(IpWithOptions),
         }
 
         /// The settings come first, so that storage kinds read their own `unfenced`.
@@ -74,6 +82,7 @@ macro_rules! kinds {
                     $(Kind::$kind(settings) => Self::$kind { settings, flag },)*
                     Kind::Unfenced(inner) => Self::new(*inner.0, Flag { unfenced: true, ..flag }),
                     Kind::Promotable(it) => Self::new(*it.inner, Flag { replication: Some(it.mode), ..flag }),
+                    Kind::IpWithOptions(it) => Self::new(Kind::Ip(it.ip), Flag { ip: it.options, ..flag }),
                 }
             }
         }
@@ -102,6 +111,7 @@ macro_rules! kinds {
                     $(Self::$kind(_) => &$module::SCHEMA,)*
                     Self::Unfenced(inner) => inner.0.schema(),
                     Self::Promotable(it) => it.inner.schema(),
+                    Self::IpWithOptions(_) => &ip::SCHEMA,
                 }
             }
 
@@ -111,6 +121,7 @@ macro_rules! kinds {
                     $(Self::$kind(settings) => settings,)*
                     Self::Unfenced(settings) => settings,
                     Self::Promotable(settings) => settings,
+                    Self::IpWithOptions(settings) => settings,
                 }
             }
 
@@ -120,13 +131,16 @@ macro_rules! kinds {
                     $(Self::$kind(settings) => settings,)*
                     Self::Unfenced(settings) => settings,
                     Self::Promotable(settings) => settings,
+                    Self::IpWithOptions(settings) => settings,
                 }
             }
 
             /// Reads the settings of a kind from a table; none when something was reported.
             pub fn read(schema: &Schema, keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Self> {
                 let unfenced = schema.has_processes && keys.truth(UNFENCED.key, false, report);
-                let flag = Flag { unfenced, replication: replicated::read_mode(schema, keys, report) };
+                let address = (schema.named)(keys).address.map(|(_, address)| address);
+                let ip = schema.has("announce").then(|| ip_options::read(keys, address, report)).unwrap_or_default();
+                let flag = Flag { unfenced, replication: replicated::read_mode(schema, keys, report), ip };
                 $(if schema.word == $module::SCHEMA.word {
                     return $module::read(keys, report).map(|settings| flag.apply(Self::$kind(settings)));
                 })*
@@ -157,6 +171,10 @@ kinds! {
     Postgresql(PostgresqlResource) in postgresql;
     /// A DRBD device, promoted on the owner.
     Drbd(DrbdResource) in drbd;
+    /// A port for the health checks of an external load balancer.
+    HealthPort(HealthPortResource) in health_port;
+    /// An address or route in a provider's API.
+    CloudIp(CloudIpResource) in cloud_ip;
 }
 
 impl Kind {

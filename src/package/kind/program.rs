@@ -76,6 +76,21 @@ pub struct ProgramResource {
     pub restart_window: Millis,
 }
 
+impl ProgramResource {
+    /// An internal role of pkgctl itself. The path names the keeper's binary even after an upgrade has replaced the file.
+    pub(super) fn internal<const N: usize>(arguments: [&str; N]) -> Self {
+        Self {
+            command: std::iter::once("/proc/self/exe").chain(arguments).map(str::to_owned).collect(),
+            user: None,
+            working_directory: None,
+            environment: BTreeMap::new(),
+            stop_signal: STOP_SIGNAL_DEFAULT,
+            restarts: RESTARTS_DEFAULT,
+            restart_window: RESTART_WINDOW_DEFAULT,
+        }
+    }
+}
+
 impl Spec for ProgramResource {
     fn mask(&mut self) {
         mask_arguments(&mut self.command);
@@ -226,7 +241,7 @@ fn is_user(text: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'))
 }
 
-fn environment(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, String> {
+pub(super) fn environment(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, String> {
     let Some(value) = keys.get("environment") else { return BTreeMap::new() };
     let DeValue::Table(table) = value.get_ref() else {
         let what = format!("'environment' must be a table of strings, not {}", kind_of(value.get_ref()));

@@ -2,7 +2,7 @@
 
 use toml::Value;
 
-use super::Hold;
+use super::{CloudIpResource, Hold};
 use crate::package::{Claim, Thing};
 
 /// Stands for what is not shown to whoever only looks.
@@ -46,6 +46,20 @@ pub trait Spec {
     fn passed_on(&self) -> Vec<&str> {
         Vec::new()
     }
+
+    /// How it directs clients to the owner, if that is all it does.
+    fn steering(&self) -> Option<Steering<'_>> {
+        None
+    }
+}
+
+/// A way to direct clients to the owner. Such resources start after all others and stop before them.
+#[derive(Clone, Copy, Debug)]
+pub enum Steering<'s> {
+    /// A health port or a route. It exists only while the other resources are up.
+    Advertisement,
+    /// A setting in a provider's API. No answer of that API stops the package.
+    Provider(&'s CloudIpResource),
 }
 
 /// What enforces the end of a lease.
@@ -59,6 +73,8 @@ pub enum Guarantee {
     Systemd,
     /// Nothing that is certain: the keeper undoes it where it can, but a frozen keeper would not.
     Nothing,
+    /// Nothing needs to: the resource only directs traffic, so a stale one costs availability but causes no split brain.
+    Steering,
 }
 
 impl Guarantee {
@@ -69,6 +85,7 @@ impl Guarantee {
             Guarantee::Storage => "storage",
             Guarantee::Systemd => "systemd",
             Guarantee::Nothing => "none",
+            Guarantee::Steering => "steering",
         }
     }
 }

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use super::{Field, Guarantee, Hold, Kind, ReplicationMode, Spec};
+use super::{Field, Guarantee, Hold, IpOptions, Kind, ReplicationMode, Spec};
 use crate::package::{Claim, Thing};
 
 pub(super) const UNFENCED: Field = Field::new(
@@ -59,17 +59,19 @@ impl Spec for Unfenced {
 }
 
 /// The keys that wrap a kind. They are omitted by default, so that earlier releases can read the resource.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Flag {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfenced: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<ReplicationMode>,
+    #[serde(flatten)]
+    pub ip: IpOptions,
 }
 
 impl Flag {
     pub(super) fn apply(self, kind: Kind) -> Kind {
-        kind.promotable_if(self.replication).unfenced_if(self.unfenced)
+        kind.with_ip_options(self.ip).promotable_if(self.replication).unfenced_if(self.unfenced)
     }
 }
 

@@ -157,7 +157,9 @@ fn package() -> impl Strategy<Value = Package> {
         let mut paths = std::collections::BTreeSet::new();
         resources.retain(|r| match &r.kind {
             Kind::Ip(ip) => addresses.insert(ip.address),
-            Kind::Program(_) | Kind::Script(_) | Kind::Ocf(_) => true,
+            Kind::IpWithOptions(_) => r.kind.hold().address().is_some_and(|ip| addresses.insert(ip.address)),
+            Kind::HealthPort(_) => paths.insert("health port".to_owned()),
+            Kind::Program(_) | Kind::Script(_) | Kind::Ocf(_) | Kind::CloudIp(_) => true,
             Kind::Postgresql(_) | Kind::Drbd(_) | Kind::Promotable(_) => paths.insert("replicated".to_owned()),
             Kind::Systemd(service) => paths.insert(service.unit.clone()),
             Kind::Unfenced(_) => r.kind.hold().unit().is_none_or(|unit| paths.insert(unit.to_owned())),

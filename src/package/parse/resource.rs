@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use toml::de::DeValue;
 
 use super::super::problem::quoted;
-use super::super::{Check, Kind, Millis, On, Resource, ResourceName, check};
+use super::super::{Check, Claim, Kind, Millis, On, Resource, ResourceName, check};
 use super::devices;
 use crate::package::file::keys::name;
 use crate::package::file::suggest::{choice, nearest};
@@ -47,11 +47,36 @@ pub fn read_all(tables: Vec<Keys<'_>>, report: &mut Diagnostics) -> Vec<Read> {
     check_units(&named, report);
     devices::check(&named, report);
     let floating: Vec<IpAddr> = named.iter().filter_map(|named| Some(named.address.as_ref()?.1)).collect();
-    let read = |(keys, name): (Keys<'_>, Option<ResourceName>)| {
-        let resource = read(keys, name.clone(), &floating, report);
-        Read { name, resource }
+    let mut claimed = Vec::new();
+    let read = |(mut keys, name): (Keys<'_>, &Option<ResourceName>)| {
+        let resource = read(&mut keys, name.clone(), &floating, report);
+        if let Some(resource) = &resource {
+            check_claims(&keys, resource, &mut claimed, report);
+            check_route_holder(&keys, resource, &names, report);
+        }
+        Read { name: name.clone(), resource }
     };
-    tables.into_iter().zip(names).map(read).collect()
+    tables.into_iter().zip(&names).map(read).collect()
+}
+
+/// Reports a port or route that the package has already claimed.
+fn check_claims(keys: &Keys<'_>, resource: &Resource, claimed: &mut Vec<Claim>, report: &mut Diagnostics) {
+    for claim in resource.kind.spec().claims() {
+        let is_repeated = matches!(claim, Claim::Port(_) | Claim::Route(_)) && claimed.contains(&claim);
+        if let Some(value) = keys.get(claim.key()).filter(|_| is_repeated) {
+            report.add(value.span(), format!("{claim} occurs twice in this package"), "remove or change one of them");
+        }
+        claimed.push(claim);
+    }
+}
+
+/// Reports an address whose implicit route resource would have no valid name of its own.
+fn check_route_holder(keys: &Keys<'_>, resource: &Resource, names: &[Option<ResourceName>], report: &mut Diagnostics) {
+    let Some(value) = keys.get("announce").filter(|_| resource.kind.route_holder().is_some()) else { return };
+    if resource.route_holder().is_none_or(|holder| names.contains(&Some(holder.name))) {
+        let what = format!("the route needs the resource name '{}.route', which is taken or too long", resource.name);
+        report.add(value.span(), what, "rename this resource");
+    }
 }
 
 /// Reports an address that two resources have, whatever else is wrong with them.
@@ -158,24 +183,24 @@ fn kind(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<&'static Schema> {
 
 /// Reads one resource; none when something was reported. `floating` are the addresses of its package.
 fn read(
-    mut keys: Keys<'_>,
+    keys: &mut Keys<'_>,
     name: Option<ResourceName>,
     floating: &[IpAddr],
     report: &mut Diagnostics,
 ) -> Option<Resource> {
     // Without a known kind nothing can be said of the other keys.
-    let schema = kind(&keys, report)?;
+    let schema = kind(keys, report)?;
     schema.whose.clone_into(&mut keys.whose);
     let known: Vec<&str> = KEYS.iter().copied().chain(schema.fields.iter().map(|field| field.key)).collect();
     keys.check(&known, |key| elsewhere(schema, key), report);
-    let on = on(&keys, schema, report);
+    let on = on(keys, schema, report);
     let limits = TIMEOUT_MIN..=TIMEOUT_MAX;
     let start_timeout = keys.duration("start_timeout", schema.timeout, limits.clone(), report);
     let stop_timeout = keys.duration("stop_timeout", schema.timeout, limits, report);
-    let kind = Kind::read(schema, &keys, report);
-    let check = check::read(&keys, schema, report);
+    let kind = Kind::read(schema, keys, report);
+    let check = check::read(keys, schema, report);
     if on == On::EveryNode {
-        refuse_to_ask_the_owner(&keys, check.as_ref(), floating, report);
+        refuse_to_ask_the_owner(keys, check.as_ref(), floating, report);
     }
     Some(Resource { name: name?, on, start_timeout, stop_timeout, check, kind: kind? })
 }

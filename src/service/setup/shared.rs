@@ -1,6 +1,7 @@
 //! What is copied from, where the deb and the rpm have it too: package files, and what monitoring needs.
 
 use std::fs;
+use std::iter::repeat;
 use std::path::{Path, PathBuf};
 
 use super::write;
@@ -18,9 +19,14 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files![
     "conf/alerts.yml",
+    "conf/bird.conf",
     "conf/dashboard.json",
+    "pkg-templates/aws.toml",
+    "pkg-templates/bgp.toml",
     "pkg-templates/drbd.toml",
     "pkg-templates/haproxy.toml",
+    "pkg-templates/health-port.toml",
+    "pkg-templates/hetzner.toml",
     "pkg-templates/nginx-ocf.toml",
     "pkg-templates/nginx.toml",
     "pkg-templates/postgresql-lvm.toml",
@@ -31,13 +37,19 @@ const FILES: &[(&str, &str)] = files![
     "pkg-templates/template.toml",
 ];
 
+/// The commands for `cloud_ip` resources.
+const SCRIPTS: &[(&str, &str)] = &[
+    ("cloud/aws-route", include_str!("../../../conf/cloud/aws-route")),
+    ("cloud/hetzner-floating-ip", include_str!("../../../conf/cloud/hetzner-floating-ip")),
+];
+
 /// Writes what is not there, and answers what that was.
 pub(super) fn install(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
     let mut written = Vec::new();
-    for (name, text) in FILES {
+    for ((name, text), mode) in FILES.iter().zip(repeat(0o644)).chain(SCRIPTS.iter().zip(repeat(0o755))) {
         let path = dir.join(name);
         if !path.exists() {
-            write(&path, text.as_bytes(), 0o644)?;
+            write(&path, text.as_bytes(), mode)?;
             written.push(path);
         }
     }
@@ -46,12 +58,12 @@ pub(super) fn install(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
 
 /// The paths of all.
 pub(super) fn paths(dir: &Path) -> impl Iterator<Item = PathBuf> {
-    FILES.iter().map(|(name, _)| dir.join(name))
+    FILES.iter().chain(SCRIPTS).map(|(name, _)| dir.join(name))
 }
 
 /// Takes the directories away that nothing is in any more.
 pub(super) fn remove_empty(dir: &Path) {
-    for dir in [dir.join("conf"), dir.join("pkg-templates"), dir.to_owned()] {
+    for dir in [dir.join("cloud"), dir.join("conf"), dir.join("pkg-templates"), dir.to_owned()] {
         // Somebody else's file keeps it.
         let _ = fs::remove_dir(dir);
     }
@@ -71,8 +83,11 @@ mod tests {
         let source = Path::new(env!("CARGO_MANIFEST_DIR"));
         let templates = fs::read_dir(source.join("pkg-templates")).unwrap().map(|entry| entry.unwrap().path());
         // `agent.toml` is written with the machine's address.
-        let all = templates.chain(["alerts.yml", "dashboard.json"].map(|name| source.join("conf").join(name)));
-        let all: BTreeSet<PathBuf> = all.map(|path| dir.join(path.strip_prefix(source).unwrap())).collect();
+        let all =
+            templates.chain(["alerts.yml", "bird.conf", "dashboard.json"].map(|name| source.join("conf").join(name)));
+        let mut all: BTreeSet<PathBuf> = all.map(|path| dir.join(path.strip_prefix(source).unwrap())).collect();
+        let scripts = fs::read_dir(source.join("conf/cloud")).unwrap();
+        all.extend(scripts.map(|entry| dir.join("cloud").join(entry.unwrap().file_name())));
         assert_eq!(written, all);
         assert!(install(&dir).unwrap().is_empty(), "what is there stays");
         paths(&dir).for_each(|path| fs::remove_file(path).unwrap());

@@ -184,7 +184,7 @@ impl Life {
             Effect::Kill { place } => self.leash(&place, leash::Leash::kill),
             Effect::StartAddress { place, ip: _, vacated: _ } => self.guard.begin(place),
             Effect::StopAddress { place } => self.guard.end(place),
-            Effect::Announce => {}
+            Effect::Announce | Effect::ConfigureAddress { .. } => {}
             Effect::Lease { until, ttl } => self.guard.set_lease(until.map(|until| (until, ttl))),
             // No simulated package has storage or commands that check it, no machine a watchdog, and all are of one release.
             Effect::Run { .. }

@@ -8,11 +8,8 @@ pub(super) const ALLOWED_IF_UNFENCED: [&str; 2] = ["heartbeat:docker", "heartbea
 
 /// By `PROVIDER:TYPE`.
 pub const NOT_HERE: &[(&str, &str)] = &[
-    (
-        "heartbeat:aliyun-vpc-move-ip",
-        "its address outlasts the lease; use kind = \"ip\" and a script for the cloud route",
-    ),
-    ("heartbeat:aws-vpc-move-ip", "its address outlasts the lease; use kind = \"ip\" and a script for the cloud route"),
+    ("heartbeat:aliyun-vpc-move-ip", "its address outlasts the lease; use kind = \"ip\" and kind = \"cloud_ip\""),
+    ("heartbeat:aws-vpc-move-ip", "its address outlasts the lease; use kind = \"ip\" and kind = \"cloud_ip\""),
     (
         "heartbeat:azure-events",
         "it drains nodes through Pacemaker; use a script that calls `pkgctl move` on these events",
@@ -43,11 +40,8 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:exportfs", "its export outlasts the lease; use a userspace NFS server: ganesha.nfsd -F"),
     ("heartbeat:Filesystem", "use kind = \"filesystem\", which is visible to all programs and supports LUN fencing"),
     ("heartbeat:galera", "the service runs its own elections; run it with on = \"every-node\""),
-    ("heartbeat:gcp-vpc-move-ip", "its address outlasts the lease; use kind = \"ip\" and a script for the cloud route"),
-    (
-        "heartbeat:gcp-vpc-move-route",
-        "its address outlasts the lease; use kind = \"ip\" and a script for the cloud route",
-    ),
+    ("heartbeat:gcp-vpc-move-ip", "its address outlasts the lease; use kind = \"ip\" and kind = \"cloud_ip\""),
+    ("heartbeat:gcp-vpc-move-route", "its address outlasts the lease; use kind = \"ip\" and kind = \"cloud_ip\""),
     ("heartbeat:ICP", "its reservation outlasts the lease; use kind = \"lun\""),
     ("heartbeat:iface-bridge", "its interface outlasts the lease; create it at boot on every node"),
     ("heartbeat:iface-macvlan", "its interface outlasts the lease; create it at boot on every node"),
@@ -78,7 +72,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:nvmet-namespace", "its kernel target outlasts the lease"),
     ("heartbeat:nvmet-port", "its kernel target outlasts the lease"),
     ("heartbeat:nvmet-subsystem", "its kernel target outlasts the lease"),
-    ("heartbeat:ocivip", "its address outlasts the lease; use kind = \"ip\" and a script for the cloud configuration"),
+    ("heartbeat:ocivip", "its address outlasts the lease; use kind = \"ip\" and kind = \"cloud_ip\""),
     (
         "heartbeat:openstack-cinder-volume",
         "it reads Pacemaker's attributes; have a script call `openstack server add volume`",

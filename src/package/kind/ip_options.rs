@@ -1,0 +1,262 @@
+//! The keys `announce`, `label` and `routes` of kind `ip`.
+//!
+//! They wrap [`IpResource`], because a new field in that public struct would break the programs that construct it.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use toml::Value;
+use toml::de::DeValue;
+
+use super::ip::DEVICE_MAX_BYTES;
+use super::{Guarantee, Hold, IpResource, Kind, ProgramResource, Spec, Steering};
+use crate::package::file::{At, Diagnostics, Keys};
+use crate::package::problem::quoted;
+use crate::package::{Claim, Thing};
+
+const ROUTES: &str = "routes = [{ to = \"10.20.0.0/16\", via = \"10.0.0.1\" }]";
+const ROUTES_MAX: usize = 64;
+
+/// How the network learns where an address is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Announce {
+    /// By gratuitous ARP or neighbour advertisements, after a probe for conflicts.
+    #[default]
+    Arp,
+    /// By other means, such as a load balancer or a provider's API.
+    None,
+    /// By a routing daemon, which exports a route that ends with the lease.
+    Route,
+}
+
+impl Announce {
+    const ALL: [(Self, &'static str); 3] = [(Self::Arp, "arp"), (Self::None, "none"), (Self::Route, "route")];
+
+    pub(crate) fn is_arp(&self) -> bool {
+        *self == Self::Arp
+    }
+}
+
+/// A route that has the floating address as its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IpRoute {
+    pub(crate) to: IpNet,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) via: Option<IpAddr>,
+}
+
+/// The optional settings of an address. Defaults are not serialized, so that earlier releases can read the resource.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IpOptions {
+    #[serde(skip_serializing_if = "Announce::is_arp")]
+    pub(crate) announce: Announce,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) label: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) routes: Vec<IpRoute>,
+}
+
+impl IpOptions {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// An address with options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IpWithOptions {
+    pub(super) ip: IpResource,
+    pub(super) options: IpOptions,
+    /// Set in the second resource that a supervisor runs for `announce = "route"`. That resource is never stored.
+    route_holder: Option<Box<ProgramResource>>,
+}
+
+impl Kind {
+    pub(crate) fn with_ip_options(self, options: IpOptions) -> Self {
+        match self {
+            Self::Ip(ip) if !options.is_default() => {
+                Self::IpWithOptions(IpWithOptions { ip, options, route_holder: None })
+            }
+            other => other,
+        }
+    }
+
+    /// The options of an address, unless all have their defaults.
+    pub(crate) fn ip_options(&self) -> Option<&IpOptions> {
+        if let Self::IpWithOptions(it) = self { Some(&it.options) } else { None }
+    }
+
+    /// The program that holds the route of an address with `announce = "route"`.
+    pub(crate) fn route_holder(&self) -> Option<Self> {
+        let Self::IpWithOptions(it) = self else { return None };
+        (it.options.announce == Announce::Route).then(|| {
+            let program = ProgramResource::internal(["leased-route", &it.ip.address.to_string()]);
+            Self::IpWithOptions(IpWithOptions { route_holder: Some(Box::new(program)), ..it.clone() })
+        })
+    }
+
+    /// Passes the metric to a route holder. Other resources are unchanged.
+    pub(crate) fn set_route_metric(&mut self, metric: u32) {
+        if let Self::IpWithOptions(IpWithOptions { route_holder: Some(program), .. }) = self {
+            program.command.push(metric.to_string());
+        }
+    }
+}
+
+impl Spec for IpWithOptions {
+    fn values(&self) -> Vec<(&'static str, Value)> {
+        let IpOptions { announce, label, routes } = &self.options;
+        let mut values = self.ip.values();
+        let word = Announce::ALL.into_iter().find(|(one, _)| one == announce && !one.is_arp());
+        values.extend(word.map(|(_, word)| ("announce", word.into())));
+        values.extend(label.iter().map(|label| ("label", label.as_str().into())));
+        let table = |route: &IpRoute| {
+            let via = route.via.map(|via| ("via".to_owned(), via.to_string().into()));
+            Value::Table([("to".to_owned(), route.to.to_string().into())].into_iter().chain(via).collect())
+        };
+        values.extend((!routes.is_empty()).then(|| ("routes", Value::Array(routes.iter().map(table).collect()))));
+        values
+    }
+
+    fn hold(&self) -> Hold<'_> {
+        self.route_holder.as_deref().map_or(Hold::Address(&self.ip), Hold::Program)
+    }
+
+    fn claims(&self) -> Vec<Claim> {
+        self.ip.claims().into_iter().chain(self.options.routes.iter().map(|route| Claim::Route(route.to))).collect()
+    }
+
+    fn needs(&self) -> Vec<(&'static str, Thing)> {
+        let tun = (self.options.announce == Announce::Route).then_some(("announce", Thing::Tun));
+        self.ip.needs().into_iter().chain(tun).collect()
+    }
+
+    fn guarantee(&self, below: Option<Guarantee>) -> Guarantee {
+        self.ip.guarantee(below)
+    }
+
+    fn steering(&self) -> Option<Steering<'_>> {
+        self.route_holder.as_ref().map(|_| Steering::Advertisement)
+    }
+}
+
+/// Reads the options of an ip resource. `address` is none if it is invalid, which is reported elsewhere.
+pub(super) fn read(keys: &Keys<'_>, address: Option<IpAddr>, report: &mut Diagnostics) -> IpOptions {
+    IpOptions {
+        announce: announce(keys, report).unwrap_or_default(),
+        label: label(keys, address, report),
+        routes: routes(keys, address, report),
+    }
+}
+
+fn announce(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Announce> {
+    let given = keys.text("announce", "announce = \"none\"", report)?;
+    let found = Announce::ALL.into_iter().find(|(_, word)| word.eq_ignore_ascii_case(given.get_ref().trim()));
+    if found.is_none() {
+        let what = format!("'announce' cannot be {}", quoted(given.get_ref()));
+        report.add(given.span(), what, "use \"arp\", \"none\", or \"route\" for BGP");
+    }
+    found.map(|(announce, _)| announce)
+}
+
+fn label(keys: &Keys<'_>, address: Option<IpAddr>, report: &mut Diagnostics) -> Option<String> {
+    let given = keys.text("label", "label = \"eth0:web\"", report)?;
+    let label = given.get_ref().trim();
+    if address.is_some_and(|address| address.is_ipv6()) {
+        report.add(given.span(), "Linux has no labels for IPv6 addresses", "remove 'label'");
+    } else if !(1..=DEVICE_MAX_BYTES).contains(&label.len()) || !label.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let remedy = format!("use 1 to {DEVICE_MAX_BYTES} ASCII characters without spaces, such as \"eth0:web\"");
+        report.add(given.span(), format!("{} is not a valid label", quoted(label)), remedy);
+    }
+    Some(label.to_owned())
+}
+
+fn routes(keys: &Keys<'_>, address: Option<IpAddr>, report: &mut Diagnostics) -> Vec<IpRoute> {
+    let Some(value) = keys.get("routes") else { return Vec::new() };
+    match value.get_ref() {
+        DeValue::Array(all) if all.len() <= ROUTES_MAX => {
+            all.iter().filter_map(|one| route(one, address, report)).collect()
+        }
+        _ => {
+            let what = format!("'routes' must be a list of at most {ROUTES_MAX} tables");
+            report.add(value.span(), what, format!("write {ROUTES}"));
+            Vec::new()
+        }
+    }
+}
+
+fn route<'t>(value: &'t At<DeValue<'t>>, source: Option<IpAddr>, report: &mut Diagnostics) -> Option<IpRoute> {
+    let DeValue::Table(table) = value.get_ref() else {
+        report.add(value.span(), "a route must be a table", format!("write {ROUTES}"));
+        return None;
+    };
+    let keys = Keys::new(table, value.span(), "a route");
+    keys.check(&["to", "via"], |_| None, report);
+    let mut read = |key: &str, is_required: bool| {
+        let given = if is_required { keys.need_text(key, ROUTES, report) } else { keys.text(key, ROUTES, report) }?;
+        let text = given.get_ref().trim();
+        let network =
+            text.parse::<IpNet>().ok().filter(|_| key == "to").or(text.parse::<IpAddr>().ok().map(Into::into));
+        let what = match network {
+            None => format!("{} is not a valid value for '{key}'", quoted(text)),
+            Some(network) if source.is_some_and(|source| source.is_ipv4() != network.addr().is_ipv4()) => {
+                format!("{text} and the floating address belong to different address families")
+            }
+            Some(network) => return Some(network),
+        };
+        report.add(given.span(), what, format!("write for example {ROUTES}"));
+        None
+    };
+    let (to, via) = (read("to", true), read("via", false));
+    Some(IpRoute { to: to?.trunc(), via: via.map(|via| via.addr()) })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::package::text::to_toml;
+    use crate::package::{On, Package, parse};
+
+    const HEAD: &str = "name = \"p\"\nnodes = [\"n1\"]\n[[resource]]\nkind = \"ip\"\n";
+
+    #[test]
+    fn options_survive_storage_and_the_route_starts_after_the_service() {
+        let text = format!(
+            "{HEAD}address = \"10.0.0.7/24\"\nannounce = \" Route\"\nlabel = \"eth0:1\"\n\
+             routes = [{{ to = \"10.20.1.2/16\", via = \"10.0.0.1\" }}, {{ to = \"10.30.0.1\" }}]\n\
+             [[resource]]\nkind = \"cloud_ip\"\ncommand = [\"/x\"]\n[[resource]]\nkind = \"health_port\"\nport = 80\n\
+             [[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n"
+        );
+        let package = parse("p", &text).unwrap();
+        assert!(to_toml(&package).contains("10.20.0.0/16"));
+        assert_eq!(parse("p", &to_toml(&package)).unwrap(), package);
+        assert_eq!(serde_json::from_value::<Package>(serde_json::to_value(&package).unwrap()).unwrap(), package);
+        let order: Vec<String> = package.part(On::Owner).resources.iter().map(|one| one.name.to_string()).collect();
+        assert_eq!(order, ["ip", "program", "health_port", "ip.route", "cloud_ip"]);
+    }
+
+    #[test]
+    fn all_problems_are_reported_at_once() {
+        let text = format!(
+            "{HEAD}address = \"fd00::7/128\"\nannounce = \"bgp\"\nlabel = \"a\"\n\
+             routes = [{{ to = \"10.0.0.0/8\", via = \"router\" }}, {{ dev = \"eth0\" }}, 7]\n\
+             [[resource]]\nkind = \"health_port\"\nport = 80\n[[resource]]\nkind = \"health_port\"\nport = 80\n\
+             [[resource]]\nkind = \"health_port\"\nport = 0\n"
+        );
+        let said = parse("p", &text).unwrap_err().to_string();
+        let expected = [
+            "'device'",
+            "'announce' cannot",
+            "no labels",
+            "address families",
+            "for 'via'",
+            "'dev'",
+            "a table",
+            "twice",
+            "65535",
+        ];
+        expected.iter().for_each(|part| assert!(said.contains(part), "{part}: {said}"));
+    }
+}
