@@ -23,7 +23,9 @@ pub(super) async fn wait_for<P: Platform>(
     resource: &Resource,
     say: impl FnOnce(String),
 ) -> Result<(), Trouble> {
-    let Some(device) = resource.kind.hold().device() else { return Ok(()) };
+    let Some(device) = resource.kind.hold().device().filter(|_| resource.kind.hold().bind_source().is_none()) else {
+        return Ok(());
+    };
     if !hands.platform.may_still_come(device) {
         return Ok(());
     }

@@ -1,5 +1,6 @@
 //! Asks the nodes of a package, all at once, whether it could run there, and looks for what others have already.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ impl<P: Platform> Agent<P> {
         // Where no leader can be asked, what this node knows has to do.
         let current = self.consensus.catch_up(CURRENT_WITHIN);
         let (mut nodes, _) = futures::future::join(futures::future::join_all(asked), current).await;
+        compare_images(&mut nodes);
         let taken = self.consensus.read(|state| taken(state, &package));
         nodes.iter_mut().for_each(|node| node.findings.extend(taken.iter().cloned()));
         nodes
@@ -112,6 +114,20 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Reloaded(_)
             | AgentResponse::Measured(_) => Err(other()),
         }
+    }
+}
+
+/// Replaces the reported image IDs with a finding on each node whose image differs from the first node's.
+fn compare_images(nodes: &mut [Examined]) {
+    let mut first = BTreeMap::new();
+    for Examined { node, findings, .. } in nodes {
+        findings.retain_mut(|finding| {
+            let Some(id) = finding.image_id().map(str::to_owned) else { return true };
+            let (other, expected) = first.entry(finding.resource.clone()).or_insert_with(|| (node.clone(), id.clone()));
+            finding.what = format!("the image has ID {id:.12}, but {expected:.12} on {other}");
+            "pull or load the same image on every node".clone_into(&mut finding.remedy);
+            id != *expected
+        });
     }
 }
 

@@ -6,6 +6,7 @@ use openraft::AsyncRuntime;
 
 use super::ops::Hands;
 use super::platform::Platform;
+use super::secrets::Secrets;
 use crate::engine::event::FORCED;
 use crate::engine::steering::route_metric;
 use crate::engine::{NodeId, State, VoterTime};
@@ -14,7 +15,7 @@ use crate::package::{Millis, PackageName};
 use crate::raft::Consensus;
 use crate::resource::inspector::Inspector;
 use crate::resource::instance::{Instance, service_unit};
-use crate::resource::{self, Host, Place, Target, Trouble, verbs};
+use crate::resource::{self, Host, Place, Target, Trouble, reload, verbs};
 
 /// A start waits up to 2.5 s for standbys to report on a new package, or to notice that a copy was stopped.
 const STANDBY_POLLS: u32 = 50;
@@ -30,6 +31,7 @@ impl<P: Platform> Hands<P> {
         let mut target = target.clone();
         target.resource.kind.set_route_metric(consensus.read(|state| route_metric(state, &target.package)));
         let target = &target;
+        self.prepare_container(target).await?;
         let Some(inspector) = self.inspector_for(target) else { return resource::start(self, target).await };
         let (instances, place, asked) = (inspector.instances(), target.place(), self.platform.now());
         let must_be_contained = consensus.read(|state| state.requires_containment(&target.package, &target.resource));
@@ -57,6 +59,15 @@ impl<P: Platform> Hands<P> {
             (Err(Trouble::Failed(why)), Some(problem)) => Err(Trouble::Failed(format!("{problem} ({why})"))),
             (result, _) => result,
         }
+    }
+
+    async fn prepare_container(&self, target: &Target) -> Result<(), Trouble> {
+        let kind = &target.resource.kind;
+        let Some((container, unit)) = kind.container().zip(kind.hold().unit()) else { return Ok(()) };
+        let mut context = reload::context(self, target);
+        context.environment.extend(container.environment.clone());
+        Secrets::resolve(&self.platform, &mut context, false).await?;
+        self.platform.prepare_container(unit.to_owned(), container.clone(), context).await.map_err(Trouble::Failed)
     }
 
     /// The lease also kills a unit's `ExecStopPost`, so stale state, such as Podman's record of the container, can fail the

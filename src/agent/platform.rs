@@ -14,6 +14,7 @@ use crate::engine::fence::call::FenceSaid;
 use crate::engine::replication::Observation;
 use crate::engine::state::DatagramKey;
 use crate::engine::{Nonce, VoterTime, WallMillis};
+use crate::package::kind::ContainerResource;
 use crate::package::{Examination, Finding, Millis, Need, NodeName, Package, PackageName, Question};
 use crate::raft::peers::Peers;
 use crate::resource::inspector::Inspector;
@@ -113,6 +114,16 @@ pub trait Platform: Clone + Send + Sync + 'static {
         _within: Duration,
     ) -> impl Future<Output = Result<String, Trouble>> + Send {
         async { Err(Trouble::Failed("systemd is not available on this node".to_owned())) }
+    }
+
+    /// Writes the settings for the next start of a container's unit. `context` has its environment and log file.
+    fn prepare_container(
+        &self,
+        _unit: String,
+        _container: ContainerResource,
+        _context: ProgramSpec,
+    ) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err("containers are not available on this node".to_owned()) }
     }
 
     /// Has it stop one.

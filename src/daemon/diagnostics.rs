@@ -114,6 +114,7 @@ fn checksums(packages: &[Package]) -> BTreeMap<String, String> {
             Thing::Unit(unit) => units.extend([unit]),
             Thing::Interface(_) | Thing::FreeAddress(_) | Thing::User(_) | Thing::Directory(_) => {}
             Thing::Device(_) | Thing::Unmounted(_) | Thing::VolumeGroup(_) | Thing::FreePort(_) | Thing::Tun => {}
+            Thing::Image(_) | Thing::Path(_) => {}
             // A checksum would let a short secret be guessed.
             Thing::Secret(_) => {}
             Thing::Certificates(path) => paths.extend([path]),

@@ -40,6 +40,7 @@ use crate::host::systemd::Systemd;
 use crate::host::units::Services;
 use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
+use crate::package::kind::ContainerResource;
 use crate::package::{Examination, Finding, Millis, Need, NodeName, Package, PackageName, Question, Thing};
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
@@ -165,6 +166,15 @@ impl Platform for HostPlatform {
         within: Duration,
     ) -> Result<String, Trouble> {
         self.services.start(&unit, leash, within).await
+    }
+
+    async fn prepare_container(
+        &self,
+        unit: String,
+        container: ContainerResource,
+        context: ProgramSpec,
+    ) -> Result<(), String> {
+        crate::host::units::container::prepare(unit, container, context).await
     }
 
     async fn unit_down(&self, unit: String, within: Duration) -> Result<(), String> {

@@ -82,7 +82,7 @@ impl ProgramVersion {
 }
 
 /// The level of each kind: that of the release which brought it.
-const KINDS: [(&str, Level); 12] = [
+const KINDS: [(&str, Level); 14] = [
     ("ip", Level::FIRST),
     ("program", Level::FIRST),
     ("lun", Level::FIRST),
@@ -95,6 +95,8 @@ const KINDS: [(&str, Level); 12] = [
     ("drbd", Level::THIRD),
     ("health_port", Level::THIRD),
     ("cloud_ip", Level::THIRD),
+    ("container", Level::THIRD),
+    ("bind_mount", Level::THIRD),
 ];
 
 /// What a member must be able to read of a resource.

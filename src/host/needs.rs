@@ -1,6 +1,7 @@
 //! Looks whether this host has what a package takes for granted. Nothing is changed by it.
 
 mod blockers;
+mod image;
 mod network;
 mod steering;
 
@@ -101,7 +102,16 @@ async fn look_closely(need: &Need) -> Examination {
         Thing::Agent { agent, is_complete } => return agent_and_parameters(need, agent, *is_complete).await,
         Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::Script(_) => see(need).await,
         Thing::User(_) | Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => see(need).await,
-        Thing::FreePort(_) | Thing::Tun => see(need).await,
+        Thing::FreePort(_) | Thing::Tun | Thing::Path(_) => see(need).await,
+        Thing::Image(name) => match image::id(name).await {
+            Ok(id) => {
+                return Examination {
+                    findings: id.iter().map(|id| Finding::image(need, id)).collect(),
+                    advice: Vec::new(),
+                };
+            }
+            Err(amiss) => Some(amiss),
+        },
     };
     match (amiss, &need.thing) {
         (Some((what, remedy)), thing) => {
@@ -122,6 +132,7 @@ fn is_needed_to_start(thing: &Thing) -> bool {
         Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => true,
         Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => true,
         Thing::Secret(_) | Thing::Certificates(_) | Thing::FreePort(_) | Thing::Tun => true,
+        Thing::Image(_) | Thing::Path(_) => true,
         Thing::Script(_) | Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } => false,
     }
 }
@@ -213,6 +224,9 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
         Thing::Interface(interface) => steering::interface(interface),
         Thing::FreePort(port) => steering::free_port(*port),
         Thing::Tun => steering::tun(),
+        Thing::Path(path) if !Path::new(path).exists() => {
+            amiss(format!("{path} does not exist"), "create it on that node, or correct the path")
+        }
         Thing::FreeAddress(address) => match interface_with(*address) {
             Some(interface) => Err((
                 format!("{address} is already on {interface}, and pkgctl did not add it"),
@@ -267,7 +281,7 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
         Thing::Executable(path) => first_line(path),
         Thing::Script(path) => first_line(path).and_then(|()| says_how_it_is(path)),
         Thing::Directory(_) | Thing::Secret(_) | Thing::Certificates(_) => Ok(()),
-        Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } => Ok(()),
+        Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } | Thing::Image(_) | Thing::Path(_) => Ok(()),
     }
 }
 

@@ -156,7 +156,7 @@ impl Package {
     pub fn guarantee(&self, resource: &Resource) -> Guarantee {
         let at = self.resources.iter().position(|other| other.name == resource.name).unwrap_or(0);
         let device = resource.kind.hold().device();
-        let below = device.and_then(|device| self.resources[..at].iter().find(|r| r.kind.spec().provides(device)));
+        let below = device.and_then(|device| self.resources[..at].iter().rfind(|r| r.kind.spec().provides(device)));
         resource.kind.spec().guarantee(below.map(|below| self.guarantee(below)))
     }
 

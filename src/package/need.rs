@@ -57,6 +57,10 @@ pub enum Thing {
     FreePort(u16),
     /// The kernel's tun driver.
     Tun,
+    /// A container image in Podman's storage, and a system that can run it under a lease.
+    Image(String),
+    /// A file or directory.
+    Path(String),
 }
 
 /// What a node has found amiss with a definition.
@@ -80,7 +84,20 @@ pub struct Finding {
 /// Marks a warning in the text, which members of older releases pass on unchanged.
 const WARNING: &str = "warning: ";
 
+/// Marks a finding that only carries an image's ID to the node that compares the IDs.
+const IMAGE_ID: &str = "image ID: ";
+
 impl Finding {
+    /// Reports which image a node has under the name that a resource gives.
+    pub(crate) fn image(need: &Need, id: &str) -> Self {
+        need.lacks(format!("{IMAGE_ID}{id}"), String::new())
+    }
+
+    /// The ID of [`Finding::image`].
+    pub(crate) fn image_id(&self) -> Option<&str> {
+        self.what.strip_prefix(IMAGE_ID)
+    }
+
     /// A risk that does not prevent the package from running.
     pub(crate) fn warning(resource: ResourceName, key: &str, what: &str, remedy: &str) -> Self {
         let (key, what, remedy) = (key.to_owned(), format!("{WARNING}{what}"), remedy.to_owned());
@@ -152,7 +169,7 @@ pub fn needs(package: &Package) -> Vec<Need> {
         for (key, mut thing) in things {
             let is_brought = match &mut thing {
                 Thing::Executable(path) | Thing::Script(path) | Thing::Directory(path) => is_mounted(path),
-                Thing::Secret(path) | Thing::Certificates(path) => is_mounted(path),
+                Thing::Secret(path) | Thing::Certificates(path) | Thing::Path(path) => is_mounted(path),
                 Thing::Device(device) => {
                     package.resources[..at].iter().any(|earlier| brings(earlier.kind.hold(), device))
                 }
@@ -164,6 +181,7 @@ pub fn needs(package: &Package) -> Vec<Need> {
                 | Thing::FreeAddress(_)
                 | Thing::FreePort(_)
                 | Thing::Tun
+                | Thing::Image(_)
                 | Thing::User(_)
                 | Thing::Unmounted(_)
                 | Thing::Unit(_)

@@ -115,7 +115,11 @@ fn file_name(path: &str) -> &str {
 /// The problem with a [`Launch::Daemon`], and its remedy.
 pub fn daemon_problem(client: &str) -> (String, String) {
     let is_container = ["docker", "nerdctl", "ctr"].iter().any(|engine| client.starts_with(engine));
-    let instead = if is_container { "use `podman run`, which needs no daemon" } else { "start the service directly" };
+    let instead = if is_container {
+        "use kind = \"container\" (Podman), which needs no daemon"
+    } else {
+        "start the service directly"
+    };
     (
         format!("`{client}` hands the service to a daemon outside the lease"),
         format!("{instead}, or set unfenced = true to accept the risk"),

@@ -121,3 +121,30 @@ fn a_mount_of_the_operators_own_is_told_of_beforehand_and_stays_until_he_ends_it
     assert_eq!(mounted.run("n1", &format!("umount {point}")).code, Some(0));
     bench.until("it runs", || bench.package()["view"]["state"] == "running");
 }
+
+#[lab]
+fn a_bind_mount_follows_its_filesystem_through_an_update_a_move_and_a_keeper_crash() {
+    let Some(mounted) = Mounted::make() else { return };
+    let (bench, point) = (&mounted.bench, &mounted.point);
+    let (second, file) = (format!("{point}-log"), bench.lab.scratch().join("testpkg1.toml"));
+    let bind = format!("\n[[resource]]\nkind = \"bind_mount\"\nsource = \"{point}/log\"\nmount = {second:?}\n");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + &bind).unwrap();
+    let update = ["init", "testpkg1", "-f", file.to_str().unwrap(), "--update", "--restart"];
+    let (code, said) = bench.try_ctl("n3", &update);
+    assert!(code != 0 && said.contains("the source directory does not exist"), "{said}");
+
+    assert!(mounted.run(&bench.owner(), &format!("mkdir {point}/log && echo kept >{point}/log/file")).success());
+    bench.ctl("n3", &update);
+    let is_on = |node: &str| mounted.run(node, &format!("cat {second}/file")).stdout == "kept\n";
+    assert!(is_on("n1") && !is_on("n2"));
+    bench.ctl("n3", &["check", "testpkg1"]);
+    bench.ctl("n3", &["move", "testpkg1", "--to", "n2"]);
+    assert!(is_on("n2") && !is_on("n1"));
+
+    let token = bench.token();
+    bench.kill_role("n2", "keeper");
+    bench.runs_anew(token);
+    assert_ne!(is_on("n1"), is_on("n2"));
+    bench.ctl("n3", &["halt", "testpkg1"]);
+    assert!(pkgctl::host::block::is_free(Path::new(mounted.device.device())).unwrap());
+}

@@ -15,7 +15,7 @@ pub(in crate::host) async fn examine(package: &Package) -> Examination {
         if let Hold::Program(program) = hold {
             let escape = Launch::daemon_client(&program.command).as_deref().map(daemon_problem);
             all.findings.extend(refusal(resource, "command", escape));
-        } else if let Some(unit) = hold.unit() {
+        } else if let Some(unit) = hold.unit().filter(|_| resource.kind.container().is_none()) {
             // The check that the unit exists reports that systemd does not answer.
             let Some(found) = ask(inspect::preflight(unit, &units)).await else { break };
             all.findings.extend(refusal(resource, "unit", found.escape));

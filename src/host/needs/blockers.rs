@@ -16,10 +16,10 @@ pub(crate) async fn start_blocker(need: &Need) -> Option<Finding> {
             Thing::Script(path) => executable(path.clone()).await,
             Thing::Agent { agent, .. } => executable(agent.command(Verb::Probe).into_iter().next()?).await,
             Thing::Secret(path) | Thing::Certificates(path) => readable(path).await.err(),
-            Thing::VolumeGroup(_) => None,
+            Thing::VolumeGroup(_) | Thing::Image(_) => None,
             Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => see(need).await,
             Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => see(need).await,
-            Thing::FreePort(_) | Thing::Tun => see(need).await,
+            Thing::FreePort(_) | Thing::Tun | Thing::Path(_) => see(need).await,
         }
     };
     let (what, remedy) = timeout(LOOK_WITHIN, unmet).await.ok()??;

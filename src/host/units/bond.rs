@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use super::container;
 use crate::host::units::tag::Tag;
 
 /// Where an administrator's settings of units lie; those in /run would be gone at the next boot, and the service with it free.
@@ -72,19 +73,30 @@ pub(super) fn write(unit: &str, owner: String, unfenced: bool) -> Result<bool, S
         Some(tag) => Some(tag),
         None => Tag::allocate(unit, &all()?.values().filter_map(|binding| binding.tag).collect()),
     };
-    let new = Binding { owner, tag, unfenced }.text(unit);
-    if new == old {
+    let is_bound_anew = replace(&path, &Binding { owner, tag, unfenced }.text(unit))?;
+    let is_generated_anew =
+        container::is_generated(unit) && replace(&Path::new(UNITS).join(unit), &container::unit_text(unit))?;
+    Ok(is_bound_anew || is_generated_anew)
+}
+
+/// Returns whether the file changed.
+fn replace(path: &Path, new: &str) -> Result<bool, String> {
+    if fs::read_to_string(path).is_ok_and(|old| old == new) {
         return Ok(false);
     }
     // A reload that found the file half written would unbind a running service.
     let temporary = path.with_extension("new");
     let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&temporary, new));
-    written.and_then(|()| fs::rename(&temporary, &path)).map_err(|error| format!("{}: {error}", path.display()))?;
+    written.and_then(|()| fs::rename(&temporary, path)).map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(true)
 }
 
 /// Sets it free.
 pub(crate) fn remove(unit: &str) -> Result<(), String> {
+    if container::is_generated(unit) {
+        let _ = fs::remove_file(Path::new(UNITS).join(unit));
+        container::remove(unit);
+    }
     let path = path(unit);
     fs::remove_file(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     // Somebody else's settings may lie there too.

@@ -126,7 +126,9 @@ impl Services {
     pub(crate) async fn drift(&self, unit: &str) -> UnitResult<Vec<String>> {
         let bus = self.bus().await?;
         let loaded = bus.unit(unit).await?;
-        if let Err((problem, remedy)) = can_be_held(&loaded, unit).await? {
+        if let Err((problem, remedy)) = can_be_held(&loaded, unit).await?
+            && !super::container::is_generated(unit)
+        {
             return Ok(vec![format!("the package cannot start because {problem}: {remedy}")]);
         }
         let mut found = Vec::new();

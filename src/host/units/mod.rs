@@ -1,12 +1,14 @@
 //! Services of systemd, over the system's bus: bound to their leases, started, stopped and asked.
 //!
 //! - `bus`: the connection. `bond`: what binds a service to its lease. `binding`: when that is written and removed.
+//! - `container`: the units that pkgctl generates for containers.
 //! - `stop`: graceful stops. `inspect`, `dependencies`: facts for containment checks.
 
 mod binding;
 pub(crate) mod bond;
 mod bus;
 pub mod cgroup;
+pub(crate) mod container;
 mod dependencies;
 pub(crate) mod inspect;
 mod stop;
@@ -70,7 +72,10 @@ impl Services {
         let begin = async {
             let bus = self.bus().await?;
             let loaded = bus.unit(unit).await?;
-            can_be_held(&loaded, unit).await?.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
+            // Binding a container's unit also creates it.
+            if !container::is_generated(unit) {
+                can_be_held(&loaded, unit).await?.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
+            }
             self.bind(&bus, &loaded, unit).await?;
             open.await.map_err(|_| "the unit's leash did not start".to_owned())?;
             begin(&bus, &loaded, unit).await
@@ -124,7 +129,10 @@ async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
         }
         other => how(loaded, &format!("job result: {other}")).await,
     };
-    Err(format!("the unit did not start ({how}); see `journalctl -u {unit}`"))
+    match container::is_generated(unit) {
+        true => Err(format!("the container did not start ({how}); see `pkgctl logs`")),
+        false => Err(format!("the unit did not start ({how}); see `journalctl -u {unit}`")),
+    }
 }
 
 /// Whether a package could hold a service here.

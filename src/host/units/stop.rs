@@ -30,7 +30,7 @@ impl Services {
             UnitResult::Ok((bus, own_timeout))
         };
         let (bus, own_timeout) = timeout(ANSWER_WITHIN, connect).await.ok().and_then(Result::ok).unzip();
-        let is_default = within == SCHEMA.timeout.duration();
+        let is_default = within == SCHEMA.timeout.duration() && !super::container::is_generated(unit);
         let within = within.max(own_timeout.filter(|_| is_default).unwrap_or_default());
         let stopped = async {
             let outcome = match &bus {

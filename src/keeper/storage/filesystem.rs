@@ -55,7 +55,7 @@ fn absent(e: &io::Error) -> String {
 }
 
 /// The mount point, made if it is not there, with nothing mounted on it.
-fn directory(mount: &str) -> Result<String, String> {
+pub(super) fn directory(mount: &str) -> Result<String, String> {
     fs::create_dir_all(mount).map_err(|e| format!("cannot create the mount point: {e}"))?;
     let directory = fs::canonicalize(mount).map_err(|e| e.to_string())?.to_string_lossy().into_owned();
     let table = mounts::of_process(None).map_err(|e| e.to_string())?;
@@ -69,7 +69,7 @@ fn directory(mount: &str) -> Result<String, String> {
 }
 
 /// Makes sure that the mount reaches namespaces made later, and goes from them when it goes from here.
-fn share(directory: &str) -> Result<(), Errno> {
+pub(super) fn share(directory: &str) -> Result<(), Errno> {
     let table = mounts::of_process(None).map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)))?;
     match mounts::covering(&table, directory) {
         Some(below) if below.is_shared => Ok(()),
@@ -151,6 +151,11 @@ pub fn is_mounted(device: &str) -> bool {
 }
 
 fn take_away(device: &str, mount: &str) -> Result<(), String> {
+    unmount_own(mount, |mounted| is_of(mounted, device))
+}
+
+/// Unmounts everything at a mount point, and fails at a mount that is not the resource's own.
+pub(super) fn unmount_own(mount: &str, is_own: impl Fn(&Mounted) -> bool) -> Result<(), String> {
     let table = mounts::of_process(None).map_err(|e| e.to_string())?;
     let directory = fs::canonicalize(mount).map_or_else(|_| mount.to_owned(), |p| p.to_string_lossy().into_owned());
     let there = table.iter().filter(|mounted| mounted.point == directory);
@@ -161,7 +166,7 @@ fn take_away(device: &str, mount: &str) -> Result<(), String> {
     }
     // The last is on top. Below it is at most what `share` has made.
     for mounted in there.rev() {
-        let ours = is_of(mounted, device) || is_share(mounted, &table, &directory);
+        let ours = is_own(mounted) || is_share(mounted, &table, &directory);
         if !ours {
             return Err(format!("{} is mounted over this filesystem at {mount}; unmount it first", mounted.source));
         }

@@ -6,11 +6,12 @@
 //! started later see it, because their namespaces follow the host's.
 //!
 //! - [`role`]: the process. [`child`]: the keeper's end of it.
-//! - [`lun`], [`volumes`], [`filesystem`]: what it does. [`tool`]: programs that it runs; [`lvm`]: what one of them says. [`paths`]: a LUN's, while it is owned. [`holders`]: who keeps a device or a mount from being given up.
+//! - [`lun`], [`volumes`], [`filesystem`], `bind`: what it does. [`tool`]: programs that it runs; [`lvm`]: what one of them says. [`paths`]: a LUN's, while it is owned. [`holders`]: who keeps a device or a mount from being given up.
 //! - [`mounted`]: whether a mount is still where it was made.
 //! - [`claims`]: whose a device or a mount point is, whatever it is called.
 //! - [`record`]: what one keeper's life may leave, for the next to undo.
 
+mod bind;
 pub mod child;
 pub mod claims;
 pub mod filesystem;
@@ -83,7 +84,7 @@ impl Task {
             // Whose a registration is its key says.
             Task::Lun { .. } => false,
             Task::VolumeGroup(group) => volumes::is_active(&group.group),
-            Task::Filesystem(filesystem) => filesystem::is_mounted(&filesystem.device),
+            Task::Filesystem(filesystem) => !filesystem.is_bind() && filesystem::is_mounted(&filesystem.device),
         }
     }
 

@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::unistd::{Pid, setsid};
 
-use super::{Act, Order, Task, TaskReport, filesystem, lun, paths, volumes};
+use super::{Act, Order, Task, TaskReport, bind, filesystem, lun, paths, volumes};
 use crate::engine::codec;
 use crate::engine::time::BootTime;
 use crate::host::kill_timer::KillTimer;
@@ -116,10 +116,14 @@ fn carry_out(order: &Order) -> TaskReport {
         (Task::VolumeGroup(group), Act::Do) => volumes::start(group, others).into(),
         (Task::VolumeGroup(group), Act::Undo) if *was_found => volumes::leave(group).into(),
         (Task::VolumeGroup(group), Act::Undo) => volumes::stop(group).into(),
-        (Task::Filesystem(filesystem), Act::Do) => match filesystem::start(filesystem, others) {
-            Ok(mark) => TaskReport { mark: Some(mark), ..Ok(()).into() },
-            Err(why) => Err(why).into(),
-        },
+        (Task::Filesystem(filesystem), Act::Do) => {
+            let start = if filesystem.is_bind() { bind::start } else { filesystem::start };
+            match start(filesystem, others) {
+                Ok(mark) => TaskReport { mark: Some(mark), ..Ok(()).into() },
+                Err(why) => Err(why).into(),
+            }
+        }
+        (Task::Filesystem(mount), Act::Undo) if mount.is_bind() => bind::stop(mount, others, mark.as_ref()).into(),
         (Task::Filesystem(filesystem), Act::Undo) if *was_found => filesystem::leave(filesystem, others).into(),
         (Task::Filesystem(filesystem), Act::Undo) => filesystem::stop(filesystem, others, mark.as_ref()).into(),
     }

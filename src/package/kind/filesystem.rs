@@ -92,6 +92,10 @@ impl Spec for FilesystemResource {
         vec![Claim::Device(self.device.clone()), Claim::Mount(self.mount.clone())]
     }
 
+    fn provides(&self, path: &str) -> bool {
+        is_below(path, &self.mount)
+    }
+
     fn needs(&self) -> Vec<(&'static str, Thing)> {
         let unmounted = |path: &String| Thing::Unmounted(path.clone());
         vec![
@@ -193,7 +197,7 @@ pub(in crate::package) fn is_below(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn mount(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
+pub(super) fn mount(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
     let path = *given.get_ref();
     if is_systems_own(path) {
         let what =

@@ -8,7 +8,9 @@
 //! - `verbs`: what commands start, stop and ask.
 //! - `named`: what the resources of one file are to each other, read before anything else of them.
 
+mod bind_mount;
 mod cloud_ip;
+pub(crate) mod container;
 pub(crate) mod drbd;
 pub mod filesystem;
 mod health_port;
@@ -31,7 +33,9 @@ pub mod volume_group;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::bind_mount::BindMountResource;
 pub use self::cloud_ip::CloudIpResource;
+pub use self::container::ContainerResource;
 pub use self::drbd::DrbdResource;
 pub use self::filesystem::FilesystemResource;
 pub use self::health_port::HealthPortResource;
@@ -175,6 +179,10 @@ kinds! {
     HealthPort(HealthPortResource) in health_port;
     /// An address or route in a provider's API.
     CloudIp(CloudIpResource) in cloud_ip;
+    /// A Podman container.
+    Container(ContainerResource) in container;
+    /// A bind mount of a directory on one of the package's filesystems.
+    BindMount(BindMountResource) in bind_mount;
 }
 
 impl Kind {

@@ -26,7 +26,7 @@ pub trait Spec {
         Vec::new()
     }
 
-    /// Whether a device is there by it alone: a LUN, and every partition of it.
+    /// Whether a device is there by it alone: a LUN, and every partition of it. A filesystem provides its directories.
     fn provides(&self, _device: &str) -> bool {
         false
     }

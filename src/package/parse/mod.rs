@@ -186,7 +186,10 @@ fn draft(keys: &Keys<'_>, report: &mut Diagnostics) -> Draft {
     let all_nodes = lists_all_nodes(keys);
     let nodes = if all_nodes { Some(Vec::new()) } else { nodes(keys, report) };
     let wishes = constraints::read(keys, all_nodes, report);
-    let resources = resources(keys, report);
+    let mut resources = resources(keys, report);
+    for resource in resources.iter_mut().flatten().filter_map(|read| read.resource.as_mut()) {
+        name.iter().for_each(|package| resource.kind.name_unit(package, &resource.name));
+    }
     let description = description.map(|d| (*d.get_ref()).to_owned()).unwrap_or_default();
     Draft { name, description, nodes, wishes, resources }
 }

@@ -51,6 +51,7 @@ pub fn read_all(tables: Vec<Keys<'_>>, report: &mut Diagnostics) -> Vec<Read> {
     let read = |(mut keys, name): (Keys<'_>, &Option<ResourceName>)| {
         let resource = read(&mut keys, name.clone(), &floating, report);
         if let Some(resource) = &resource {
+            check_bind_source(&keys, resource, &claimed, report);
             check_claims(&keys, resource, &mut claimed, report);
             check_route_holder(&keys, resource, &names, report);
         }
@@ -67,6 +68,19 @@ fn check_claims(keys: &Keys<'_>, resource: &Resource, claimed: &mut Vec<Claim>, 
             report.add(value.span(), format!("{claim} occurs twice in this package"), "remove or change one of them");
         }
         claimed.push(claim);
+    }
+}
+
+/// Reports a bind mount whose source does not fail over with the package.
+fn check_bind_source(keys: &Keys<'_>, resource: &Resource, earlier: &[Claim], report: &mut Diagnostics) {
+    let Some((source, value)) = resource.kind.hold().bind_source().zip(keys.get("source")) else { return };
+    if !earlier.iter().any(|claim| matches!(claim, Claim::Mount(mount) if kind::filesystem::is_below(source, mount))) {
+        let what = format!("{} is not on an earlier filesystem of this package", quoted(source));
+        report.add(
+            value.span(),
+            what,
+            "put that filesystem above this resource, or bind a local directory in /etc/fstab",
+        );
     }
 }
 

@@ -23,6 +23,7 @@ const FILES: &[(&str, &str)] = files![
     "conf/dashboard.json",
     "pkg-templates/aws.toml",
     "pkg-templates/bgp.toml",
+    "pkg-templates/container.toml",
     "pkg-templates/drbd.toml",
     "pkg-templates/haproxy.toml",
     "pkg-templates/health-port.toml",
