@@ -73,6 +73,11 @@ impl Database {
         self.bin.join(name).display().to_string()
     }
 
+    /// The path by which a node runs the server.
+    pub(super) fn server_on_node() -> String {
+        format!("{BIN}/postgres")
+    }
+
     /// The superuser.
     pub fn user(&self) -> &str {
         &self.user.name

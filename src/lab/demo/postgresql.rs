@@ -101,7 +101,7 @@ impl DatabaseCluster {
         let (stalls, at, mut frozen) = (Stalls::watch(), Moment::now(), Vec::new());
         match fault {
             Fault::PowerOff => drop(lab.power_off(&owner)?),
-            Fault::ProgramKill => drop(cluster.kill(&owner, &self.database.program("postgres"))?),
+            Fault::ProgramKill => drop(cluster.kill(&owner, &Database::server_on_node())?),
             Fault::Freeze => frozen = lab.freeze_ours(&owner)?.1,
             Fault::LinkCut => drop(lab.cut(&owner, Direction::Both)?),
             Fault::Move => drop(cluster.verb("n3", &["move", PACKAGE])?),
