@@ -15,12 +15,15 @@ use crate::engine::supervisor::Finding;
 use crate::package::Question;
 use crate::package::kind::Hold;
 use crate::resource::check::Unwell;
-use crate::resource::{Target, check};
+use crate::resource::{Target, check, unit};
 
 /// Time between two beats of the one that watches whether time passes evenly here.
 const BEAT: Duration = Duration::from_millis(50);
 /// A beat that comes later than this has missed what went on.
 const STOOD_STILL: Duration = Duration::from_millis(250);
+
+/// An ordinary exit closes the leash within this time, and must not be counted twice.
+const EXIT_REPORTED_WITHIN: Duration = Duration::from_millis(500);
 
 /// Asks once.
 pub(super) async fn finding<P: Platform>(hands: &Hands<P>, target: &Target, knows_commands: bool) -> Finding {
@@ -59,11 +62,27 @@ pub(super) async fn finding<P: Platform>(hands: &Hands<P>, target: &Target, know
         Ok(()) => Finding::Well,
         Err(_) if stood_still.load(Ordering::Relaxed) => Finding::Unknown,
         Err(Unwell { why, is_gone: true }) => Finding::Gone { why },
+        Err(Unwell { why, .. }) if has_stopped_unnoticed(hands, target).await => Finding::Gone { why },
         Err(Unwell { why, is_gone: false }) => match hands.platform.pressure() {
             None => Finding::Ill { why },
             Some(pressure) => Finding::Ill { why: format!("{why}; {pressure}") },
         },
     }
+}
+
+/// Whether a unit is stopped although its leash is open. That happens if maintenance ends while the agent restarts.
+async fn has_stopped_unnoticed<P: Platform>(hands: &Hands<P>, target: &Target) -> bool {
+    let Some(unit) = target.resource.kind.hold().unit() else { return false };
+    let is_stopped = async || {
+        let answer = hands.platform.unit_ask(unit.to_owned(), EXIT_REPORTED_WITHIN).await;
+        answer.is_err_and(|why| unit::is_stopped(&why))
+    };
+    let leash = hands.ops.pid(&target.place());
+    if !is_stopped().await {
+        return false;
+    }
+    P::Rt::sleep(EXIT_REPORTED_WITHIN).await;
+    is_stopped().await && hands.ops.pid(&target.place()) == leash
 }
 
 /// Notes whether time does not pass evenly here.

@@ -1,6 +1,7 @@
 //! Reloads scripts, OCF agents and units by their own commands.
 
 use super::{Host, ProgramSpec, Target, program, verbs};
+use crate::package::kind::container::PODMAN;
 use crate::package::kind::{Hold, Verb};
 use crate::package::parse::signal::word;
 
@@ -22,10 +23,14 @@ pub(crate) async fn run<H: Host>(host: &H, target: &Target, signal: Option<i32>)
     let hold = target.resource.kind.hold();
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     let command = match (hold, signal) {
-        (Hold::Unit(service), None) => words(&["systemctl", "reload", "--", &service.unit]),
         (Hold::Unit(_), Some(libc::SIGKILL)) => {
             return Err("SIGKILL would end the service, so no signal was sent; use `pkgctl restart`".to_owned());
         }
+        // The unit's main process is Podman's monitor, which would exit instead of passing the signal on.
+        (_, signal) if let Some(container) = target.resource.kind.container() => {
+            words(&[PODMAN, "kill", &format!("--signal={}", signal.unwrap_or(libc::SIGHUP)), &container.name()])
+        }
+        (Hold::Unit(service), None) => words(&["systemctl", "reload", "--", &service.unit]),
         (Hold::Unit(service), Some(signal)) => {
             let signal = format!("--signal={}", word(signal));
             words(&["systemctl", "kill", "--kill-who=main", &signal, "--", &service.unit])

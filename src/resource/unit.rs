@@ -8,6 +8,16 @@ const SIGKILL: i32 = 9;
 /// How long what was ended by force may take to be gone.
 const FORCED_WITHIN: Millis = Millis::from_secs(10);
 
+/// Describes a unit that is not running, by its `ActiveState`.
+pub(crate) fn describe(state: &str) -> String {
+    format!("the unit is {state}")
+}
+
+/// Whether an error of [`Host::unit_ask`] says that the unit has stopped completely.
+pub(crate) fn is_stopped(why: &str) -> bool {
+    ["inactive", "failed"].iter().any(|state| why.starts_with(&describe(state)))
+}
+
 /// Opens a leash and has the service started under it.
 ///
 /// # Errors

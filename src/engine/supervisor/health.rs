@@ -115,7 +115,11 @@ impl Slot {
     pub(super) fn run_unconfirmed(&mut self) -> Option<String> {
         self.resource.uses_provider().then(|| {
             (self.state, self.health.trial_ends) = (ResourceState::Up, None);
-            format!("{}: {}", self.resource.name, self.health.seen.get_or_insert_with(|| UNCONFIRMED.to_owned()))
+            format!(
+                "{}: {}",
+                self.resource.name,
+                self.health.seen.get_or_insert_with(|| format!("{UNCONFIRMED}: the command has not finished"))
+            )
         })
     }
 

@@ -36,6 +36,11 @@ impl Supervisor {
             slot.detail = "found running".to_owned();
             // Its first check may not have passed yet: only a package that ran has had them all.
             match slot.resource.check {
+                // During maintenance, a unit's leash is open even if the operator has stopped the unit.
+                Some(_) if work.hands_off && slot.resource.kind.hold().unit().is_some() => {
+                    (slot.state, slot.is_manual) = (ResourceState::Starting, true);
+                    slot.health.begin_trial(now + slot.open_timeout());
+                }
                 Some(_) if stays && said != Some(Phase::Running) => {
                     slot.health.begin_trial(now + slot.resource.start_timeout.duration());
                     slot.state = ResourceState::Starting;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::bond::{self, Binding};
 use super::bus::{Bus, Loaded, UnitResult, said};
-use super::{Services, blocking};
+use super::{Services, blocking, container};
 
 const UNBIND_RETRY: Duration = Duration::from_secs(3);
 
@@ -51,6 +51,9 @@ impl Services {
             if self.bus().await?.peek(&unit).await?.is_active().await? {
                 is_complete = false;
             } else {
+                if container::is_generated(&unit) {
+                    container::clean_up(&unit).await;
+                }
                 blocking(move || bond::remove(&unit)).await??;
                 changed = true;
             }

@@ -1,17 +1,21 @@
 //! The service of a container. Its unit file never changes, so a takeover needs no reload; each start writes a script with
 //! the current settings and fencing token.
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use crate::host::fence_agent::{self, Keep};
 use crate::host::own_files;
 use crate::package::kind::ContainerResource;
 use crate::package::kind::container::{PODMAN, UNIT_PREFIX};
 use crate::resource::ProgramSpec;
 
 const FILES: &str = "/run/pkgctl-containers";
+const CLEANUP_WITHIN: Duration = Duration::from_secs(5);
 /// Defaults for processes on the host, which would override the image's own.
 const HOST_VARIABLES: [&str; 2] = ["PATH", "SYSTEMCTL_FORCE_BUS"];
 
@@ -32,6 +36,15 @@ pub(super) fn unit_text(unit: &str) -> String {
          [Service]\nType=notify\nNotifyAccess=all\nDelegate=yes\nKillMode=mixed\nTimeoutSec=1d\n\
          ExecStart=/bin/sh {script} start\nExecStop=-/bin/sh {script} stop\nExecStopPost=-/bin/sh {script} remove\n"
     )
+}
+
+/// Removes what a forced stop has left of a container that no package uses any more.
+pub(super) async fn clean_up(unit: &str) {
+    let script = file(unit, "sh").display().to_string();
+    let remove = [script.as_str(), "remove"];
+    for (program, arguments) in [("/bin/sh", remove), ("systemctl", ["reset-failed", unit])] {
+        fence_agent::run_with(program, &arguments, &BTreeMap::new(), CLEANUP_WITHIN, Keep::End).await;
+    }
 }
 
 /// Removes the files of the last start, which may contain secrets.
@@ -66,7 +79,7 @@ pub(crate) async fn prepare(unit: String, container: ContainerResource, context:
 
 fn script(unit: &str, container: &ContainerResource, log: &str) -> String {
     let quote = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
-    let name = quote(&unit.trim_end_matches(".service").replacen(UNIT_PREFIX, "pkgctl-", 1));
+    let name = quote(&container.name());
     let volumes = container.volumes.iter().map(|volume| format!("--volume={volume}"));
     let variables = format!("--env-file={}", file(unit, "env").display());
     let options =
@@ -80,7 +93,7 @@ fn script(unit: &str, container: &ContainerResource, log: &str) -> String {
          exec {PODMAN} run --name={name} --cgroups=split --sdnotify=conmon --detach --rm --pull=never --network=host \
          --log-driver=passthrough {words} ;;\n\
          stop) exec {PODMAN} stop --ignore --time=86400 {name} ;;\n\
-         remove) remove ;;\n\
+         remove) remove || remove ;;\n\
          esac\n",
         log = quote(log),
         words = words.join(" "),

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 use self::bus::{Bus, Loaded, UnitResult, Wanted, said};
 use crate::resource::Trouble;
+use crate::resource::unit::describe;
 
 /// The services that packages name, and the way to them.
 #[derive(Default)]
@@ -95,7 +96,7 @@ impl Services {
             if is_healthy(&state) {
                 return UnitResult::Ok(Ok(()));
             }
-            Ok(Err(format!("the unit is {state} ({})", how(&loaded, "it was stopped or has exited").await)))
+            Ok(Err(format!("{} ({})", describe(&state), how(&loaded, "it was stopped or has exited").await)))
         };
         let answer = timeout(within, asked).await.unwrap_or_else(|_| Err("systemd did not answer".to_owned()));
         // An outage of D-Bus is not a failure of the service. Its lease unit runs for exactly as long as it does.
@@ -130,7 +131,7 @@ async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
         other => how(loaded, &format!("job result: {other}")).await,
     };
     match container::is_generated(unit) {
-        true => Err(format!("the container did not start ({how}); see `pkgctl logs`")),
+        true => Err(format!("`podman run` failed ({how}); `pkgctl logs` shows its message")),
         false => Err(format!("the unit did not start ({how}); see `journalctl -u {unit}`")),
     }
 }

@@ -167,9 +167,14 @@ impl Interfaces {
         self.named = named;
     }
 
-    /// Records the interface index that `find` returns for each watched subnet.
+    /// Records the interface index that `find` returns for each watched subnet. An interface that has lost its addresses
+    /// keeps its place, because network managers remove them while the link is down.
     pub fn resolve_subnets(&mut self, mut find: impl FnMut(IpNet) -> Option<u32>) {
-        self.subnets = self.named.iter().filter_map(|name| Some((name.clone(), find(name.parse().ok()?)?))).collect();
+        let index = |name: &String| {
+            let found = find(name.parse().ok()?).or(self.subnets.get(name).copied());
+            Some((name.clone(), found?))
+        };
+        self.subnets = self.named.iter().filter_map(index).collect();
     }
 
     /// Looks at those that matter: the named ones, and those that hold an address (by the name that its package knows them

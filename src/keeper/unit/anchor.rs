@@ -81,6 +81,8 @@ fn how(unit: &str) -> Option<Exit> {
     }
     let mut text = String::new();
     answer.read_to_string(&mut text).ok()?;
+    // Otherwise it would count as a process that the service has left behind.
+    let _ = asked.wait();
     read(&text)
 }
 

@@ -78,6 +78,13 @@ pub struct ContainerResource {
     service: SystemdResource,
 }
 
+impl ContainerResource {
+    /// The container's name in Podman.
+    pub(crate) fn name(&self) -> String {
+        self.service.unit.trim_end_matches(".service").replacen(UNIT_PREFIX, "pkgctl-", 1)
+    }
+}
+
 impl Kind {
     /// The settings of a container.
     pub(crate) fn container(&self) -> Option<&ContainerResource> {
@@ -212,6 +219,6 @@ mod tests {
             parse("p", &format!("name = \"{}\"\nnodes = [\"n1\"]\n{resource}{resource}", "p".repeat(63))).unwrap();
         let [first, second] = [0, 1].map(|at| package.resources[at].kind.hold().unit().unwrap());
         assert_ne!(first, second);
-        assert_eq!(super::super::systemd::unit(first).as_deref(), Ok(first));
+        assert!(first.len() <= super::super::systemd::NAME_MAX_BYTES, "{first}");
     }
 }

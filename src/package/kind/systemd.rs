@@ -69,7 +69,7 @@ const EXAMPLE: &str = "unit = \"nginx.service\"";
 const OTHERS: &[&str] =
     &[".socket", ".timer", ".target", ".mount", ".automount", ".path", ".slice", ".scope", ".swap", ".device"];
 /// Longest name: a socket is named after it, and the kernel allows 107 bytes for its path.
-const NAME_MAX_BYTES: usize = 80;
+pub(super) const NAME_MAX_BYTES: usize = 80;
 
 /// Reads a systemd resource; none when something was reported.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<SystemdResource> {
