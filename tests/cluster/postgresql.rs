@@ -259,14 +259,15 @@ fn a_promotion_by_hand_and_a_configuration_error_are_noticed() {
 #[lab(alone)]
 fn the_demo_reports_no_lost_writes() {
     let Some(binary) = binary_where_labs_are_allowed().filter(|_| installed().is_some()) else { return };
-    let demo = Command::new(binary)
-        .args(["demo", "--postgresql", "--fault", "power-off", "--fault", "program-kill", "--json"])
-        .output()
-        .unwrap();
-    assert!(demo.status.success(), "{}", String::from_utf8_lossy(&demo.stderr));
-    let report: Value = serde_json::from_slice(&demo.stdout).unwrap();
-    let fault = &report["faults"][0];
-    assert!(report["ok"] == true && fault["lost_writes"] == 0 && fault["double_activity_ms"] == 0.0, "{report}");
-    assert!(fault["outage_ms"].as_f64() > Some(1000.0) && fault["first_other_ms"].is_f64(), "{report}");
-    assert!(report["faults"][1]["lost_writes"] == 0, "{report}");
+    let inject = |fault: &str| {
+        let demo = Command::new(&binary).args(["demo", "--postgresql", "--fault", fault, "--json"]).output().unwrap();
+        assert!(demo.status.success(), "{}", String::from_utf8_lossy(&demo.stderr));
+        let report: Value = serde_json::from_slice(&demo.stdout).unwrap();
+        let fault = &report["faults"][0];
+        assert!(report["ok"] == true && fault["lost_writes"] == 0 && fault["double_activity_ms"] == 0.0, "{report}");
+        fault.clone()
+    };
+    let power_off = inject("power-off");
+    assert!(power_off["outage_ms"].as_f64() > Some(1000.0) && power_off["first_other_ms"].is_f64(), "{power_off}");
+    inject("program-kill");
 }
