@@ -22,7 +22,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Counts a new owner. Tokens cannot serve as the count, because they outgrow the 32 bits of a metric.
 pub(super) fn count_ownership(state: &mut State, package: &PackageName) {
     let mut resources = state.packages.get(package).into_iter().flat_map(|entry| &entry.definition.resources);
-    if resources.any(|resource| resource.kind.route_holder().is_some()) {
+    if resources.any(|resource| resource.kind.announces_route()) {
         *state.ownerships.entry(package.clone()).or_default() += 1;
     }
 }

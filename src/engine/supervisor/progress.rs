@@ -534,11 +534,16 @@ impl Work {
 
     /// The next stop in reverse order, sparing the first `keep` resources.
     pub(super) fn stop_after(&mut self, keep: usize) -> Option<Action> {
-        let slot = self.slots.iter_mut().skip(keep).rev().find(|s| s.may_be_up())?;
+        let index = self.slots.iter().rposition(Slot::may_be_up).filter(|index| *index >= keep)?;
+        Some(self.stop_at(index))
+    }
+
+    pub(super) fn stop_at(&mut self, index: usize) -> Action {
+        let slot = &mut self.slots[index];
         slot.health.end_trial();
         slot.state = ResourceState::Stopping;
         slot.opening = None;
-        Some(Action::Stop { resource: slot.resource.clone(), token: self.token, session: self.session })
+        Action::Stop { resource: slot.resource.clone(), token: self.token, session: self.session }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Keeps health ports and announced routes closed while the service is down.
 
-use super::{Action, ResourceState, Slot, Work};
+use super::{Action, Slot, Work};
 
 impl Work {
     /// Whether all resources are up, apart from those that only direct clients.
@@ -16,10 +16,6 @@ impl Work {
     }
 
     pub(super) fn stop_advertising(&mut self) -> Option<Action> {
-        let index = self.false_advertisement()?;
-        let slot = &mut self.slots[index];
-        slot.health.end_trial();
-        slot.state = ResourceState::Stopping;
-        Some(Action::Stop { resource: slot.resource.clone(), token: self.token, session: self.session })
+        self.false_advertisement().map(|index| self.stop_at(index))
     }
 }

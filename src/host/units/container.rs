@@ -2,9 +2,8 @@
 //! the current settings and fencing token.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -68,9 +67,7 @@ pub(crate) async fn prepare(unit: String, container: ContainerResource, context:
     let write = move || -> io::Result<()> {
         own_files::dir(Path::new(FILES), 0o700)?;
         for (extension, text) in [("env", variables), ("sh", script(&unit, &container, &context.log))] {
-            let mut options = OpenOptions::new();
-            options.create(true).write(true).truncate(true).mode(0o600);
-            options.open(file(&unit, extension))?.write_all(text.as_bytes())?;
+            own_files::fresh(&file(&unit, extension))?.write_all(text.as_bytes())?;
         }
         Ok(())
     };

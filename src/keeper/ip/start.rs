@@ -120,8 +120,7 @@ impl Worker {
         self.mind_routes(&others, None, false);
         // An interface that is down takes no routes, and gets them when it comes up.
         if let Some(why) = self.add_listed_routes(place).err().filter(|_| is_reached) {
-            let left = self.take_away(place).err().map(|left| format!(". Cleanup also failed: {left}"));
-            return Err(format!("{why}{}", left.unwrap_or_default()));
+            return Err(self.undo_start(place, why));
         }
         // Probes, or the verdict, follow in the next turn of the loop, within microseconds.
         Ok(())
@@ -253,9 +252,15 @@ impl Worker {
 
     /// Undoes a start and says why.
     pub fn give_up_start(&mut self, place: &Place, why: String) {
+        let why = self.undo_start(place, why);
+        self.failed(place, AddressAction::Up, why);
+    }
+
+    /// Removes the address, and adds a failure of that to the reason.
+    fn undo_start(&mut self, place: &Place, why: String) -> String {
         match self.take_away(place) {
-            Ok(()) => self.failed(place, AddressAction::Up, why),
-            Err(left) => self.failed(place, AddressAction::Up, format!("{why}. Cleanup also failed: {left}")),
+            Ok(()) => why,
+            Err(left) => format!("{why}. Cleanup also failed: {left}"),
         }
     }
 }

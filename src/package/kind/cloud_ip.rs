@@ -23,12 +23,7 @@ pub(super) static SCHEMA: Schema = Schema {
             "required",
             "absolute path and arguments; `take` or `where` is appended",
         ),
-        Field::new(
-            "environment",
-            "table of strings or files",
-            "empty",
-            "additional environment variables; see [Secrets](#secrets)",
-        ),
+        program::ENVIRONMENT,
     ],
     has_processes: false,
     asks_itself: false,

@@ -89,10 +89,15 @@ impl Kind {
         if let Self::IpWithOptions(it) = self { Some(&it.options) } else { None }
     }
 
+    /// Whether it is an address with `announce = "route"`.
+    pub(crate) fn announces_route(&self) -> bool {
+        self.ip_options().is_some_and(|options| options.announce == Announce::Route)
+    }
+
     /// The program that holds the route of an address with `announce = "route"`.
     pub(crate) fn route_holder(&self) -> Option<Self> {
         let Self::IpWithOptions(it) = self else { return None };
-        (it.options.announce == Announce::Route).then(|| {
+        self.announces_route().then(|| {
             let program = ProgramResource::internal(["leased-route", &it.ip.address.to_string()]);
             Self::IpWithOptions(IpWithOptions { route_holder: Some(Box::new(program)), ..it.clone() })
         })

@@ -15,6 +15,13 @@ use crate::package::problem::quoted;
 use crate::package::secret::{Secret, variables};
 use crate::package::{Millis, Thing};
 
+pub(super) const ENVIRONMENT: Field = Field::new(
+    "environment",
+    "table of strings or files",
+    "empty",
+    "additional environment variables; see [Secrets](#secrets)",
+);
+
 /// What a file says of it.
 pub static SCHEMA: Schema = Schema {
     word: "program",
@@ -30,12 +37,7 @@ pub static SCHEMA: Schema = Schema {
         ),
         Field::new("user", "name or number", "root", "user to run as; must exist on every listed node"),
         Field::new("working_directory", "absolute path", "`/`", "initial working directory"),
-        Field::new(
-            "environment",
-            "table of strings or files",
-            "empty",
-            "additional environment variables; see [Secrets](#secrets)",
-        ),
+        ENVIRONMENT,
         Field::new("stop_signal", "name or number", "`\"SIGTERM\"`", "signal for a graceful stop").live(),
         Field::new(
             "restarts",

@@ -86,7 +86,7 @@ fn check_bind_source(keys: &Keys<'_>, resource: &Resource, earlier: &[Claim], re
 
 /// Reports an address whose implicit route resource would have no valid name of its own.
 fn check_route_holder(keys: &Keys<'_>, resource: &Resource, names: &[Option<ResourceName>], report: &mut Diagnostics) {
-    let Some(value) = keys.get("announce").filter(|_| resource.kind.route_holder().is_some()) else { return };
+    let Some(value) = keys.get("announce").filter(|_| resource.kind.announces_route()) else { return };
     if resource.route_holder().is_none_or(|holder| names.contains(&Some(holder.name))) {
         let what = format!("the route needs the resource name '{}.route', which is taken or too long", resource.name);
         report.add(value.span(), what, "rename this resource");
