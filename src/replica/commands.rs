@@ -252,7 +252,10 @@ impl Driver for Commands {
             }
         }
         let positions = Positions { current, recoverable: current, is_replay_idle: false, followers };
-        self.shared.observe(|seen| (seen.positions, seen.barrier) = (Some(positions), self.barrier));
+        self.shared.observe(|seen| {
+            seen.record(positions);
+            seen.barrier = self.barrier;
+        });
         Ok(STEADY)
     }
 

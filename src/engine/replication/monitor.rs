@@ -20,14 +20,24 @@ const JOIN_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The timers of one agent for one copy.
 #[derive(Clone, Debug, Default)]
 pub struct Monitor {
-    /// For each copy in the wait set, what it has flushed and when it last made progress.
-    progress: BTreeMap<CopyId, (u64, VoterTime)>,
+    progress: BTreeMap<CopyId, Progress>,
     progress_reported: Option<VoterTime>,
     activity_reported: Option<VoterTime>,
     /// When this copy was last a member, under which claim, and the pause before it joins again.
     membership: Option<(VoterTime, Claim)>,
     join_pause: Duration,
     joined: Option<VoterTime>,
+}
+
+/// What the primary's readings have shown of one copy in the wait set.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    /// The latest reading that was evaluated.
+    reading: u64,
+    flushed: u64,
+    /// The times of the first and the latest of consecutive readings without progress. Only readings count, because a hung
+    /// primary delivers none, and dropping its healthy replica would prevent the failover.
+    stalled: Option<(VoterTime, VoterTime)>,
 }
 
 impl Monitor {
@@ -80,7 +90,7 @@ impl Monitor {
             if !group.listed().any(|listed| listed == node) {
                 return Some(Change::Drop { node, is_unfit: true, why: "its node is no longer listed".to_owned() });
             }
-            let why = self.silence(group, node, positions, now).filter(|_| group.can_spare(node));
+            let why = self.silence(group, node, seen, now).filter(|_| group.can_spare(node));
             if let Some(why) = why {
                 return Some(Change::Drop { node, is_unfit: false, why });
             }
@@ -102,19 +112,24 @@ impl Monitor {
     }
 
     /// Why a member is considered lost.
-    fn silence(&mut self, group: Group<'_>, node: NodeId, positions: &Positions, now: VoterTime) -> Option<String> {
+    fn silence(&mut self, group: Group<'_>, node: NodeId, seen: &Observation, now: VoterTime) -> Option<String> {
         if !group.is_up(node) {
             return Some("its node is down".to_owned());
         }
         let id = group.copy(node).id.filter(|_| group.mode == ReplicationMode::Sync)?;
+        let positions = seen.positions.as_ref()?;
         let follower = positions.followers.get(&id);
-        let (flushed, since) = self.progress.entry(id).or_insert((0, now));
-        if let Some(follower) = follower.filter(|it| it.flushed > *flushed || it.flushed >= positions.current) {
-            (*flushed, *since) = (follower.flushed, now);
+        let progress = self.progress.entry(id).or_default();
+        if std::mem::replace(&mut progress.reading, seen.readings) != seen.readings {
+            match follower.filter(|it| it.flushed > progress.flushed || it.flushed >= positions.current) {
+                Some(follower) => (progress.flushed, progress.stalled) = (follower.flushed, None),
+                None => progress.stalled = Some((progress.stalled.map_or(now, |(first, _)| first), now)),
+            }
         }
+        let (first, latest) = progress.stalled?;
         let ttl = group.state.cluster.as_ref()?.profile.ttl();
         let what = if follower.is_some() { "has confirmed no writes" } else { "has been disconnected" };
-        (now.since(*since) >= ttl.duration()).then(|| format!("it {what} for {ttl}"))
+        (latest.since(first) >= ttl.duration()).then(|| format!("it {what} for {ttl}"))
     }
 
     fn report_progress(

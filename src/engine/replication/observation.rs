@@ -33,6 +33,8 @@ pub struct Observation {
     pub barrier: Option<Barrier>,
     /// None if the service did not answer.
     pub positions: Option<Positions>,
+    /// Counts a primary's readings of `positions`, which remain unchanged while the service hangs.
+    pub readings: u64,
     /// A long operation in progress, such as `cloning n1: 40%`.
     pub activity: Option<String>,
     /// Why the last attempt to make progress failed.
@@ -135,6 +137,11 @@ pub struct CopyReport {
 }
 
 impl Observation {
+    /// Stores a new reading of a primary's positions.
+    pub fn record(&mut self, positions: Positions) {
+        (self.positions, self.readings) = (Some(positions), self.readings + 1);
+    }
+
     /// The followers that have flushed the barrier.
     pub fn past_barrier(&self) -> Vec<CopyId> {
         let (Some(barrier), Some(positions)) = (self.barrier, &self.positions) else { return Vec::new() };
@@ -143,7 +150,9 @@ impl Observation {
 
     /// Whether the agent should learn of this at once. Positions change all the time, and wait for the next poll.
     pub fn is_news(&self, known: &Self) -> bool {
-        let steady = |it: &Self| (Self { positions: None, ..it.clone() }, it.positions.is_some(), it.past_barrier());
+        let steady = |it: &Self| {
+            (Self { positions: None, readings: 0, ..it.clone() }, it.positions.is_some(), it.past_barrier())
+        };
         steady(self) != steady(known)
     }
 }

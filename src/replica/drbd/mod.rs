@@ -285,7 +285,7 @@ impl Driver for Drbd {
         let is_mirroring = status.link == Link::Mirroring && !status.is_suspended && config.is_ok();
         let followers = orders.wait_for.iter().filter(|_| is_mirroring).map(|member| (member.id, Follower::default()));
         self.shared.observe(|seen| {
-            seen.positions = Some(Positions { followers: followers.collect(), ..Positions::default() });
+            seen.record(Positions { followers: followers.collect(), ..Positions::default() });
             seen.barrier = Some(Barrier { revision: orders.revision, position: 0 });
         });
         config?;

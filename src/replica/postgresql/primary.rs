@@ -99,7 +99,7 @@ impl Postgresql {
         let slowest = followers.values().map(|follower| follower.flushed).min();
         let positions =
             Positions { current: status.flushed, recoverable: status.checkpoint, is_replay_idle: false, followers };
-        self.shared.observe(|seen| seen.positions = Some(positions));
+        self.shared.observe(|seen| seen.record(positions));
 
         let wanted = standby_names(orders);
         // `ALTER SYSTEM` lets any superuser change the names.

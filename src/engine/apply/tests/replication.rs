@@ -3,7 +3,10 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::engine::replication::{Binding, Change, Content, CopyId, CopyReport, Password, orders};
+use crate::engine::VoterTime;
+use crate::engine::replication::{
+    Binding, Change, Content, CopyId, CopyReport, Follower, Monitor, Observation, Password, Positions, Role, orders,
+};
 use crate::engine::view::{StateWord, package_view};
 
 fn database(nodes: &str, settings: &str) -> Package {
@@ -84,6 +87,37 @@ fn the_last_copy_in_sync_cannot_be_removed_unlisted_or_overridden_silently() {
     log.say(log.seed(1, true));
     log.assign(1);
     assert!(orders(&log.state, &p1(), log.nodes[0]).unwrap().rebuild.is_some_and(|rebuild| rebuild.replace));
+}
+
+#[test]
+fn a_replica_is_dropped_for_its_own_stall_but_not_while_the_primary_hangs() {
+    let mut log = Log::with_database();
+    let token = log.promote_first();
+    let following = log.state.replication[&p1()].claim.unwrap().index;
+    log.say(log.change(Change::Join { node: log.nodes[1], copy: CopyId(2), following, rebuilt: LogIndex(0) }));
+    let mut monitor = Monitor::default();
+    let mut is_dropped = |seen: &Observation, second: u64| {
+        let now = VoterTime(second * 1_000_000_000);
+        let commands = monitor.decide(&log.state, (&p1(), log.nodes[0]), seen, now, || unreachable!());
+        commands.iter().any(|command| matches!(command, Command::ChangeReplication { change: Change::Drop { .. }, .. }))
+    };
+    let behind = |flushed| Positions {
+        current: 100,
+        followers: [(CopyId(2), Follower { flushed, replayed: 0 })].into(),
+        ..Positions::default()
+    };
+    let mut seen =
+        Observation { role: Role::Primary, binding: Some(Binding { token, id: 1 }), ..Observation::default() };
+
+    // The primary hangs after a reading with progress, and after one without.
+    for (flushed, from) in [(50, 0), (60, 20), (60, 40)] {
+        seen.record(behind(flushed));
+        assert!((from..from + 20).all(|second| !is_dropped(&seen, second)));
+    }
+    for (second, expected) in [(60, false), (61, false), (62, false), (63, true)] {
+        seen.record(behind(70));
+        assert_eq!(is_dropped(&seen, second), expected, "at second {second}");
+    }
 }
 
 #[test]

@@ -129,7 +129,10 @@ impl Controller {
 
     async fn read_positions(&self) -> Option<()> {
         let positions = self.query(Server::positions).await;
-        self.observe(|seen| seen.positions.clone_from(&positions));
+        self.observe(|seen| match positions.clone() {
+            Some(positions) => seen.record(positions),
+            None => seen.positions = None,
+        });
         positions.map(drop)
     }
 
