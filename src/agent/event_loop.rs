@@ -450,7 +450,7 @@ impl<P: Platform> EventLoop<P> {
         self.apart = Apart::new(&welcome.lease.apart, self.platform.now());
         let first = self.keeper.is_none();
         self.hands.ops.adopt_pids(&welcome.running);
-        if welcome.version >= UPGRADES && welcome.program != env!("CARGO_PKG_VERSION") {
+        if welcome.version >= UPGRADES && welcome.program != crate::engine::level::program_version() {
             self.tell_keeper(ToKeeper::Upgrade);
         }
         self.keeper = Some(welcome);
@@ -582,7 +582,7 @@ impl<P: Platform> EventLoop<P> {
         }
         let local = Local {
             node: self.me,
-            agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+            agent_version: crate::engine::level::program_version().to_owned(),
             keeper_version: keeper.map(|k| k.program.clone()),
             keeper_waits: self.keeper_waits.clone(),
             scheduling: keeper.map(|k| k.scheduling.clone()),

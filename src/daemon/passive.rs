@@ -130,7 +130,7 @@ pub(super) async fn wait(
 }
 
 async fn status(State(outside): State<Outside>) -> Json<Status> {
-    let local = Local { agent_version: env!("CARGO_PKG_VERSION").to_owned(), ..Local::default() };
+    let local = Local { agent_version: crate::engine::level::program_version().to_owned(), ..Local::default() };
     let node = outside.start.name.clone();
     let removed = outside.removed.as_ref().map(|record| RemovedNode {
         cluster: record.cluster,

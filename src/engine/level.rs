@@ -72,7 +72,7 @@ pub struct ProgramVersion {
 impl ProgramVersion {
     /// This one.
     pub fn this() -> Self {
-        Self { level: Level::PROGRAM, version: env!("CARGO_PKG_VERSION").to_owned() }
+        Self { level: Level::PROGRAM, version: program_version().to_owned() }
     }
 
     /// One that answers, and does not understand what it is asked.
@@ -213,6 +213,11 @@ impl Command {
             | Command::ClearFailure { .. } => Level::FIRST,
         }
     }
+}
+
+/// The version of this program. It is hidden from the optimizer, because the upgrade tests patch the string in the binary.
+pub(crate) fn program_version() -> &'static str {
+    std::hint::black_box(env!("CARGO_PKG_VERSION"))
 }
 
 #[cfg(test)]

@@ -84,7 +84,7 @@ pub async fn end_keeper(socket: &Path, why: String, within: Duration) {
     let ending = async {
         let stream = UnixStream::connect(socket).await?;
         let (mut reader, mut writer) = stream.into_split();
-        let hello = ToKeeper::Hello { version: VERSION, program: env!("CARGO_PKG_VERSION").to_owned() };
+        let hello = ToKeeper::Hello { version: VERSION, program: crate::engine::level::program_version().to_owned() };
         write(&mut writer, &hello).await?;
         write(&mut writer, &ToKeeper::End { why }).await?;
         tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
@@ -196,7 +196,7 @@ fn spawn(keeper: &KeeperStart) -> io::Result<Child> {
 /// One connection, from hello to its end.
 async fn talk(stream: UnixStream, orders: &Receiver<ToKeeper>, events: &Sender<KeeperEvent>) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
-    let hello = ToKeeper::Hello { version: VERSION, program: env!("CARGO_PKG_VERSION").to_owned() };
+    let hello = ToKeeper::Hello { version: VERSION, program: crate::engine::level::program_version().to_owned() };
     write(&mut writer, &hello).await?;
     // What was meant for the connection before is of no use in this one.
     while orders.try_recv().is_ok() {}

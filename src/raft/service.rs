@@ -157,7 +157,7 @@ fn readable(record: &LogRecord) -> Result<(), String> {
     match &record.payload {
         Payload::Command(entry) => match entry.command {
             Command::RaiseLevel { to } if to > Level::PROGRAM => {
-                let (this, release) = (env!("CARGO_PKG_VERSION"), to.release());
+                let (this, release) = (crate::engine::level::program_version(), to.release());
                 Err(format!("this node runs pkgctl {this} and the cluster needs {release}: install it here"))
             }
             _ => Ok(()),

@@ -203,8 +203,7 @@ fn each(bench: &Bench, services: &[&Service], what: &str, is_so: impl Fn(&Servic
     }
 }
 
-#[lab(alone)]
-fn agents_start_their_programs_again_after_a_kill_and_a_power_loss_and_leave_none() {
+pub(super) fn agents_start_their_programs_again_after_a_kill_and_a_power_loss_and_leave_none() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     if !bench.lab.privileged() {
         return test_support::skip!("services have users of their own, which only root can give them");

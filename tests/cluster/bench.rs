@@ -287,6 +287,7 @@ impl Bench {
         self.package()["view"]["resources"][1]["detail"].as_str().unwrap_or_default().to_owned()
     }
 
+    #[track_caller]
     pub fn until(&self, what: &str, condition: impl Fn() -> bool) {
         let since = Moment::now();
         while !condition() {

@@ -170,12 +170,12 @@ fn follows_the_owner(name: &str, address: &str, throttled: &str) {
     assert_eq!(provider().holder, id("n2"), "a stop releases nothing");
 }
 
-#[lab(alone)]
+#[lab]
 fn an_aws_route_follows_the_owner_despite_throttling_and_a_late_call() {
     follows_the_owner("aws", "10.99.0.101", "RequestLimitExceeded");
 }
 
-#[lab(alone)]
+#[lab]
 fn a_hetzner_floating_ip_follows_the_owner_despite_throttling_and_a_late_call() {
     follows_the_owner("hetzner", "203.0.113.10", "rate_limit_exceeded");
 }

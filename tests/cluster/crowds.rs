@@ -52,13 +52,10 @@ fn outlives_a_lost_node(packages: usize, busy: impl FnOnce() -> Option<Busy>) {
     }
 }
 
-#[lab(alone)]
-fn what_runs_stays_while_a_lost_nodes_packages_are_started_on_busy_cores() {
+pub(super) fn what_runs_stays_while_a_lost_nodes_packages_are_started_on_busy_cores() {
     outlives_a_lost_node(240, || Some(Busy::cores()));
 }
 
-#[lab(alone)]
-#[ignore = "soak test; .ci/full runs it"]
-fn soak_nine_hundred_packages_outlive_a_lost_node() {
+pub(super) fn soak_nine_hundred_packages_outlive_a_lost_node() {
     outlives_a_lost_node(900, || None);
 }

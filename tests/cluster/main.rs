@@ -33,6 +33,7 @@ mod keys;
 mod kv;
 mod kv_verbs;
 mod lab;
+mod lab_exclusive;
 mod leadership;
 mod limits;
 mod links;
@@ -255,7 +256,6 @@ fn after_the_power_loss_of_all_nodes_everything_acknowledged_is_there() {
     bench.no_double_activity(watch);
 }
 
-#[lab]
 fn without_leases_the_observer_sees_two_nodes_acting() {
     let Some(binary) = bench::binary_where_labs_are_allowed() else { return };
     let seen = run_unleased(binary, &["n1", "n2", "n3"], Profile::Default, &|said| eprintln!("{said}")).unwrap();

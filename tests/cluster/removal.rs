@@ -74,9 +74,8 @@ fn owner_of(bench: &Bench, package: &str) -> String {
     value["view"]["owner"].as_str().unwrap_or_default().to_owned()
 }
 
-#[lab(alone)]
-fn a_leader_that_owns_packages_is_removed_under_load_another_node_takes_its_place_and_it_comes_back_empty_as_a_new_one()
-{
+pub(super) fn a_leader_that_owns_packages_is_removed_under_load_another_node_takes_its_place_and_it_comes_back_empty_as_a_new_one()
+ {
     let Some(bench) = Bench::unhurried(&["n1", "n2", "n3", "n4"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     bench.run_package(&["n1", "n2"]);
@@ -120,9 +119,8 @@ fn a_leader_that_owns_packages_is_removed_under_load_another_node_takes_its_plac
     bench.nothing_failed(watch);
 }
 
-#[lab(alone)]
-#[ignore = "soak test; .ci/full runs it"]
-fn soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_again_under_load_and_its_package_never_notices() {
+pub(super) fn soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_again_under_load_and_its_package_never_notices()
+ {
     let all = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
     let Some(bench) = Bench::unhurried(&all) else { return };
     bench.run_package(&["n1"]);

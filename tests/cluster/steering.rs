@@ -71,7 +71,7 @@ pub(super) fn fail_over(bench: &Bench, name: &str, serves: impl Fn(&str) -> bool
     wait_for("n1", "moved", Moment::now());
 }
 
-#[lab(alone)]
+#[lab]
 fn haproxy_follows_the_health_port_which_closes_while_the_service_is_down() {
     let Some(bench) = Bench::founded(&NODES).filter(|bench| install(bench, &["/usr/sbin/haproxy"])) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
@@ -143,7 +143,7 @@ fn configure_bird(bench: &Bench) {
     on(bench, CLIENT, &format!("/usr/sbin/bird -c {} -s /run/bird.ctl", config.display()));
 }
 
-#[lab(alone)]
+#[lab]
 fn bgp_follows_the_owner_across_three_subnets_for_ipv4_and_ipv6() {
     let founded = Bench::founded_with(&NODES, "default", routed);
     let Some(bench) = founded.filter(|bench| install(bench, &["/usr/sbin/bird", "/dev/net/tun"])) else { return };

@@ -13,8 +13,7 @@ fn leases(bench: &Bench) -> Vec<u64> {
     nodes.iter().filter_map(|node| node["lease"].as_u64()).collect()
 }
 
-#[lab(alone)]
-fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_nothing_is_disturbed() {
+pub(super) fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_nothing_is_disturbed() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     if !bench.lab.realtime() {
         return test_support::skip!("short leases need SCHED_FIFO");

@@ -243,9 +243,7 @@ fn outages(bench: &Bench, rounds: usize) -> Vec<Duration> {
     all
 }
 
-#[lab(alone)]
-#[ignore = "measures"]
-fn outages_of_a_pair_with_a_far_witness_beside_those_of_three_near_nodes() {
+pub(super) fn outages_of_a_pair_with_a_far_witness_beside_those_of_three_near_nodes() {
     const ROUNDS: usize = 7;
     let Some(near) = Bench::new(&["n1", "n2", "n3"]).map(|bench| outages(&bench, ROUNDS)) else { return };
     let far = pair_and_witness(FAR).map(|bench| outages(&bench, ROUNDS)).unwrap_or_default();

@@ -48,8 +48,11 @@ impl Report {
         findings: &[Finding],
     ) -> Result<String, Failed> {
         let findings: Vec<String> = findings.iter().map(Finding::text).collect();
-        let mut text =
-            format!("pkgctl {} report\n{}", env!("CARGO_PKG_VERSION"), section("findings", &findings.join("\n")));
+        let mut text = format!(
+            "pkgctl {} report\n{}",
+            crate::engine::level::program_version(),
+            section("findings", &findings.join("\n"))
+        );
         // Without a survey, the only finding says that there is no agent or no cluster.
         if let Some(survey) = survey {
             text += &details(client, survey).await;

@@ -117,7 +117,7 @@ impl Daemon {
         self.note(format!(
             "cannot upgrade the keeper in place, so it remains at pkgctl {}: {why}. Nothing was interrupted. To \
              upgrade, drain this node and restart the keeper",
-            env!("CARGO_PKG_VERSION")
+            crate::engine::level::program_version()
         ));
     }
 
