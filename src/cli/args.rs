@@ -47,7 +47,7 @@ pub struct Args {
     /// The agent's socket [default: $PKGCTL_SOCKET, then <root>/run/pkgctl/api.sock]
     #[arg(long, global = true, value_name = "PATH", help_heading = GLOBAL)]
     pub socket: Option<PathBuf>,
-    /// Connect to this member instead of the local agent; several are tried in order
+    /// Connect to this member instead of the local agent; a comma-separated list is tried in order
     #[arg(long, global = true, value_name = "HOST[:PORT]", value_parser = endpoint, value_delimiter = ',', help_heading = GLOBAL)]
     pub endpoint: Vec<String>,
     /// Client configuration with endpoints and a certificate [default: $PKGCTL_CLIENT, then
@@ -80,7 +80,7 @@ Exit codes: 0 success, 1 failure, 2 invalid input, 3 unreachable, 4 refused,
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum VerbArgs {
-    /// Create or update a package from its file
+    /// Create a package from its file, or update it with --update
     ///
     /// A new package is halted until `pkgctl run`.
     #[command(name = "init")]
@@ -130,7 +130,8 @@ pub enum VerbArgs {
     Reload(Reload),
     /// Run a command inside a package's namespace
     ///
-    /// Run it as root on the package's node. The command has the resource's environment, and its exit code is returned.
+    /// You must be root on the node where the resource runs. The command has the resource's environment, and its exit
+    /// code is returned.
     Exec(Exec),
     /// Clear a package's failure on a node, so that it can run there
     Clear(Clear),

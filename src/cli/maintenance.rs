@@ -91,7 +91,7 @@ pub struct End {
 pub struct Target {
     /// A package
     pub package: Option<PackageName>,
-    /// All packages on this node; the node also receives no new packages
+    /// A node, with all packages on it. A node in maintenance receives no new packages
     #[arg(long)]
     pub node: Option<NodeName>,
     /// Every package

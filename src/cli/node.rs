@@ -34,14 +34,15 @@ const QUORUM_LOST: &str =
 /// `pkgctl node …`.
 #[derive(Debug, Subcommand)]
 pub enum NodeArgs {
-    /// Start this node's agent and keeper
+    /// Start pkgctl's two daemons on this node: the agent (consensus and API) and the keeper (resources and lease)
     ///
     /// Uses systemd if the units are installed. Otherwise, starts the node whose files are in --root or the current
     /// directory.
     Start,
-    /// Move all packages off this node, then stop its agent and keeper
+    /// Move packages off this node, stop those that cannot move, then stop pkgctl's daemons
     Stop,
-    /// Drain this node for two minutes before a shutdown; the node remains a cluster member
+    /// Prepare this node for a shutdown: move its packages away, and accept no packages for the next two minutes. The node
+    /// remains a cluster member
     #[command(name = "leave")]
     Evacuate(Evacuate),
     /// `node leave` without `--force`, for callers of the library.

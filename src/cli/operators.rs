@@ -140,7 +140,7 @@ pub async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
         };
         vec![view.name.to_string(), when(Some(view.operator.since)), revoked, format!("{}{named}", role.word())]
     };
-    out.table(&["OPERATOR", "SINCE", "REVOKED", "ROLE"], &operators.iter().map(row).collect::<Vec<_>>());
+    out.table(&["USER", "SINCE", "REVOKED", "ROLE"], &operators.iter().map(row).collect::<Vec<_>>());
     Ok(())
 }
 

@@ -45,7 +45,8 @@ pub struct Serve {
     /// Serve the key-value store over plain HTTP at this address (docs/guides/kv.md) [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_addr: Option<String>,
-    /// Join a cluster with a join token or a member's address (cluster or plain HTTP port); several are tried in order
+    /// Join a cluster with a join token or a member's address (cluster or plain HTTP port); a comma-separated list is
+    /// tried in order
     #[arg(long, value_name = "TOKEN|HOST[:PORT]", value_delimiter = ',')]
     pub join: Vec<String>,
     /// Join as a witness, which votes and owns no packages; needs no root

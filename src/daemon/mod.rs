@@ -143,8 +143,8 @@ fn end_with(parent: i32) -> Result<()> {
 fn prepare(options: &Options) -> Result<Start> {
     options.with_parent.map_or(Ok(()), end_with)?;
     let places = Places::under(options.root.as_deref());
-    let (config, http) =
-        configuration(options.config.clone().unwrap_or_else(|| places.config_file()), options.config.is_some())?;
+    let config_file = options.config.clone().unwrap_or_else(|| places.config_file());
+    let (config, http) = configuration(config_file.clone(), options.config.is_some())?;
     log_to_stderr(&config.log);
     let name = match options.name.clone().or_else(|| config.name.clone()) {
         Some(name) => name,
@@ -154,7 +154,7 @@ fn prepare(options: &Options) -> Result<Start> {
         bail!(
             "no listen address is configured: add `listen = \"ADDRESS:{PORT_DEFAULT}\"` with this node's own address \
              to {}",
-            places.config_file().display()
+            config_file.display()
         );
     };
     own_directories(&places)?;

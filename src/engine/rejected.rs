@@ -221,7 +221,7 @@ pub enum Rejected {
     #[error("the previous change of lease voters is still in progress")]
     TooManySets,
     /// The newest lease set is another one than expected, or cannot be retired.
-    #[error("the lease voters have changed (requested set {given:?}, newest {newest:?})")]
+    #[error("cannot change the lease voters: the request does not match the current set of voters")]
     SetMoved {
         /// The newest in the state.
         newest: Option<SetId>,
@@ -295,13 +295,13 @@ pub enum Rejected {
         node: NodeName,
     },
     /// Nobody got a certificate under that name.
-    #[error("there is no operator named {name}; `pkgctl cluster clients` lists them")]
+    #[error("there is no remote user named {name}; `pkgctl cluster clients` lists them")]
     NoSuchOperator {
         /// The name.
         name: ClientName,
     },
     /// Its certificates were made void, which is for good.
-    #[error("operator {name} was revoked, and names cannot be reused; choose another name, such as {name}-2")]
+    #[error("remote user {name} was revoked, and names cannot be reused; choose another name, such as {name}-2")]
     OperatorRevoked {
         /// The name.
         name: ClientName,

@@ -70,7 +70,7 @@ pub static FIELDS: &[Field] = &[
         "autostart",
         "`true` or `false`",
         "`true`",
-        "if `false`, the package is halted when all its nodes fail, or when its owner restarts or regains quorum before a failover",
+        "start again without `pkgctl run` after an outage. With `false`, the package still fails over to a running standby, but it is halted if no standby is up or the failed owner returns first",
     ),
 ];
 

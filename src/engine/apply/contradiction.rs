@@ -116,8 +116,8 @@ fn homeless(state: &State, together: &[&Package]) -> Option<String> {
             .collect();
         let need = if others.is_empty() { "needs" } else { "together need" };
         Some(format!(
-            "{names} {need} {capacity} = {needed}, but no listed node has that capacity: {}; set node capacities \
-             with `pkgctl node set`",
+            "{names} {need} {capacity} = {needed}, but no listed node has that capacity: {}; reduce `needs`, or \
+             set a higher capacity with `pkgctl node set`",
             room?.join(", ")
         ))
     })

@@ -25,7 +25,9 @@ pub(super) fn report(step: &mut Step, report: Report) -> Result<Reply, Rejected>
     let node = step.live(report.session)?;
     let name = step.member(node)?;
     if !step.state.coverage.record(report) {
-        return Err(Rejected::Invalid(format!("the keep-running report of {name} is outdated")));
+        return Err(Rejected::Invalid(format!(
+            "ignored a late or repeated acknowledgement of --keep-running from {name}"
+        )));
     }
     let line = match report.stage {
         Stage::Ready => return Ok(Reply::Done),

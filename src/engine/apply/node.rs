@@ -140,9 +140,7 @@ pub(super) fn set_capacities(
     keep_capacities(step, id, after);
     if let Some((_, why)) = without_room(step.state, node).into_iter().find(|(name, _)| !homeless.contains_key(name)) {
         keep_capacities(step, id, before);
-        return Err(Rejected::Invalid(format!(
-            "{why}. The capacities of {node} are unchanged; update the package file first"
-        )));
+        return Err(Rejected::Invalid(format!("{why}. The capacities of {node} are unchanged")));
     }
     step.record(Line::new("capacities", format!("{node} has {has}")).node(Some(node.clone())));
     Ok(Reply::Done)

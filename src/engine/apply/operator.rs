@@ -26,7 +26,7 @@ pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -
     }
     if step.state.operators.len() >= OPERATORS_MAX {
         let why = format!(
-            "cannot add an operator: the limit of {OPERATORS_MAX} names, including revoked ones, has been reached"
+            "cannot add a remote user: the limit of {OPERATORS_MAX} names, including revoked ones, has been reached"
         );
         return Err(Rejected::Invalid(why));
     }

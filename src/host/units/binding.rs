@@ -86,7 +86,10 @@ impl Services {
         bus.manager.reload().await.map_err(said)?;
         match loaded.is_bound(unit).await? {
             true => Ok(()),
-            false => Err(format!("{} has no effect: see `systemctl cat {unit}`", bond::path(unit).display())),
+            false => Err(format!(
+                "systemd did not apply the drop-in {}; check `systemctl cat {unit}` for overrides",
+                bond::path(unit).display()
+            )),
         }
     }
 

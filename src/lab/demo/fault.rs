@@ -44,7 +44,7 @@ pub enum Fault {
     MoveAddress,
     /// `pkgctl stop` on the owner
     Stop,
-    /// All nodes are disconnected until the package stops; times count from their reconnection
+    /// All nodes are disconnected until the package stops; recovery is timed from when the network is restored
     QuorumLoss,
 }
 

@@ -311,8 +311,8 @@ fn witnessed(
         return Ok(());
     }
     if last.is_none_or(|last| last.index < seen.index) {
-        let last = last.map_or("nothing".to_owned(), |mark| mark.to_string());
-        return Err(format!("its log reached entry {seen} and now holds {last}"));
+        let last = last.map_or("none".to_owned(), |mark| mark.to_string());
+        return Err(format!("log entries are missing: the last entry was {seen} and is now {last}"));
     }
     let there = entries.iter().rev().find(|held| held.record.mark.index == seen.index);
     if there.is_some_and(|held| held.record.mark != seen) {

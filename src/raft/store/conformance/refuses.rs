@@ -102,7 +102,7 @@ fn a_forgotten_vote_is_refused<T: Table>() {
 fn a_log_that_lost_its_end_is_refused<T: Table>() {
     let bed = filled::<T>();
     bed.tamper(&[Write::Delete(key::entry(39, 0)), Write::Delete(key::entry(38, 0))]);
-    damaged(&bed.refusal(), "reached entry 39 (term 1) and now holds 37");
+    damaged(&bed.refusal(), "the last entry was 39 (term 1) and is now 37");
 }
 
 fn a_log_purged_beyond_its_snapshots_is_refused<T: Table>() {
