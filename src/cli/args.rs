@@ -47,7 +47,8 @@ pub struct Args {
     /// The agent's socket [default: $PKGCTL_SOCKET, then <root>/run/pkgctl/api.sock]
     #[arg(long, global = true, value_name = "PATH", help_heading = GLOBAL)]
     pub socket: Option<PathBuf>,
-    /// Connect to this member instead of the local agent; a comma-separated list is tried in order
+    /// Connect to this member instead of the local agent, using the client certificate or this node's own; a
+    /// comma-separated list is tried in order
     #[arg(long, global = true, value_name = "HOST[:PORT]", value_parser = endpoint, value_delimiter = ',', help_heading = GLOBAL)]
     pub endpoint: Vec<String>,
     /// Client configuration with endpoints and a certificate [default: $PKGCTL_CLIENT, then
@@ -109,9 +110,10 @@ pub enum VerbArgs {
     Run(RunArgs),
     /// Stop a package on its active node, so that a standby takes over
     ///
-    /// The node stays disabled for the package until `pkgctl run`. To stop the package on all nodes, use --everywhere.
+    /// The node stays disabled for the package until `pkgctl run`. If no standby is eligible, the package stays down.
+    /// To stop the package on all nodes, use --everywhere.
     Stop(Stop),
-    /// Stop a package on all nodes
+    /// Stop a package on all nodes until `pkgctl run`
     Halt(Halt),
     /// Move a package to another node gracefully (switchover)
     #[command(name = "move")]
@@ -119,19 +121,22 @@ pub enum VerbArgs {
     /// `move` without `--force`, for callers of the library.
     #[command(skip)]
     Move(Move),
-    /// Restart a package in place; a replicated one switches over
+    /// Restart a package; it may move to a standby
     ///
-    /// Resources with `on = "every-node"` restart one node at a time. Dependent packages stop first and start again
-    /// afterwards.
+    /// A package restarts on its current node, unless it has replicated or `on = "every-node"` resources. Those restart
+    /// one node at a time, standbys first, and the package moves to a healthy standby if there is one. Dependent
+    /// packages stop first and start again afterwards.
     Restart(Restart),
     /// Reload a package's services without stopping them
     ///
-    /// A program receives SIGHUP, a script or OCF agent runs its `reload` action, and a unit is reloaded by systemd.
+    /// A program, container or PostgreSQL server receives SIGHUP, a script or OCF agent runs its `reload` action, and a
+    /// systemd unit gets `systemctl reload`.
     Reload(Reload),
     /// Run a command inside a package's namespace
     ///
-    /// You must be root on the node where the resource runs. The command has the resource's environment, and its exit
-    /// code is returned.
+    /// You must be root on the node where the resource runs. The command runs as root in the resource's PID and mount
+    /// namespaces, with the resource's environment. For a `systemd` or `container` resource, it runs on the host
+    /// instead. pkgctl exits with the command's exit code.
     Exec(Exec),
     /// Clear a package's failure on a node, so that it can run there
     Clear(Clear),
@@ -158,7 +163,7 @@ pub enum VerbArgs {
     Why(plan::WhyArgs),
     /// Check whether a failover would work now
     ///
-    /// Exits with 1 if there is a problem, and with 0 if there is only advice.
+    /// Each finding is either a problem or advice. Exits with 1 if there is a problem, and otherwise with 0.
     Doctor(Doctor),
     /// Create or join a cluster; manage members and remote users
     #[command(subcommand)]
@@ -187,7 +192,7 @@ pub enum VerbArgs {
     Notify(notify::NotifyArgs),
     /// Convert a keepalived, Pacemaker or Serviceguard configuration
     ///
-    /// Writes package files; nothing is started.
+    /// Writes package files, and option files for fence devices. The cluster is not changed.
     #[command(after_help = import::EXAMPLES)]
     Import(import::ImportArgs),
     /// Install and start pkgctl on this machine

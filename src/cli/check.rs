@@ -20,7 +20,7 @@ use crate::package::{Advice, Finding, NodeName, Package, PackageName, Problems, 
 pub struct CheckArgs {
     /// The package
     pub package: PackageName,
-    /// Check this file [default: the stored definition, then the file that `init` would read]
+    /// Check this file [default: the stored definition or, if there is none, the file that `init` would read]
     #[arg(short, long)]
     pub file: Option<PathBuf>,
 }

@@ -68,8 +68,8 @@ impl Client {
             return Ok(());
         }
         Err(Failed::usage(format!(
-            "`pkgctl {verb}` applies to one node, but client.toml specifies a cluster; run it on that node, or \
-             select the node with --endpoint; nothing was sent"
+            "`pkgctl {verb}` applies to one node, but client.toml or --endpoint selects a whole cluster; run it on \
+             that node, or give only that node with --endpoint; nothing was sent"
         )))
     }
 

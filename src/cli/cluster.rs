@@ -41,13 +41,14 @@ pub enum ClusterArgs {
     Init(ClusterInit),
     /// Join a cluster with a join token, or with a member's address and the shared secret
     Join(ClusterJoin),
-    /// Create a join token, valid for one node and one hour
+    /// Create a join token, which admits one node and expires after one hour
     Token,
-    /// Create the shared secret that lets nodes join without a token, or show its fingerprint
+    /// Create the shared secret that lets nodes join without a token, or show its fingerprint if it exists
     Secret(ClusterSecret),
-    /// Permanently remove a node, online or not, after moving its packages; it can rejoin as a new node
+    /// Remove a node from the cluster, whether it is online or not, after moving its packages. The machine can join
+    /// again only as a new node
     Remove(ClusterRemove),
-    /// Remove this node from a cluster that has lost quorum or has no other member
+    /// Stop this node's packages and leave a cluster that has lost quorum or has no other voter
     #[command(after_help = leave::EXAMPLES)]
     Leave(ClusterLeave),
     /// Issue a client certificate, so that a remote user can use pkgctl from outside the cluster
@@ -56,7 +57,7 @@ pub enum ClusterArgs {
     Role(operators::ClusterRole),
     /// List the remote users who have client certificates
     Clients,
-    /// Permanently revoke a remote user's certificates
+    /// Permanently revoke a remote user's certificates; the name cannot be reused
     Revoke(operators::ClusterRevoke),
     /// Rotate the key that authenticates heartbeat datagrams, without interrupting service
     RotateKey,
@@ -356,8 +357,8 @@ fn removing(status: Option<&Status>, name: &NodeName) -> Look {
     let owns: Vec<&str> = node.owns.iter().map(String::as_str).collect();
     let step = match (&owns[..], node.lease_voter, node.voter) {
         ([_, ..], _, _) => &format!("moving its packages: {}", owns.join(", ")),
-        ([], true, _) => "preparing the lease quorum without the node",
-        ([], false, true) => "retiring the previous lease quorum",
+        ([], true, _) => "removing it from the voters that renew leases",
+        ([], false, true) => "waiting for leases from the previous set of voters to expire",
         ([], false, false) => "the node is no longer a voter",
     };
     (Some(format!("{step}{}", waits(status))), false)
@@ -419,8 +420,8 @@ fn step_of(status: &Status, node: NodeId) -> String {
     match me {
         None => "waiting for the log".to_owned(),
         Some(me) if !me.voter => "a learner: its log is catching up".to_owned(),
-        Some(me) if !me.lease_voter => "a voter: joining the lease quorum".to_owned(),
-        Some(_) if changing => "a voter: waiting for the previous lease quorum to be retired".to_owned(),
+        Some(me) if !me.lease_voter => "a voter: not yet counted for lease renewals".to_owned(),
+        Some(_) if changing => "a voter: waiting for leases from the previous set of voters to expire".to_owned(),
         Some(me) if me.session.is_none() => "a voter: registering its lease".to_owned(),
         Some(_) => VOTES.to_owned(),
     }

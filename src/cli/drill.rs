@@ -27,13 +27,15 @@ use crate::package::{Millis, NodeName, PackageName};
 pub struct DrillArgs {
     /// The package to move and move back; each move briefly interrupts its service
     pub package: PackageName,
-    /// The target node [default: the next eligible node]
+    /// The target node [default: the standby that `pkgctl move` would choose]
     #[arg(long, value_name = "NODE")]
     pub to: Option<NodeName>,
-    /// The maximum acceptable downtime
+    /// The maximum acceptable downtime of each move; the drill exits with 1 if it is exceeded
     #[arg(long, value_name = "TIME", default_value = "2s")]
     pub target: Millis,
-    /// Probe this service address every 10 ms from this machine [default: the address in the package's health checks]
+    /// Measure downtime by opening a TCP connection from this machine to this address every 10 ms [default: the first
+    /// non-loopback address in the package's health checks; if there is none or it is unreachable, the times that the
+    /// cluster recorded are used]
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub probe: Option<SocketAddr>,
     /// Also write the report to this file, which must not exist

@@ -28,7 +28,7 @@ const KILLED: u8 = 137;
 pub struct Exec {
     /// The package
     pub package: PackageName,
-    /// The resource [default: the first that has processes or is replicated]
+    /// The resource [default: the first program, script, OCF agent, systemd unit, container or replicated resource]
     pub resource: Option<ResourceName>,
     /// The command and its arguments
     #[arg(last = true, required = true)]

@@ -42,8 +42,9 @@ Examples:
   pkgctl fence confirm n1   confirm that n1 is off; waiting packages start
   pkgctl fence on n1        power n1 on again
 
-Only packages with a resource whose guarantee is `none` wait for fencing. See
-docs/guides/fencing.md.";
+A failover waits for fencing only if the failed node has a fence device and the
+package has a resource that lease expiry cannot stop (guarantee `none` in
+`pkgctl status PACKAGE`). See docs/guides/fencing.md.";
 
 /// `pkgctl fence …`.
 #[derive(Debug, Subcommand)]
@@ -56,13 +57,13 @@ pub enum FenceArgs {
     Show(FenceNode),
     /// Delete a node's fence device
     Delete(FenceNode),
-    /// Test a node's fence device by running `monitor` and `status` from every member
+    /// Test a node's fence device by running `monitor` and `status` from every online member
     Test(FenceNode),
-    /// Power off a node (coordinated by the leader)
+    /// Power off a node through its fence device
     Off(FenceEnd),
-    /// Power-cycle a node (coordinated by the leader)
+    /// Power-cycle a node through its fence device
     Reboot(FenceEnd),
-    /// Power on a node
+    /// Power on a node through its fence device
     On(FenceNode),
     /// Confirm manually that a node is off, so that packages waiting for it to be fenced can start
     ///
@@ -84,7 +85,7 @@ pub struct FenceSetArgs {
     /// A file with one option per line, as NAME=VALUE; it must be readable by its owner only
     #[arg(long, value_name = "FILE")]
     pub option_file: Option<PathBuf>,
-    /// The fencing action
+    /// The action for automatic fencing
     #[arg(long, value_enum, default_value_t = FenceActionArg::Off)]
     pub action: FenceActionArg,
     /// Timeout for the fence agent, 1s to 600s

@@ -13,9 +13,9 @@ Examples:
   pkgctl --root . node start        use this for all later starts
 
 The node whose name sorts first creates the cluster and the others join it. If
-pkgctl's units are installed, systemd runs the node. Optional files:
-conf/election_timeout (seconds; 10 or more selects the wan profile) and
-conf/snapshot_period (log entries).";
+pkgctl's systemd units are installed, systemd runs the node: omit --root from
+`node stop` and `node start`. Optional files: conf/election_timeout (seconds; 10
+or more selects the wan profile) and conf/snapshot_period (log entries).";
 
 /// `pkgctl first-boot`.
 #[derive(Debug, Parser)]

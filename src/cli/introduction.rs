@@ -28,7 +28,7 @@ const ASK_WITHIN: Duration = Duration::from_secs(5);
 /// `pkgctl cluster secret`.
 #[derive(Debug, Parser)]
 pub struct ClusterSecret {
-    /// Replace this node's secret with a new one
+    /// Replace the secret on this node only; you must then copy the new file to the other nodes
     #[arg(long)]
     pub renew: bool,
 }

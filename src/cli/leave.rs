@@ -34,18 +34,18 @@ Examples:
   pkgctl cluster leave --discard           leave without exporting
   pkgctl cluster leave --discard --yes-i-know prod
 
-The node's store is kept. The node can then join a cluster as a new node
-(docs/guides/standalone.md). If the cluster has quorum, run
-`pkgctl cluster remove NODE` on any member instead.";
+With either option, the node's old cluster data stays on its disk, unused. The
+node can then join a cluster as a new node (docs/guides/standalone.md). If the
+cluster has quorum and other voters, use `pkgctl cluster remove NODE` instead.";
 
 /// `pkgctl cluster leave`.
 #[derive(Debug, Parser)]
 #[command(group = clap::ArgGroup::new("writes").required(true))]
 pub struct ClusterLeave {
-    /// First export the key/value store and the package files to this directory, which must be new or empty
+    /// First export the key-value store and the package files to this directory, which must be new or empty
     #[arg(long, value_name = "DIR", group = "writes")]
     pub export: Option<PathBuf>,
-    /// Leave without exporting the key/value store and the package files
+    /// Leave without exporting the key-value store and the package files
     #[arg(long, group = "writes")]
     pub discard: bool,
     #[command(flatten)]
@@ -59,7 +59,7 @@ pub async fn leave(client: &Client, out: &Out, verb: &ClusterLeave) -> Result<()
     if let Some(why) = &plan.refused {
         return Err(Failed::rejected(why.clone()));
     }
-    let what = if verb.discard { "discarding its keys and packages" } else { "after exporting its keys and packages" };
+    let what = if verb.discard { "without exporting keys and packages" } else { "after exporting keys and packages" };
     let ask = format!("To remove {} from cluster {} ({}), {what}", plan.node, plan.cluster, plan.id);
     let cluster = typed(out, &verb.typed, CLUSTER, &plan.cluster, &ask)?;
     let exported = match &verb.export {

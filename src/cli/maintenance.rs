@@ -29,8 +29,8 @@ Examples:
                                          survive a planned network outage
 
 Without --keep-running, leases still apply: a node that loses its lease kills
-its packages. Exit status 5 means that an owner has not confirmed the start or
-end of --keep-running.";
+its packages. Exit code 5 from `on --keep-running` means that an owner has not
+confirmed yet, so its packages may still be killed if quorum is lost.";
 
 const KEEP_RUNNING: &str = "/v1/maintenance/keep-running";
 /// The longest single request for a change of the state.
@@ -50,8 +50,13 @@ pub struct MaintenanceArgs {
 #[derive(Debug, Subcommand)]
 pub enum MaintenanceVerb {
     /// Enter maintenance mode: keep monitoring, but do not start, stop, restart, move or fail over anything
+    ///
+    /// Without --keep-running, a node that loses its lease still kills its packages, and they stay down until
+    /// maintenance ends.
     On(Begin),
-    /// Leave maintenance mode, and wait for the updates that it deferred
+    /// Leave maintenance mode, and wait for the package updates that it deferred
+    ///
+    /// `off --all` ends only `on --all`. Maintenance of a single package or node must be ended separately.
     Off(End),
 }
 
@@ -91,7 +96,7 @@ pub struct End {
 pub struct Target {
     /// A package
     pub package: Option<PackageName>,
-    /// A node, with all packages on it. A node in maintenance receives no new packages
+    /// A node, with the packages that it owns when maintenance begins. A node in maintenance receives no new packages
     #[arg(long)]
     pub node: Option<NodeName>,
     /// Every package

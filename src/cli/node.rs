@@ -41,14 +41,16 @@ pub enum NodeArgs {
     Start,
     /// Move packages off this node, stop those that cannot move, then stop pkgctl's daemons
     Stop,
-    /// Prepare this node for a shutdown: move its packages away, and accept no packages for the next two minutes. The node
-    /// remains a cluster member
+    /// Prepare this node for a shutdown: move its packages away, and accept no packages for the next two minutes. The
+    /// node remains a cluster member
     #[command(name = "leave")]
     Evacuate(Evacuate),
     /// `node leave` without `--force`, for callers of the library.
     #[command(skip)]
     Leave(Leave),
-    /// Move all packages off a node and place no new ones on it
+    /// Move packages off a node and place no new ones on it
+    ///
+    /// Without --force, a package that no other node can take keeps running on the node, and the command exits with 1.
     Drain(Drain),
     /// Allow a drained node to run packages again
     Undrain {
@@ -76,8 +78,8 @@ pub struct Drain {
     /// Do not wait for the packages to move
     #[arg(long)]
     pub no_wait: bool,
-    /// Move packages even to nodes that do not meet their requirements (see `pkgctl check`), and stop packages that
-    /// no other node can take
+    /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that no
+    /// other node can take
     #[arg(long)]
     pub force: bool,
 }
@@ -93,7 +95,7 @@ fn capacity(given: &str) -> Result<(String, Option<u32>), String> {
 /// `pkgctl node leave`.
 #[derive(Debug, Parser)]
 pub struct Leave {
-    /// Act only if the system is shutting down (for the agent unit's ExecStop)
+    /// Act only if the system is shutting down (used by pkgctl's systemd units)
     #[arg(long)]
     pub when_stopping: bool,
     /// Whether its agent and keeper end right after it.
@@ -106,8 +108,8 @@ pub struct Leave {
 pub struct Evacuate {
     #[command(flatten)]
     leave: Leave,
-    /// Move packages even to nodes that do not meet their requirements (see `pkgctl check`), and stop packages that
-    /// no other node can take
+    /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that no
+    /// other node can take
     #[arg(long)]
     force: bool,
 }
@@ -127,7 +129,7 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
                 let text = format!("{node} is shutting down and accepts no packages until it has restarted");
                 return Err(Failed::outcome(text).with_found(&changed));
             }
-            out.say(&format!("{node} accepts packages again; packages running elsewhere stay there"));
+            out.say(&format!("{node} accepts packages again; only packages with `failback` move back"));
             out.value(&changed);
             return Ok(());
         }
@@ -207,7 +209,8 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
     if result.is_ok() {
         out.say(
             "no packages remain on this node. It accepts no packages for two minutes, so that you can shut it down \
-             or restart its keeper. It then returns to service automatically, or earlier with `pkgctl node undrain`",
+             or restart its keeper. It then returns to service automatically, or earlier with `pkgctl node undrain \
+             NODE`",
         );
     }
     effects::conclude(out, result, &forced.added_to(started))

@@ -24,9 +24,9 @@ pub struct ClusterClient {
     /// The directory to create for the certificate, its key and client.toml [default: ./pkgctl-NAME]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// viewer is read-only; operator can also control stored packages (such as run, halt, move, restart and
-    /// maintenance) and read their logs; admin has the same access as root [default: the user's current role,
-    /// or admin for a new user]
+    /// viewer can see the cluster's state, but not logs or keys; operator can also control packages (such as run, halt,
+    /// move, restart and maintenance) and read their logs; admin is equivalent to root on every node [default: the
+    /// user's current role, or admin for a new user]
     #[arg(long, value_name = "viewer|operator|admin")]
     pub role: Option<Role>,
     /// Restrict the operator role to these packages
@@ -115,7 +115,7 @@ const FILES: [&str; 4] = ["client.toml", "client.crt", "client.key", "ca.crt"];
 fn configuration(name: &ClientName, issued: &ClientIssued) -> String {
     let endpoints: Vec<String> = issued.endpoints.iter().map(|at| format!("    \"{at}\",\n")).collect();
     format!(
-        "# pkgctl client configuration for operator {name}; install it in ~/.config/pkgctl.\n# Endpoints are tried \
+        "# pkgctl client configuration for user {name}; install it in ~/.config/pkgctl.\n# Endpoints are tried \
          in order; paths are relative to this file.\nendpoints = [\n{}]\ncertificate = \"client.crt\"\nkey = \
          \"client.key\"\nca = \"ca.crt\"\n",
         endpoints.concat()

@@ -18,7 +18,7 @@ use crate::raft::Role;
 pub(super) const EXAMPLES: &str = "\
 Examples:
   pkgctl raft status              show terms, indexes and replication progress
-  pkgctl raft add n1 10.0.0.1     on an unconfigured n1: create a cluster
+  pkgctl raft add n1 10.0.0.1     on n1, not yet in a cluster: create one
   pkgctl raft add n2 10.0.0.2     on a member: add n2, which must be running
                                   with the same secret (pkgctl cluster secret)
   pkgctl raft remove n2           remove n2, online or not; its packages move
@@ -35,9 +35,11 @@ force-standalone prints its risks first. See docs/guides/standalone.md.";
 pub enum Raft {
     /// Show this node's role, term and indexes, and every member as the leader sees it
     Status,
-    /// Add a node that has the shared secret; on an unconfigured node, create a cluster
+    /// Add a running node that has the shared secret. On a node that is in no cluster, adding its own name creates a
+    /// cluster
     Add(RaftAdd),
-    /// Permanently remove a node, online or not, after moving its packages; it can rejoin as a new node
+    /// Remove a node from the cluster, whether it is online or not, after moving its packages. The machine can join
+    /// again only as a new node
     Remove(ClusterRemove),
     /// Transfer leadership from the current leader to another voter
     StepDown(StepDown),
@@ -48,7 +50,8 @@ pub enum Raft {
     ForceStandalone(ForceStandalone),
     /// After `force-standalone`: declare that the old cluster is permanently gone
     ///
-    /// Ends standalone mode and deletes the old members' fence devices. Run `pkgctl fence confirm` first.
+    /// Ends standalone mode and deletes the old members' fence devices. Every old member must first be fenced or
+    /// confirmed off with `pkgctl fence confirm NODE`, and you must have run `pkgctl fence confirm --unlisted`.
     Whole(Typed),
 }
 
@@ -127,7 +130,7 @@ async fn status(client: &Client, out: &Out) -> Result<(), Failed> {
              quorum",
         );
     }
-    let head = ["ID", "NODE", "ADDRESS", "VOTE", "ROLE", "LOG", "HEARD"];
+    let head = ["ID", "NODE", "ADDRESS", "VOTE", "ROLE", "LOG", "LAST CONTACT"];
     let rows: Vec<Vec<String>> = view.members.iter().map(|member| row(member, &view)).collect();
     out.table(&head, &rows);
     if !view.by_the_leader {

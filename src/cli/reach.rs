@@ -182,7 +182,7 @@ impl ClientFile {
         if mode & 0o077 != 0 {
             return Err(Failed::usage(format!(
                 "{shown} has mode {:04o}, which lets other users read the key; nothing was sent. Run `chmod 0600 \
-                 {shown}`; if the key may be compromised, revoke its operator with `pkgctl cluster revoke`",
+                 {shown}`; if the key may be compromised, revoke its user with `pkgctl cluster revoke`",
                 mode & 0o7777
             )));
         }

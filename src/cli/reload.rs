@@ -21,9 +21,10 @@ const SLACK: Duration = Duration::from_secs(30);
 pub struct Reload {
     /// The package
     pub package: PackageName,
-    /// The resource [default: all that have processes or are replicated]
+    /// The resource [default: every program, script, OCF agent, systemd unit, container and replicated resource]
     pub resource: Option<ResourceName>,
-    /// Send this signal to the main process of a program or unit, such as USR1
+    /// Instead of the usual reload, send this signal (such as USR1) to the main process of a program, systemd unit or
+    /// container
     #[arg(short, long, value_parser = signal_name)]
     pub signal: Option<String>,
     /// Reload only what runs on this node, and succeed if nothing does (for logrotate)

@@ -36,9 +36,10 @@ pub enum ReplicaArgs {
         /// The package [default: all]
         package: Option<PackageName>,
     },
-    /// Choose the copy from which all others derive, and start the package
+    /// Choose the node whose data is authoritative, and start the package
     ///
-    /// For PostgreSQL, this stops and disables the distribution's systemd service on that node, so the database restarts once.
+    /// For PostgreSQL, this stops and disables the distribution's systemd service on that node, so the database
+    /// restarts once.
     Seed {
         /// The package
         package: PackageName,
@@ -54,8 +55,8 @@ pub enum ReplicaArgs {
     },
     /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary
     ///
-    /// For PostgreSQL, this stops and disables the distribution's systemd service on that node, and keeps the old directory beside
-    /// the new one. A DRBD device is overwritten.
+    /// For PostgreSQL, this stops and disables the distribution's systemd service on that node, and keeps the old
+    /// directory beside the new one. A DRBD device is overwritten.
     Rebuild {
         /// The package
         package: PackageName,

@@ -74,7 +74,7 @@ pub fn running(view: &PackageView) -> GoalStatus {
         )),
         StateWord::Running => GoalStatus::Reached(format!("package '{}' runs on {owner} (token {token})", view.name)),
         StateWord::Awaiting => GoalStatus::Missed(format!(
-            "package '{}' is {}. It will then start automatically",
+            "package '{}' is {}. Once that is resolved, it starts automatically",
             view.name,
             view.headline()
         )),
@@ -86,14 +86,14 @@ pub fn running(view: &PackageView) -> GoalStatus {
             ))
         }
         StateWord::Halted | StateWord::Held => GoalStatus::Missed(format!(
-            "package '{}' is {}; run `pkgctl logs {}` on the node to see why, and `pkgctl run {}` to retry",
+            "package '{}' is {}; see `pkgctl status {}` and `pkgctl logs {} --node NODE` for the cause",
             view.name,
             view.headline(),
             view.name,
             view.name
         )),
         StateWord::FailingOver if view.failed_everywhere() => GoalStatus::Missed(format!(
-            "cannot start package '{}': {}. Run `pkgctl logs {}` on the node to see why",
+            "cannot start package '{}': {}. Run `pkgctl logs {}` on a failed node to see why",
             view.name, view.reason, view.name
         )),
         StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => GoalStatus::Wait,
@@ -106,7 +106,7 @@ pub async fn clear(client: &Client, out: &Out, verb: &Clear) -> Result<(), Faile
     let changed: Changed = client.call("POST", &format!("/v1/packages/{}/clear", verb.package), &request).await?;
     match changed.reply {
         Reply::Already => out.say(&format!(
-            "package '{}' has not failed on {}: nothing to clear; `pkgctl run {}` makes a stopped node eligible again",
+            "package '{}' has not failed on {}: nothing to clear; `pkgctl run {}` undoes `pkgctl stop`",
             verb.package, verb.node, verb.package
         )),
         _ => out.say(&format!("cleared the failure of package '{}' on {}", verb.package, verb.node)),

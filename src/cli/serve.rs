@@ -39,10 +39,11 @@ pub struct Serve {
     /// The node's name [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub id: Option<NodeName>,
-    /// The address at which other nodes reach this node (TCP and UDP)
+    /// The address at which other nodes reach this node (TCP and UDP; the default port is 7420)
     #[arg(long, value_name = "HOST[:PORT]")]
     pub raft_addr: Option<String>,
-    /// Serve the key-value store over plain HTTP at this address (docs/guides/kv.md) [default: disabled]
+    /// Serve the key-value store over plain HTTP at this address, where anyone can read and write keys without
+    /// authentication [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_addr: Option<String>,
     /// Join a cluster with a join token or a member's address (cluster or plain HTTP port); a comma-separated list is
@@ -55,7 +56,7 @@ pub struct Serve {
     /// Create a cluster
     #[arg(long, conflicts_with_all = ["join", "wait"])]
     pub init: bool,
-    /// Wait to be added from a member (`pkgctl raft add`)
+    /// Start outside any cluster, and wait until `pkgctl raft add` on a member adds this node
     #[arg(long, conflicts_with = "join")]
     pub wait: bool,
     /// The timing profile, if a cluster is created

@@ -35,9 +35,10 @@ Examples:
   pkgctl fence confirm n2                    confirm that n2 will stay off
   pkgctl fence confirm --unlisted            confirm that no unknown node runs
 
-No package starts until all other nodes are known to be off. Exit codes:
-0 this node is standalone, 2 not confirmed, 4 refused (a quorum is reachable,
-or this node is not a voter or is the only voter), 5 still in progress.";
+No package starts until every other node is fenced or confirmed off and you have
+run `fence confirm --unlisted`. Exit codes: 0 success, 2 not confirmed,
+4 refused (a quorum is reachable, this node is not a voter or is the only voter,
+or --yes-i-know has the wrong name), 5 still in progress.";
 
 /// `pkgctl raft force-standalone`.
 #[derive(Debug, Parser)]
@@ -110,9 +111,9 @@ pub async fn status_that<T>(client: &Client, wanted: impl Fn(Status) -> Option<T
 }
 
 fn show(out: &Out, plan: &StandalonePlan) {
-    let upto = plan.last_log.map_or_else(|| "nothing".to_owned(), |last| format!("entry {last}"));
+    let upto = plan.last_log.map_or_else(|| "none".to_owned(), |last| format!("index {last}"));
     out.say(&format!(
-        "{} is one of {} voters of cluster {} ({}); last in its log: {upto}. The other nodes are:",
+        "{} is one of {} voters of cluster {} ({}); its last log entry: {upto}. The other nodes are:",
         plan.node, plan.voters, plan.cluster, plan.id
     ));
     let row = |other: &OtherMember| {

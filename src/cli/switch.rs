@@ -18,7 +18,7 @@ use crate::package::{NodeName, PackageName};
 pub struct Move {
     /// The package
     pub package: PackageName,
-    /// The target node [default: the next eligible node in the package's list]
+    /// The target node [default: the first eligible standby in the package's order of preference]
     #[arg(long, value_name = "NODE")]
     pub to: Option<NodeName>,
     /// Same as --to

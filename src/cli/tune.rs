@@ -16,10 +16,11 @@ use crate::engine::tuning::{ProfileAdvice, advise};
 /// `pkgctl tune`.
 #[derive(Debug, Parser)]
 pub struct TuneArgs {
-    /// How long to measure; for reliable results, measure under peak load
+    /// How long to measure, at most 600; for reliable results, measure under peak load
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=600))]
     pub seconds: u64,
-    /// Apply this profile to the running cluster; without a value, the profile with the shortest safe lease
+    /// After measuring, apply this profile (fast, default, vm or wan) to the running cluster; without a value, the safe
+    /// profile with the shortest lease. An unsafe profile is refused unless it lengthens the lease
     #[arg(long, value_name = "PROFILE", num_args = 0..=1, default_missing_value = "best")]
     pub apply: Option<String>,
 }

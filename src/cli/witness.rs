@@ -37,7 +37,7 @@ pub struct WitnessArgs {
     /// The witness's node name; with --join, its name in the clusters being joined [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub id: Option<NodeName>,
-    /// The address at which cluster nodes reach the witness (TCP and UDP)
+    /// The address at which cluster nodes reach the witness (TCP and UDP; the default port is 7420)
     #[arg(long, value_name = "HOST[:PORT]")]
     pub raft_addr: Option<String>,
     /// List the clusters that this witness has joined, and exit

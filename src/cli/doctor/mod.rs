@@ -24,7 +24,7 @@ use super::print::{Out, count};
 /// `pkgctl doctor`.
 #[derive(Debug, Parser)]
 pub struct Doctor {
-    /// Also write the findings, status, history and logs to this new file, with secrets removed
+    /// Also write the findings, status, history and logs to this new file, with known secrets removed
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
 }

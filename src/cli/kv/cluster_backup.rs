@@ -34,7 +34,7 @@ pub struct ClusterRestore {
     /// Verify the file and show what would be restored, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Continue if some items exist with other content, and leave those as they are
+    /// Skip items that already exist with different content, instead of refusing the whole restore
     #[arg(long)]
     keep_existing: bool,
     /// Issue only fencing tokens higher than TOKEN. If another cluster was restored from the same backup, specify the

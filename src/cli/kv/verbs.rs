@@ -59,10 +59,10 @@ pub enum Kv {
 pub enum ConsistencyArg {
     /// Read from the contacted node; the result may be out of date
     Stale,
-    /// Read from the leader
+    /// Read the leader's state; this can miss the latest writes just after a leader change
     #[default]
     Default,
-    /// Read from the leader after a quorum confirms its leadership
+    /// Always include every acknowledged write (linearizable); fails without quorum
     Consistent,
 }
 
@@ -83,7 +83,7 @@ pub struct WatchArgs {
     /// A key, or a directory with a trailing / [default: all keys]
     #[arg(value_name = "KEY|DIR/")]
     pub path: Option<String>,
-    /// Start after this revision; each node keeps the latest 16,384 changes
+    /// Start after this revision; each node keeps at most the latest 16,384 changes or 8 MiB
     #[arg(long, value_name = "REVISION")]
     pub after: Option<u64>,
 }
@@ -91,7 +91,7 @@ pub struct WatchArgs {
 /// On behalf of a package's owner.
 #[derive(Clone, Debug, Default, Args)]
 pub struct OwnerArgs {
-    /// Write only if the fencing token belongs to this package's current owner
+    /// Write only if --token is the fencing token of this package's current owner
     #[arg(long)]
     pub package: Option<PackageName>,
     /// The fencing token [default: $PKG_TOKEN, which is set for the package's programs]
@@ -149,7 +149,7 @@ pub struct Unset {
     /// Delete a range that ends at this key (exclusive)
     #[arg(long, value_name = "KEY")]
     pub to: Option<Key>,
-    /// Change the key only if it has this revision
+    /// Delete the key only if it has this revision
     #[arg(long, value_name = "N", value_parser = index, conflicts_with_all = ["below", "from", "to"])]
     pub revision: Option<LogIndex>,
     /// The fencing token check
@@ -174,7 +174,7 @@ pub struct List {
     /// End at this key (exclusive)
     #[arg(long, value_name = "KEY")]
     pub to: Option<Key>,
-    /// With 1, the only valid depth, list only direct children; directories have a trailing /
+    /// List only the direct children of the directory, with a trailing / on subdirectories; N must be 1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=1))]
     pub depth: Option<u8>,
     /// The read consistency level
@@ -190,7 +190,7 @@ pub struct If {
     /// The comparison operator: = != < <= > >=, or eq ne lt le gt ge
     #[arg(value_name = "OP", value_parser = sign)]
     pub sign: Compare,
-    /// The value to compare with
+    /// The value to compare the key's value with; numerically if both are decimal numbers, otherwise bytewise
     #[arg(allow_hyphen_values = true)]
     pub value: String,
     /// The action to take if the comparison is true
@@ -218,7 +218,7 @@ pub enum ConditionalChange {
 pub struct Save {
     /// A directory of keys, not the output file [default: all keys]
     pub dir: Option<String>,
-    /// The file, or - [default: the standard output]
+    /// The file to create or replace, or - for standard output [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
     /// The read consistency level
@@ -234,7 +234,7 @@ pub struct Load {
     /// Verify the file and preview the changes without applying them
     #[arg(long)]
     pub check: bool,
-    /// Also delete keys that are not in the file
+    /// Also delete keys that are not in the file, but only within the saved directory and within --below
     #[arg(long)]
     pub replace: bool,
     /// Restore only the keys in this directory

@@ -20,7 +20,7 @@ use crate::package::NodeName;
 const KEYS: &str = "Enter details  m move  r run  s stop  h halt  / filter  ? help  q quit";
 const HELP: &str = "Up Down PgUp PgDn   select a package (also Home, End)
 Enter               show details; then 1 to 9 move it to that node
-m                   move the package to the next eligible node
+m                   move the package to the preferred standby
 r                   run the package, retrying nodes where it failed
 s                   stop the package on its owner; a standby takes over
 h                   halt the package on all nodes
@@ -94,7 +94,7 @@ fn nodes_line(screen: &Screen) -> Line<'_> {
         let state = if node.session.is_none() {
             "down"
         } else if node.silent {
-            "silent"
+            "unresponsive"
         } else if node.leaving || node.ending {
             "leaving"
         } else {
