@@ -43,7 +43,7 @@ impl<P: Platform> Agent<P> {
             return Ok(self.diagnose_here(logs).await);
         }
         if self.consensus.read(|state| state.level) < Level::THIRD {
-            return Err(format!("this requires {} on every member", Level::THIRD.release()));
+            return Err(format!("this requires {} or later on every member", Level::THIRD.release()));
         }
         match self.fencer.ask(node, &AgentRequest::Diagnose { logs }, RESPONSE_TIMEOUT).await? {
             AgentResponse::Diagnosed(report) => Ok(*report),

@@ -41,7 +41,7 @@ impl<P: Platform> Hands<P> {
         }
         // The supervisor has given up by then, and may already have stopped the resource.
         if self.platform.now().since(asked) >= target.resource.start_timeout.duration() {
-            return Err(Trouble::Failed("the previous run was still being stopped".to_owned()));
+            return Err(Trouble::Failed("the previous instance was still stopping after start_timeout".to_owned()));
         }
         if let Some(unit) = target.resource.kind.hold().unit() {
             inspector.set_unfenced(unit, target.resource.is_unfenced());

@@ -479,6 +479,6 @@ async fn commit_release<Rt: AsyncRuntime, Q: crate::raft::peers::Peers>(
     let Some(entry) = entry else { return Ok(String::new()) };
     match consensus.submit(entry, PROPOSAL_WITHIN).await {
         Ok(_) => Ok(String::new()),
-        Err(error) => Err(Trouble::Failed(format!("the release is not committed yet: {error}"))),
+        Err(error) => Err(Trouble::Failed(format!("cannot record yet that the package was released: {error}"))),
     }
 }

@@ -44,8 +44,9 @@ fn room(state: &State, now: WallMillis) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "cannot join with the shared secret while {INTRODUCED_TOKENS_MAX} join tokens are unused: try again when \
-         some have been used or have expired (after {} minutes), or create a token with `pkgctl cluster token`",
+        "cannot join with the shared secret while {INTRODUCED_TOKENS_MAX} join tokens are unused: try again when some \
+         have been used or have expired (those issued for shared-secret joins last {} minutes), or create a token with \
+         `pkgctl cluster token`",
         INTRODUCED_VALID_S / 60
     ))
 }
@@ -114,15 +115,15 @@ impl<P: Platform> JoinService for Admission<P> {
         let level = if ask.witness { self.level_with_witnesses().await } else { self.agent.read(|state| state.level) };
         if ask.level < level {
             return Err(format!(
-                "the pkgctl on this node is too old for that cluster: install {} or later here, then join again. Nothing was \
-                 changed, and the token can be used again",
+                "the pkgctl on the joining node is too old for that cluster: install {} or later on that node, then \
+                 join again. Nothing was changed, and the token can be used again",
                 level.release()
             ));
         }
         if ask.witness && level < Level::SECOND {
             return Err(format!(
-                "a witness can join only when every member runs {} or later; `pkgctl status` shows which do not. \
-                 Nothing was changed, and the token can be used again",
+                "a witness can join only when every member runs {} or later; `pkgctl status` on a member shows which \
+                 do not. Nothing was changed, and the token can be used again",
                 Level::SECOND.release()
             ));
         }

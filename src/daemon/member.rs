@@ -61,7 +61,8 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: D
     let Some(identity) = crate::raft::identity(&state_dir)? else {
         bail!(
             "{} contains this node's certificate but not its store. Starting empty under the old id could lose \
-             acknowledged writes: move the directory away and join again with `pkgctl cluster join`",
+             acknowledged writes: move the directory away, run `pkgctl cluster remove` for this node on another \
+             member, and join again with `pkgctl cluster join`",
             state_dir.display()
         );
     };

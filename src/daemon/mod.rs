@@ -193,7 +193,7 @@ fn configuration(path: PathBuf, named: bool) -> Result<(Config, HttpOptions)> {
 pub(crate) fn host_name() -> Result<NodeName> {
     let name = nix::unistd::gethostname().context("cannot read the host name")?;
     let name = name.to_string_lossy().into_owned();
-    NodeName::new(name).context("the host name is not a valid node name; set `name = \"n1\"` in the configuration")
+    NodeName::new(name).context("the host name is not a valid node name; set `name` in agent.toml")
 }
 
 /// What is logged of crates below us. openraft warns of every heartbeat that a lost node misses, many times a second, and once its

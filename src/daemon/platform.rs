@@ -259,7 +259,7 @@ impl Platform for HostPlatform {
             return Err("a measurement is already in progress: wait for it to finish (at most ten minutes)".to_owned());
         };
         let measured = figures::measure(self.clock.clone(), self.places.state_dir(), over).await;
-        measured.map_err(|e| format!("cannot write to its disk: {e}"))
+        measured.map_err(|e| format!("cannot write to the state directory: {e}"))
     }
 
     async fn test_notices(&self, cluster: String, node: NodeName) -> Vec<NotifyOutcome> {

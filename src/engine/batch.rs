@@ -80,8 +80,7 @@ fn problems(
     }
     if let Some(name) = pending.keys().next().filter(|_| problems.is_empty()) {
         let names: Vec<&str> = pending.keys().map(|name| name.as_str()).collect();
-        let why =
-            format!("the changes to {} each require another one first; apply them in two steps", names.join(", "));
+        let why = format!("the changes to {} depend on each other; apply them in two steps", names.join(", "));
         problems.insert((*name).clone(), why);
     }
     problems
@@ -119,7 +118,7 @@ fn delete(state: &mut State, package: &PackageName) -> Result<(), String> {
 
 fn submit(state: &mut State, command: Command) -> Result<(), String> {
     if command.level() > state.level {
-        return Err(format!("the definition requires {} on every member; upgrade them", command.level().release()));
+        return Err(format!("the definition requires {} or later on every member", command.level().release()));
     }
     let index = LogIndex(state.applied.0 + 1);
     let reply: Reply = apply(state, index, &Entry { wall: WallMillis(0), by: String::new(), command }).reply;

@@ -114,7 +114,7 @@ impl<'s> Preflight<'_, 's> {
             return Err(Obstacle::Unfit { why: "failed to start the package in a recent switchover".to_owned() });
         }
         if self.backoff_at.is_some_and(|now| is_reserved(state, entry, node, occupancy, now)) {
-            return Err(Obstacle::Full { what: "it is reserved until another switchover has completed".to_owned() });
+            return Err(Obstacle::Full { what: "its capacity is reserved for another switchover".to_owned() });
         }
         let is_left_behind = |one: &&PackageEntry| {
             state.maintenance.of(&one.definition.name).is_some()

@@ -101,7 +101,10 @@ pub enum Rejected {
         package: PackageName,
     },
     /// The package exists although it should be new, or is at another revision.
-    #[error("package '{package}' is at revision {current}, not {expected}; review the current definition and retry")]
+    #[error(
+        "package '{package}' is at revision {current}, not {expected} (0 means that it does not exist); review the \
+         current definition and retry"
+    )]
     RevisionMoved {
         /// Its name.
         package: PackageName,
@@ -149,7 +152,7 @@ pub enum Rejected {
         given: Token,
     },
     /// Nobody owns it, or another session does.
-    #[error("package '{package}' is not owned by session {session}")]
+    #[error("package '{package}' is not owned under that node's lease (session {session})")]
     NotOwner {
         /// The package.
         package: PackageName,
@@ -158,7 +161,8 @@ pub enum Rejected {
     },
     /// Nobody owns it at the moment.
     #[error(
-        "package '{package}' has no owner now; `pkgctl stop {package} --node N` keeps it off a node, `--everywhere` halts it"
+        "package '{package}' has no owner now; to keep it off one node, run `pkgctl stop {package} --node N`; to halt \
+         it, run `pkgctl stop {package} --everywhere`"
     )]
     Unowned {
         /// The package.
@@ -258,8 +262,8 @@ pub enum Rejected {
     },
     /// A former member of that name may still act under the old cluster.
     #[error(
-        "{name} was a member of the old cluster and may still be active in it. Run `pkgctl cluster leave` on that \
-         node and `pkgctl fence confirm {name}` here, then join again"
+        "{name} was a member of the old cluster and may still be active in it. Run `pkgctl cluster leave` on that node \
+         and `pkgctl fence confirm {name}` on a member of the new cluster, then join again"
     )]
     FormerNode {
         /// The name.
@@ -267,8 +271,8 @@ pub enum Rejected {
     },
     /// Packages wait until it is fenced.
     #[error(
-        "{node} must be fenced first: {packages} cannot start until then; once you have verified that the node is \
-         off, run `pkgctl fence confirm {node}`, then remove it"
+        "{node} must be fenced first: {packages} cannot start until then; once you have verified that the node is off, \
+         run `pkgctl fence confirm {node}`, then remove the node"
     )]
     FenceFirst {
         /// The node.

@@ -44,7 +44,7 @@ pub enum WatchdogError {
     },
     /// Its driver bears too little.
     #[error(
-        "cannot use the watchdog {}: its maximum timeout is {took}, and a timeout below {TIMEOUT_MIN} would reset \
+        "cannot use the watchdog {}: its maximum timeout is {took}, and a timeout below {TIMEOUT_MIN} could reset \
          healthy machines",
         path.display()
     )]

@@ -54,7 +54,7 @@ pub enum MembersError {
         last: LogIndex,
     },
     /// There would be no voter left, or nobody else can lead.
-    #[error("no other voter would be left")]
+    #[error("the cluster has no other voter")]
     LastVoter,
     /// Voters are there, and nobody could take over.
     #[error(

@@ -54,8 +54,8 @@ pub enum ProposeError {
     /// Nobody took it in time. The command was not taken.
     #[error(
         "no leader accepted the command within {0:?}; it was not applied. Changes need a majority of voters, and \
-         packages keep running only while a majority of keepers is reachable. `pkgctl status` shows which nodes are \
-         down", .within.duration()
+         packages keep running only while a majority of keepers is reachable (except in maintenance with \
+         --keep-running). `pkgctl status` shows which nodes are down", .within.duration()
     )]
     NoLeader {
         /// How long it was tried.
@@ -112,7 +112,7 @@ pub(super) struct Forwarded {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No leader confirmed itself in time, or this node did not catch up with it.
-    #[error("no up-to-date answer within {within:?}: {why}; `pkgctl status` shows which nodes are down")]
+    #[error("cannot read the current state within {within:?}: {why}; `pkgctl status` shows which nodes are down")]
     Late {
         /// How long it was tried.
         within: Duration,

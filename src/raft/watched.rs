@@ -40,8 +40,8 @@ impl KvChange {
 pub enum WatchEnd {
     /// Changes after the entry asked for are kept no more.
     #[error(
-        "changes up to entry {kept_after} are no longer available: read the keys again, then watch from the index in \
-         that response"
+        "changes up to entry {kept_after} are no longer available: read the keys again, then watch from the `applied` \
+         index in that response"
     )]
     Behind {
         /// All changes after this entry are kept.

@@ -125,7 +125,7 @@ impl Commands {
     async fn verify(&self, role: Role) -> Result<()> {
         let status = self.status(self.timeout).await?;
         if !self.has_role(&status, role) {
-            bail!("the service is not running as a {} (status {})", role.word(), status.code.unwrap_or(-1));
+            bail!("the service is not running as a {} (exit code {})", role.word(), status.code.unwrap_or(-1));
         }
         Ok(())
     }
@@ -265,7 +265,7 @@ impl Driver for Commands {
         let status = self.status(self.timeout).await?;
         self.is_started = !self.has_role(&status, Role::Stopped);
         if self.is_started && !self.has_role(&status, Role::Replica) {
-            bail!("the service is not running as a replica (status {})", status.code.unwrap_or(-1));
+            bail!("the service is not running as a replica (exit code {})", status.code.unwrap_or(-1));
         }
         Ok(())
     }

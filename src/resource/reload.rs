@@ -24,7 +24,7 @@ pub(crate) async fn run<H: Host>(host: &H, target: &Target, signal: Option<i32>)
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     let command = match (hold, signal) {
         (Hold::Unit(_), Some(libc::SIGKILL)) => {
-            return Err("SIGKILL would end the service, so no signal was sent; use `pkgctl restart`".to_owned());
+            return Err("SIGKILL would kill the service, so no signal was sent; use `pkgctl restart`".to_owned());
         }
         // The unit's main process is Podman's monitor, which would exit instead of passing the signal on.
         (_, signal) if let Some(container) = target.resource.kind.container() => {

@@ -66,7 +66,7 @@ fn reload_targets(
     }
     match targets.iter().find(|(_, _, node)| node != me && state.level < Level::THIRD) {
         Some((_, _, node)) => Err(ApiError::conflict(format!(
-            "cannot reload on {node} from this node until all members run {}; use --local on {node}",
+            "cannot reload on {node} from this node until all members run {} or later; use --local on {node}",
             Level::THIRD.release()
         ))),
         None => Ok(targets),
@@ -92,7 +92,7 @@ fn select<'s>(
     let names: Vec<&str> = all.map(|resource| resource.name.as_str()).collect();
     let named = wanted.map(|name| format!(" named '{name}'")).unwrap_or_default();
     let choices = if names.is_empty() { String::new() } else { format!("; choose from: {}", names.join(", ")) };
-    Err(ApiError::conflict(format!("package '{package}' has no program, script, OCF agent or unit{named}{choices}")))
+    Err(ApiError::conflict(format!("package '{package}' has no resource{named} that runs processes{choices}")))
 }
 
 /// The nodes that report a resource as up, standbys first.

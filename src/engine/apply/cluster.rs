@@ -40,7 +40,7 @@ pub(super) fn issue_token(step: &mut Step, digest: &str, expires: WallMillis) ->
     let wall = step.wall;
     let fresh = |until: &WallMillis| *until >= wall;
     if step.state.tokens_unexpired(wall) >= JOIN_TOKENS_MAX && !step.state.join_tokens.contains_key(digest) {
-        let why = format!("{JOIN_TOKENS_MAX} join tokens are unused; use one of them or wait until they expire");
+        let why = format!("{JOIN_TOKENS_MAX} join tokens are unused (the limit); use one or wait until one expires");
         return Err(Rejected::Invalid(why));
     }
     step.state.join_tokens.retain(|_, until| fresh(until));

@@ -30,7 +30,7 @@ pub(super) fn change(
     }
     // R7.
     if revision != group.stored.revision && !matches!(change, Change::Report { .. }) {
-        return Err(refused(format!("the copies of '{package}' have changed meanwhile; retry")));
+        return Err(refused(format!("the copies of '{package}' changed state during the request; retry")));
     }
     let mut next = Draft { group, stored: group.stored.clone(), index: step.index };
     let event = next.apply(change).map_err(refused)?;
@@ -99,7 +99,7 @@ impl Draft<'_> {
             let current = listed(group.in_sync().map(|node| self.name(node)));
             return Err(format!(
                 "the current data of '{package}' is on {current}, and {name} may lack writes; add --accept-loss to \
-                 give those up"
+                 discard those writes"
             ));
         }
         if let Some(owner) = &group.entry.owner {
@@ -110,7 +110,7 @@ impl Draft<'_> {
         }
         let has_data = |node: NodeId| group.stored.reports.get(&node).is_some_and(|it| it.content != Content::Empty);
         if group.stored.reports.contains_key(&node) && !has_data(node) && group.listed().any(has_data) {
-            return Err(format!("{name} has no data, but another node has; see `pkgctl replica status {package}`"));
+            return Err(format!("{name} has no data, but another node does; see `pkgctl replica status {package}`"));
         }
         // Two promoted siblings can share a timeline number, so a rewind could not tell them apart.
         let replaced = Replica { rebuild: Some(Rebuild { index: self.index, replace: true }), ..Replica::default() };
@@ -129,7 +129,7 @@ impl Draft<'_> {
     /// R1 to R3.
     fn claim(&mut self, binding: Binding, copy: CopyId, dataset: u64) -> Outcome {
         let owner = self.group.entry.owner.as_ref().filter(|owner| owner.token == binding.token);
-        let node = owner.ok_or("the ownership has ended")?.node;
+        let node = owner.ok_or("this node no longer owns the package")?.node;
         if let Some(why) = self.group.refusal(node, Content::Data { dataset, id: Some(copy) }) {
             return Err(format!("{} {why}", self.name(node)));
         }
@@ -147,7 +147,7 @@ impl Draft<'_> {
         // A permission to overwrite must be used up before the copy counts again (R11).
         let is_rebuilt = copy.rebuild.is_none_or(|rebuild| rebuild.index <= rebuilt);
         if copy.state != SyncState::Stale || following != primary.index || !is_rebuilt {
-            return Err(format!("the copy on {} cannot join", self.name(node)));
+            return Err(format!("the copy on {} cannot join the in-sync set now", self.name(node)));
         }
         self.stored.copies.insert(node, Replica { state: SyncState::Joining, id: Some(id), ..Replica::default() });
         Ok(Some(("following", node, format!("the copy on {} follows {}", self.name(node), self.name(primary.node)))))
@@ -265,7 +265,7 @@ fn check_last_copy(group: Group<'_>, stays: impl Fn(NodeId) -> bool) -> Result<(
     }
     let (package, nodes) = (&group.entry.definition.name, listed(current.iter().map(|id| group.state.name_of(*id))));
     Err(format!(
-        "the only current data of '{package}' is on {nodes}; wait until another copy is in sync, or choose one with \
-         `pkgctl replica seed {package} --from NODE --accept-loss`"
+        "the only current data of '{package}' is on {nodes}; wait until another copy is in sync, or halt the package \
+         and choose another copy with `pkgctl replica seed {package} --from NODE --accept-loss`"
     ))
 }

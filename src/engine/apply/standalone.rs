@@ -57,7 +57,8 @@ pub(super) fn check_order(step: &Step, node: NodeId, action: FenceAction) -> Res
     let former = step.state.standalone.as_ref().is_some_and(|standalone| standalone.formers.contains_key(&node));
     match action {
         FenceAction::Reboot if former && !step.state.nodes.contains_key(&node) => Err(Rejected::Invalid(
-            "cannot reboot a node of the old cluster: it would restart with its old state; power it off instead"
+            "cannot reboot a node of the old cluster: it would restart with its old state; use `pkgctl fence off` \
+             instead"
                 .to_owned(),
         )),
         FenceAction::Reboot | FenceAction::Off => Ok(()),

@@ -84,7 +84,7 @@ impl FenceDevice {
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if !self.agent.starts_with('/') || self.agent.len() > OPTION_MAX_BYTES || self.agent.contains('\0') {
-            problems.push("the agent must be an absolute path, like /usr/sbin/fence_ipmilan".to_owned());
+            problems.push("the fence agent must be an absolute path, like /usr/sbin/fence_ipmilan".to_owned());
         }
         if self.options.len() > OPTIONS_MAX {
             problems.push(format!("too many options: {}; the limit is {OPTIONS_MAX}", self.options.len()));

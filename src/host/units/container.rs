@@ -58,7 +58,7 @@ pub(crate) async fn prepare(unit: String, container: ContainerResource, context:
     let mut variables = String::new();
     for (name, value) in &context.environment {
         if value.contains(['\n', '\r']) {
-            return Err(format!("the variable {name} has several lines; pass its value as a file in 'volumes'"));
+            return Err(format!("environment variable {name} contains a line break; pass it as a file in 'volumes'"));
         }
         if container.environment.contains_key(name) || !HOST_VARIABLES.contains(&name.as_str()) {
             variables.extend([name, "=", value, "\n"]);

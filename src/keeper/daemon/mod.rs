@@ -69,8 +69,8 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum KeeperError {
     /// Rule 9: two keepers of one node never live at once.
-    #[error("another keeper is already running on this node (process {pid}, {}), and only one is allowed; nothing was \
-         changed", path.display())]
+    #[error("another keeper is already running on this node (process {pid}, lock file {}), and only one is allowed; \
+         nothing was changed", path.display())]
     Running {
         /// Its process, as the lock file says.
         pid: String,

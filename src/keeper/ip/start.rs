@@ -196,7 +196,7 @@ impl Worker {
             if e.refusal() == Some(Errno::EEXIST) {
                 not_ours(&address, device)
             } else {
-                format!("{e} on {device}; nothing was started. Check address and device in the package file")
+                format!("{e} on {device}; nothing was started. Check 'address' and 'device' in the package file")
             }
         })
     }

@@ -80,7 +80,8 @@ pub(super) fn share(directory: &str) -> Result<(), Errno> {
 /// Has the filesystem's own checker repair what can be repaired without asking.
 fn check(filesystem: &FilesystemResource) -> Result<(), String> {
     let name = format!("fsck.{}", filesystem.filesystem);
-    let ran = tool::run(&name, &["-p", &filesystem.device]).map_err(|why| format!("{why}, or set fsck = false"))?;
+    let ran = tool::run(&name, &["-p", &filesystem.device])
+        .map_err(|why| format!("{why}. To mount without a check, set fsck = false"))?;
     if ran.code.is_some_and(|code| code < ERRORS_LEFT) {
         return Ok(());
     }

@@ -45,7 +45,8 @@ pub enum IdentityError {
     /// Others may read what must be private.
     #[error(
         "{path} has mode {mode:04o}, which lets other users access the node's private key; nothing was started. Run \
-         `chmod {wanted:04o} {path}`; if the key may have been read, join this node again under a new identity"
+         `chmod {wanted:04o} {path}`; if the key may have been read, remove this node from the cluster and join it \
+         again"
     )]
     Exposed {
         /// Which file or directory.
@@ -69,7 +70,10 @@ pub enum IdentityError {
         me: u32,
     },
     /// Some of the node's identity is there and some is not.
-    #[error("{missing} is missing although {present} exists; restore it, or remove {present} and join this node again")]
+    #[error(
+        "{missing} is missing although {present} exists; restore the missing file. Otherwise move the state directory \
+         away, run `pkgctl cluster remove` for this node on another member, and join this node again"
+    )]
     Incomplete {
         /// What is there.
         present: PathBuf,

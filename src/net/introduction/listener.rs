@@ -154,9 +154,9 @@ fn usable(
     match secret {
         Ok(Some(secret)) => Ok(secret),
         Ok(None) => Err(both(
-            "that node has no secret: copy /etc/pkgctl/secret to it (`pkgctl cluster secret` creates the file), or \
-             use a join token: run `pkgctl cluster token` on a member, then `pkgctl cluster join TOKEN` on the new \
-             node"
+            "that node has no secret: copy /etc/pkgctl/secret to it (DIR/etc/pkgctl/secret with `pkgctl serve DIR`; \
+             `pkgctl cluster secret` creates the file), or use a join token: run `pkgctl cluster token` on a member, \
+             then `pkgctl cluster join TOKEN` on the new node"
                 .to_owned(),
         )),
         Err(why) => Err(("that node cannot use its secret; see its log".to_owned(), why)),

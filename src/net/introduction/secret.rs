@@ -37,8 +37,9 @@ pub struct SharedSecret([u8; BYTES]);
 pub enum SecretError {
     /// Others can read the file, or it is another user's.
     #[error(
-        "{path} is not private: {why}. The secret was not used. Run `chmod 0600 {path}`; if it may have been read, \
-         create a new one with `pkgctl cluster secret --renew` and copy it to every node"
+        "{path} is not private: {why}. The secret was not used. Run `chmod 0600 {path}`, and `chown` it to the user \
+         that runs pkgctl; if it may have been read, create a new one with `pkgctl cluster secret --renew` and copy it \
+         to every node"
     )]
     Exposed {
         /// Which file.

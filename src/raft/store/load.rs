@@ -19,8 +19,8 @@ use super::writer::{Purged, Writer};
 use crate::engine::codec;
 use crate::raft::record::{LogMark, LogRecord, Vote};
 
-const REJOIN: &str = "The other members still hold everything this node acknowledged. Do not start it empty under its old id. To \
-     rejoin as a new node, stop the agent and keeper here, move the state directory away, run `pkgctl cluster \
+const REJOIN: &str = "Any other voters still hold every committed write. Do not start this node empty under its old \
+     id. To rejoin as a new node, stop the agent and keeper here, move the state directory away, run `pkgctl cluster \
      remove` for this node on another member, then start pkgctl here and run `pkgctl cluster join` with a token from \
      that member. If this was the only member, restore the directory from a backup";
 

@@ -201,8 +201,8 @@ impl Drbd {
         self.shared.observe(|seen| seen.needs_rebuild = has_diverged && self.is_known && !self.discards);
         ensure!(
             !has_diverged,
-            "DRBD refuses to connect (see dmesg); after a split-brain or with unrelated data, `pkgctl replica rebuild` \
-             overwrites this copy"
+            "DRBD refuses to connect (see dmesg); if the cause is a split-brain or unrelated data, run `pkgctl replica \
+             rebuild`, which overwrites this copy"
         );
         Ok(())
     }
@@ -244,7 +244,7 @@ impl Driver for Drbd {
         });
         ensure!(
             status.disk != Disk::Absent,
-            "DRBD has detached the disk (see dmesg); repair it, then `drbdadm attach`"
+            "DRBD has detached the disk (see dmesg); repair the disk, then run `drbdadm attach`"
         );
         ensure!(!status.is_primary, "{} was promoted outside pkgctl; run `drbdadm secondary`", self.drbd.device());
         if orders.upstream.is_some() {
@@ -259,7 +259,7 @@ impl Driver for Drbd {
         if !is_switchover || self.drbdadm(&["primary"]).await.is_err() {
             // The former owner's writes freeze from here on, and the disk's state can no longer change.
             let disk = self.disconnect().await?.disk;
-            ensure!(self.content(disk).id().is_some(), "its disk is {disk:?}");
+            ensure!(self.content(disk).id().is_some(), "the DRBD disk state is {disk:?}");
             // The claim has fenced the peer. `--force` would start a new data generation, which looks like a split-brain.
             self.set_fencing("dont-care").await?;
             self.drbdadm(if self.seeded == Some(disk) { &["primary", "--force"] } else { &["primary"] }).await?;

@@ -91,7 +91,11 @@ impl Postgresql {
             self.file_error = Some((server.execute(FILE_ERRORS, sql::QUICK).await.unwrap_or_default(), boot_now()));
         }
         let error = self.file_error.as_ref().map_or("", |(error, _)| error);
-        ensure!(error.is_empty(), "{error}; correct it, or losing a copy blocks commits and this one cannot restart");
+        ensure!(
+            error.is_empty(),
+            "{error}; correct the configuration file. Until then this server cannot restart, and the loss of another \
+             copy can block commits"
+        );
         Ok(())
     }
 

@@ -86,7 +86,7 @@ impl Postgresql {
         let (id, lock) = (self.directory.identity().map(|(id, _)| id), self.directory.lock_file());
         let server = self.server()?;
         if let Some(status) = server.postmaster.try_wait()? {
-            bail!(Fatal(format!("PostgreSQL has exited ({status}); its messages precede this one")));
+            bail!(Fatal(format!("PostgreSQL has exited ({status}); see `pkgctl logs`")));
         }
         if id != server.id {
             bail!(Fatal("the data directory was wiped or replaced while the server was running".to_owned()));
@@ -119,7 +119,7 @@ impl Server {
 
     pub(super) async fn exited(&mut self) -> Fatal {
         let status = self.postmaster.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
-        Fatal(format!("PostgreSQL has exited ({status}); its messages precede this one"))
+        Fatal(format!("PostgreSQL has exited ({status}); see `pkgctl logs`"))
     }
 
     /// A new session, which has read the current configuration.

@@ -105,7 +105,10 @@ impl Postgresql {
             self.empty_directory("new").await?;
             return Err(match format!("{error:#}") {
                 why if why.contains("No space left") => {
-                    anyhow!("the disk is full; free some space, or empty {} by hand", self.directory.data.display())
+                    anyhow!(
+                        "the disk is full; free some space, or delete this copy's old data in {}",
+                        self.directory.data.display()
+                    )
                 }
                 why if why.contains("is not empty") => anyhow!("{why}; move that tablespace's files away on this node"),
                 _ => error,

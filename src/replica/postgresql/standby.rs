@@ -184,7 +184,9 @@ impl Postgresql {
         let status = self.status().await?;
         if !status.is_replica {
             self.directory.set_promoted_by_hand(true).unwrap_or_else(|error| log(&format!("{error:#}")));
-            bail!(Fatal("the server was promoted outside pkgctl; its copy will be set aside and cloned".to_owned()));
+            bail!(Fatal(
+                "the server was promoted outside pkgctl; its data will be set aside and replaced by a clone".to_owned()
+            ));
         }
         self.shared.observe(|seen| seen.role = Role::Replica);
         let server = self.server()?;
@@ -234,7 +236,7 @@ impl Postgresql {
         psql.args([FLAGS, "-c", &as_json(PROBE), "-d", &self.source(upstream)]);
         let probe: Probe = parse(&tool::run(&mut psql, TOOL_LIMIT).await?.output()?)?;
         if dataset != Some(probe.dataset.cast_unsigned()) {
-            bail!("the server on {} holds another database", upstream.node);
+            bail!("the server on {} has a different database system identifier", upstream.node);
         }
         Ok(probe)
     }

@@ -170,7 +170,7 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
             timeout(BOOT_WITHIN, enter(&home, &entering)).await.unwrap_or_else(|_| {
                 let when = match founds {
                     true => "the problem above is fixed".to_owned(),
-                    false => format!("{founder} has booted"),
+                    false => format!("first-boot has run on {founder}"),
                 };
                 Err(Failed::waiting(format!(
                     "{name} is still not in a cluster after {BOOT_WITHIN:?}: run first-boot here again once {when}"
@@ -217,7 +217,8 @@ fn is_this_nodes(home: &Home, name: &NodeName) -> Result<(), Failed> {
     match home.config()?.and_then(|config| config.name) {
         Some(other) if other != *name => Err(Failed::rejected(format!(
             "{} contains the state of node {other}, but this is {name}; nothing was started. If the directory was \
-             copied after {other} had booted, remove etc/pkgctl/agent.toml and var/ from the copy and boot again",
+             copied after first-boot ran on {other}, remove etc/pkgctl/agent.toml and var/ from the copy and run \
+             first-boot again",
             home.dir.display()
         ))),
         Some(_) | None => Ok(()),

@@ -71,8 +71,8 @@ fn open(args: &Args, verb: &WitnessArgs) -> Result<Home, Failed> {
     }
     if home.has_state() {
         return Err(Failed::usage(format!(
-            "{} belongs to a single node: run it with `pkgctl serve`. Use a different directory for a multi-cluster \
-             witness; nothing was started",
+            "{} belongs to a single node: start that node with `pkgctl serve`. Use a different directory for a \
+             multi-cluster witness; nothing was started",
             home.dir.display()
         )));
     }

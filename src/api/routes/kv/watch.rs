@@ -62,7 +62,8 @@ pub(super) async fn watch<D: Backend>(
 ) -> Result<Response, ApiError> {
     let Ok(place) = watches.0.try_acquire_owned() else {
         let text = format!(
-            "this node has reached its limit of {WATCHES_MAX} open watches; close one, or watch on another node"
+            "this node has reached its limit of {WATCHES_MAX} open watches on this listener; close one, or watch on \
+             another node"
         );
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "too_many_watches", text));
     };
@@ -101,7 +102,7 @@ async fn reached<D: Backend>(backend: &D, level: ReadConsistency, after: LogInde
     }
     let text = format!(
         "revision {after} is beyond the end of this cluster's log ({last}); read the keys again and watch from the \
-         returned revision"
+         `applied` index in that response"
     );
     Err(ApiError::new(StatusCode::GONE, "behind", text))
 }
