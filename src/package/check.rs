@@ -31,7 +31,7 @@ pub static FIELDS: &[Field] = &[
         "command",
         "list of strings",
         "none",
-        "passes on exit code 0; runs alongside the program, with its user and environment",
+        "passes on exit code 0; runs with a `program` resource's user and environment, and as root for other kinds",
     ),
     Field::new(
         "status",
@@ -224,7 +224,7 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
         "http" => read_http::read(keys, report).map(HttpCheck::into_question),
         _ if !schema.has_processes => {
             let value = keys.get("command")?;
-            let what = "a command check requires a resource that runs processes";
+            let what = "only program, script, ocf, systemd and container resources accept a command check";
             report.add(
                 value.span(),
                 what,

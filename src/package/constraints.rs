@@ -70,7 +70,8 @@ pub static FIELDS: &[Field] = &[
         "autostart",
         "`true` or `false`",
         "`true`",
-        "start again without `pkgctl run` after an outage. With `false`, the package still fails over to a running standby, but it is halted if no standby is up or the failed owner returns first",
+        "start again without `pkgctl run` after an outage. With `false`, the package still fails over, but is halted \
+         if no standby is up or the failed owner rejoins before the failover",
     ),
 ];
 
@@ -301,7 +302,7 @@ pub fn read(keys: &Keys<'_>, all_nodes: bool, report: &mut Diagnostics) -> Const
     }
     if let (false, Some(at), Some(_)) = (failback == Failback::Manual, keys.get("failback"), keys.get("with")) {
         let what = "a package that runs 'with' another package fails back when that one does";
-        report.add(at.span(), what, "set 'failback' in the other package's file");
+        report.add(at.span(), what, "remove 'failback' here, and set it in the other package's file");
     }
     let limits = Millis::from_secs(1)..=Millis::from_secs(7 * 24 * 3600);
     Constraints {

@@ -57,12 +57,13 @@ fn target(given: &At<&str>, report: &mut Diagnostics) -> Option<HttpCheck> {
             let page = Page { address, path, status: STATUS_DEFAULT };
             return Some(HttpCheck { tls, login: url.as_ref().and_then(credentials), ..page.into() });
         }
-        Some(_) => {
-            ("has invalid characters in its path", "percent-encode them, for example %20 for a space".to_owned())
-        }
+        Some(_) => (
+            "has invalid characters in its path, or is longer than 1000 bytes",
+            "percent-encode such characters, for example %20 for a space, or shorten the URL".to_owned(),
+        ),
         None => (
             "must be an HTTP URL with an IP address",
-            format!("write for example {EXAMPLE}; host names are not supported in the URL, but server_name sends one"),
+            format!("write for example {EXAMPLE}; host names are not supported in the URL; set 'server_name' instead"),
         ),
     };
     report.add(given.span(), format!("{} {what}", quoted(text)), remedy);

@@ -119,7 +119,7 @@ impl<'t> Keys<'t> {
                 let quoted = value.get_ref().as_str().and_then(|text| text.trim().parse::<u32>().ok());
                 let remedy = match quoted.filter(|n| limits.contains(n)) {
                     Some(number) => format!("write {key} = {number}, without quotes"),
-                    None => format!("write for example {key} = {default}, which is the default"),
+                    None => format!("write for example {key} = {default}"),
                 };
                 report.add(value.span(), what, remedy);
                 default

@@ -85,7 +85,7 @@ impl Spec for CloudIpResource {
 
 pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<CloudIpResource> {
     if let Some(check) = keys.get("check") {
-        let what = "a cloud_ip resource is checked by its own command";
+        let what = "a cloud_ip resource does not accept 'check', because pkgctl checks it with its own 'command'";
         report.add(check.span(), what, "remove 'check', or move it to the service's resource");
     }
     let (command, environment) = (program::command(keys, report), program::environment(keys, report));

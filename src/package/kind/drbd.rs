@@ -17,7 +17,7 @@ pub static SCHEMA: Schema = Schema {
     timeout: Millis::from_secs(60),
     fields: &[
         Field::new("resource", "DRBD resource name", "required", "as in `/etc/drbd.d`, with one volume"),
-        Field::new("device", "`/dev/drbdN`", "`\"/dev/drbd0\"`", "its device, for a later `filesystem`"),
+        Field::new("device", "`/dev/drbdN`", "`\"/dev/drbd0\"`", "that resource's block device"),
     ],
     has_processes: false,
     asks_itself: true,

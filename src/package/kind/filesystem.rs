@@ -35,7 +35,7 @@ pub static SCHEMA: Schema = Schema {
             "options",
             "list of strings",
             "none",
-            "one mount option per string; fstab options (`_netdev`, `nofail`) are refused",
+            "one mount option per string; fstab options (`defaults`, `_netdev`, `nofail` …) are refused",
         ),
         Field::new(
             "fsck",
@@ -227,7 +227,7 @@ fn options(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<String> {
     let Some(given) = keys.texts("options", OPTIONS, report) else { return Vec::new() };
     if given.get_ref().len() > OPTIONS_MAX {
         let what = format!("{} mount options are listed; the maximum is {OPTIONS_MAX}", given.get_ref().len());
-        report.add(given.span(), what, "keep those that differ from the filesystem's defaults");
+        report.add(given.span(), what, "list only options that differ from the filesystem's defaults");
     }
     for one in given.get_ref() {
         if let Some((what, remedy)) = unfit(one.get_ref()) {

@@ -204,7 +204,7 @@ fn device(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
         return Some(name.to_owned());
     };
     let remedy = match bad_char {
-        Some(':') => "write the interface without ':' and number; no alias is needed".to_owned(),
+        Some(':') => "remove the ':' and what follows it; for an alias such as eth0:1, set 'label'".to_owned(),
         Some(_) | None => format!("write {DEVICE}: 1 to {DEVICE_MAX_BYTES} bytes, as 'ip link' shows it"),
     };
     report.add(given.span(), what, remedy);

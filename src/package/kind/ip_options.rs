@@ -162,7 +162,7 @@ fn announce(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Announce> {
     let found = Announce::ALL.into_iter().find(|(_, word)| word.eq_ignore_ascii_case(given.get_ref().trim()));
     if found.is_none() {
         let what = format!("'announce' cannot be {}", quoted(given.get_ref()));
-        report.add(given.span(), what, "use \"arp\", \"none\", or \"route\" for BGP");
+        report.add(given.span(), what, "use \"arp\" (the default), \"none\" or \"route\" (for a BGP daemon)");
     }
     found.map(|(announce, _)| announce)
 }

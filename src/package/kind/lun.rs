@@ -119,7 +119,7 @@ pub fn plain_path(given: &At<&str>, report: &mut Diagnostics) -> Option<String> 
     let (what, remedy) = if !path.starts_with('/') {
         ("is not an absolute path", "use a path that begins with /")
     } else if path.len() > PATH_MAX_BYTES {
-        ("exceeds the maximum path length", "use a shorter path")
+        ("exceeds the maximum path length of 512 bytes", "use a shorter path")
     } else if path.chars().any(|c| c.is_whitespace() || c.is_control()) {
         ("contains whitespace or a control character", "use a path without them")
     } else if path[1..].split('/').any(odd) {

@@ -22,8 +22,8 @@ pub static SCHEMA: Schema = Schema {
         Field::new("bin", "absolute path", "required without `cluster`", "the directory of the `postgres` program"),
         Field::new("config", "absolute path", "the data directory", "the directory of `postgresql.conf`"),
         Field::new("user", "user name", "`\"postgres\"`", "owner of the data directory, and a database superuser"),
-        Field::new("min_copies", "1 to 9", "`1`", "commits wait while fewer copies are in sync").live(),
-        Field::new("keep_wal", "size in `MB` or `GB`", "`\"1GB\"`", "WAL that is kept for a replica that is behind"),
+        Field::new("min_copies", "1 to 9", "`1`", "in-sync copies that a commit needs, counting the primary").live(),
+        Field::new("keep_wal", "size, `64MB` to `16TB`", "`\"1GB\"`", "WAL kept for a replica that is behind"),
         Field::new("restarts", "0 to 1000", "`0`", "local restarts allowed within `restart_window` before failover")
             .live(),
         RESTART_WINDOW,
@@ -112,7 +112,7 @@ pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Postgres
     let [data, bin, config] = ["data", "bin", "config"].map(|key| directory(keys, key, report));
     if keys.get("cluster").is_some() {
         for (key, value) in ["data", "bin", "config"].into_iter().filter_map(|key| Some((key, keys.get(key)?))) {
-            report.add(value.span(), format!("'{key}' follows from 'cluster'"), "remove one of the two keys");
+            report.add(value.span(), format!("'{key}' follows from 'cluster', so it cannot be set too"), "remove it");
         }
     } else if keys.get("data").is_none() {
         keys.need("cluster", &format!("{CLUSTER}, or set 'data' and 'bin'"), report);

@@ -43,8 +43,8 @@ pub static SCHEMA: Schema = Schema {
             "restarts",
             "0 to 1000",
             "`3`",
-            "local restarts allowed within `restart_window` before failover. Repeated exits within a second delay \
-             the restart by 100 ms, doubling up to 10 s",
+            "local restarts allowed within `restart_window` before failover. If the program keeps exiting within \
+             a second of its start, restarts are delayed by 100 ms, doubling up to 10 s",
         )
         .live(),
         Field::new("restart_window", "duration, 1 s to 7 days", "`\"10m\"`", "sliding window for counting restarts")

@@ -27,7 +27,7 @@ pub fn check(named: &[Named<'_>], report: &mut Diagnostics) {
 fn check_lun(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics) {
     let Some((span, device)) = &this.lun else { return };
     if earlier.iter().filter_map(|other| other.lun.as_ref()).any(|(_, other)| overlap(other, device)) {
-        let what = format!("{} is already the device of an earlier lun resource", quoted(device));
+        let what = format!("{} is already the device of an earlier lun or drbd resource", quoted(device));
         report.add(span.clone(), what, "list each LUN once, as a whole device, or remove this resource");
     }
 }
@@ -88,7 +88,7 @@ fn check_fence(
             report.add(span.clone(), what, "remove it");
         }
         None | Some((_, false)) if !fenced && later.iter().any(fences) => {
-            let what = format!("the lun or volume group of {} is started after its filesystem", quoted(device));
+            let what = format!("the resource that provides {} is listed after this filesystem", quoted(device));
             report.add(span.clone(), what, "put it above the filesystem");
         }
         None | Some((_, false)) if !fenced => {

@@ -79,7 +79,7 @@ fn check_bind_source(keys: &Keys<'_>, resource: &Resource, earlier: &[Claim], re
         report.add(
             value.span(),
             what,
-            "put that filesystem above this resource, or bind a local directory in /etc/fstab",
+            "put its filesystem resource above this one; to bind-mount a local directory, use /etc/fstab instead",
         );
     }
 }
@@ -88,7 +88,7 @@ fn check_bind_source(keys: &Keys<'_>, resource: &Resource, earlier: &[Claim], re
 fn check_route_holder(keys: &Keys<'_>, resource: &Resource, names: &[Option<ResourceName>], report: &mut Diagnostics) {
     let Some(value) = keys.get("announce").filter(|_| resource.kind.announces_route()) else { return };
     if resource.route_holder().is_none_or(|holder| names.contains(&Some(holder.name))) {
-        let what = format!("the route needs the resource name '{}.route', which is taken or too long", resource.name);
+        let what = format!("the announced route needs the name '{}.route', which is taken or too long", resource.name);
         report.add(value.span(), what, "rename this resource");
     }
 }

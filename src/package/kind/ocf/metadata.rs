@@ -69,7 +69,7 @@ pub fn check(printed: &str, given: &BTreeMap<String, String>) -> Description {
 }
 
 fn unreadable(why: &str) -> Description {
-    let what = format!("the agent's meta-data is invalid: {why}");
+    let what = format!("the OCF agent's meta-data is invalid: {why}");
     let remedy = "run the agent with the argument meta-data and check the output; it may be broken or not an OCF agent"
         .to_owned();
     Description { flaws: vec![Flaw { what, remedy }], ..Description::default() }
@@ -92,10 +92,10 @@ fn unknown(name: &str, parameters: &[Parameter<'_>]) -> Option<Flaw> {
     let in_capitals = known.iter().copied().find(|known| known.eq_ignore_ascii_case(name));
     let remedy = match in_capitals.or_else(|| nearest(name, &known)) {
         Some(meant) => format!("did you mean '{meant}'?"),
-        None if known.is_empty() => "remove it; the agent takes no parameters".to_owned(),
+        None if known.is_empty() => "remove it; the OCF agent takes no parameters".to_owned(),
         None => format!("remove it; valid parameters: {}", known.join(", ")),
     };
-    Some(Flaw { what: format!("the agent has no parameter {}", quoted(name)), remedy })
+    Some(Flaw { what: format!("the OCF agent has no parameter {}", quoted(name)), remedy })
 }
 
 struct Parameter<'d> {
@@ -128,7 +128,7 @@ impl<'d> Parameter<'d> {
         }
         let remedy = format!("write parameters = {{ {name} = \"…\" }}");
         let remedy = if purpose.is_empty() { remedy } else { format!("{remedy}: {purpose}") };
-        Some(Flaw { what: format!("the agent needs the parameter '{name}'"), remedy })
+        Some(Flaw { what: format!("the OCF agent needs the parameter '{name}'"), remedy })
     }
 
     fn mistyped(&self, value: &str) -> Option<Flaw> {
