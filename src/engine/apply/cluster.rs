@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::keys;
 use super::step::{Line, Step};
 use crate::engine::backup::offset_above;
-use crate::engine::command::{JOIN_TOKENS_MAX, NewNode};
+use crate::engine::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX, NewNode};
 use crate::engine::lease::majority;
 use crate::engine::placement::{Barred, eligible, place};
 use crate::engine::state::{Cluster, Desired, Node, PackageEntry, REMOVED_MAX};
@@ -63,6 +63,12 @@ pub(super) fn add_node(step: &mut Step, node: &NewNode, token: &str, request: No
     addresses_differ(node)?;
     super::standalone::check_no_former(step, &node.name)?;
     is_new(step, node)?;
+    // Every member votes. Earlier levels admit the node, and the membership change then never completes.
+    if step.state.level >= Level::THIRD && step.state.nodes.len() >= LEASE_SET_MAX {
+        return Err(Rejected::Invalid(format!(
+            "the cluster already has the maximum of {LEASE_SET_MAX} members; remove one with `pkgctl cluster remove` first"
+        )));
+    }
     let id = NodeId(step.index.0);
     step.state.join_tokens.remove(token);
     step.state.nodes.insert(id, member(node, request));

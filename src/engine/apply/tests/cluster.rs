@@ -1,7 +1,7 @@
 //! The cluster, join tokens, nodes.
 
 use super::*;
-use crate::engine::command::JOIN_TOKENS_MAX;
+use crate::engine::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX};
 use crate::engine::event::{Event, LEDGER_MAX, TEXT_MAX_BYTES};
 use crate::engine::operator::{ClientName, Grant, Role};
 use crate::engine::placement::{Barred, Obstacle, place};
@@ -38,6 +38,20 @@ fn a_token_lets_one_node_in_and_a_repeated_request_finds_its_id() {
     assert!(matches!(first, Reply::Node(_)), "{first:?}");
     assert_eq!(log.say(join(3, digest(2), 9)), first);
     assert_eq!(log.refused(join(4, digest(2), 10)), Rejected::TokenUnknown);
+}
+
+#[test]
+fn a_member_beyond_the_voter_limit_is_refused() {
+    let mut log = Log::three();
+    log.say(Command::RaiseLevel { to: crate::engine::Level::THIRD });
+    for at in 3..=LEASE_SET_MAX {
+        log.say(Command::IssueToken { digest: digest(200), expires: WallMillis(u64::MAX) });
+        if at < LEASE_SET_MAX {
+            log.say(join(at, digest(200), 100));
+        }
+    }
+    let refusal = log.refused(join(LEASE_SET_MAX, digest(200), 100)).to_string();
+    assert!(refusal.contains("maximum of 15 members"), "{refusal}");
 }
 
 #[test]
