@@ -70,6 +70,7 @@ pub const EVENTS: &[(&str, Severity)] = &[
     ("failed", Severity::Warning),
     ("forced", Severity::Warning),
     ("update_failed", Severity::Warning),
+    ("restart_failed", Severity::Warning),
     ("fenced", Severity::Warning),
     ("watchdog", Severity::Warning),
     ("interfaces", Severity::Warning),
