@@ -171,7 +171,11 @@ async fn off(client: &Client, out: &Out, end: &End) -> Result<(), Failed> {
     if scope == Scope::Everything {
         wait_for_owners(client, out, changed.index, false, end.timeout).await?;
     }
-    out.say(&format!("maintenance has ended for {scope}"));
+    out.say(&match scope {
+        // Maintenance of single nodes and packages continues.
+        Scope::Everything => "cluster-wide maintenance has ended".to_owned(),
+        Scope::Node(_) | Scope::Package(_) => format!("maintenance has ended for {scope}"),
+    });
     let (mut forced, mut result) = (ForcedStops::default(), Ok(()));
     for (name, began) in &deferred {
         // Maintenance of another scope can still cover the package.

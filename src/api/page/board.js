@@ -45,7 +45,7 @@ export function show(overview) {
  */
 export function nodeState(node) {
   if (node.session === null) return "down";
-  if (node.silent) return "silent";
+  if (node.silent) return "unresponsive";
   if (node.leaving) return "leaving";
   return node.ending ? "ending" : "up";
 }

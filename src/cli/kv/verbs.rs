@@ -59,7 +59,7 @@ pub enum Kv {
 pub enum ConsistencyArg {
     /// Read from the contacted node; the result may be out of date
     Stale,
-    /// Read the leader's state; this can miss the latest writes just after a leader change
+    /// Read after catching up with the leader; this can miss the latest writes just after a leader change
     #[default]
     Default,
     /// Always include every acknowledged write (linearizable); fails without quorum

@@ -101,7 +101,8 @@ pub async fn change_if(client: &Client, out: &Out, verb: &If) -> Result<(), Fail
 /// `pkgctl kv txn [-f FILE]`.
 pub async fn txn(client: &Client, out: &Out, verb: &TxnFile) -> Result<(), Failed> {
     let text = input(verb.file.as_deref(), TXN_LIMIT)?;
-    let bad = |why: String| Failed::usage(format!("invalid transaction: {why}; see docs/guides/kv.md for an example"));
+    let bad =
+        |why: String| Failed::usage(format!("invalid transaction: {why}; see docs/reference/http.md for an example"));
     let given: KvTxn = serde_json::from_slice(&text).map_err(|e| bad(e.to_string()))?;
     check_size(&given.clone().read().map_err(bad)?).map_err(bad)?;
     let done = carry_out(client, given).await?;

@@ -163,7 +163,7 @@ fn gives_up(others: &[OtherMember]) -> Vec<String> {
              standalone counts as running. No package starts until you confirm this for each node"
         ),
         "the same applies to nodes that joined the old cluster without this node's knowledge".to_owned(),
-        "certificates of the old cluster are not valid here: create new ones with `pkgctl cluster client NAME`"
+        "certificates of the old cluster are not valid here: create new ones with `pkgctl cluster client NAME --role ROLE`"
             .to_owned(),
         "the other nodes can rejoin only as new nodes (run `pkgctl cluster leave` on each, then `pkgctl cluster \
          join`)"

@@ -11,7 +11,7 @@ use crate::package::PackageName;
 pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -> Result<Reply, Rejected> {
     if grant.is_some_and(|grant| grant.packages.len() > PACKAGES_MAX) {
         return Err(Rejected::Invalid(format!(
-            "an operator can be limited to at most {PACKAGES_MAX} packages; omit the list to allow all packages"
+            "a remote user can be limited to at most {PACKAGES_MAX} packages; omit the list to allow all packages"
         )));
     }
     match step.state.operators.get(name) {

@@ -36,7 +36,7 @@ pub struct DemoArgs {
     /// Timing profile of the cluster; `fast` needs SCHED_FIFO
     #[arg(long, value_enum, default_value_t = DemoProfile::Default)]
     pub profile: DemoProfile,
-    /// Leave the cluster running and print how to enter its nodes
+    /// Keep the cluster running until Ctrl-C, and print how to enter its nodes
     #[arg(long)]
     pub keep: bool,
     /// Cut the owner's link with leases disabled, to verify that the observer detects split-brain
