@@ -138,7 +138,9 @@ pub enum VerbArgs {
     /// namespaces, with the resource's environment. For a `systemd` or `container` resource, it runs on the host
     /// instead. pkgctl exits with the command's exit code.
     Exec(Exec),
-    /// Clear a package's failure on a node, so that it can run there
+    /// Make a node eligible again after a failure, without the retry delay
+    ///
+    /// The failure count is kept; `pkgctl run` resets it.
     Clear(Clear),
     /// Delete a halted package
     Delete(Delete),

@@ -61,7 +61,9 @@ pub enum ClusterArgs {
     Revoke(operators::ClusterRevoke),
     /// Rotate the key that authenticates heartbeat datagrams, without interrupting service
     RotateKey,
-    /// Save package definitions, the key-value store, fence devices and node settings to a file
+    /// Save package definitions, the key-value store, fence devices, node capacities and drains to a file
+    ///
+    /// The backup does not include agent.toml.
     Backup(ClusterBackup),
     /// Restore a backup; packages are restored halted, and nothing is overwritten
     Restore(ClusterRestore),

@@ -101,8 +101,8 @@ pub(super) async fn verify_empty(
         return Ok(());
     }
     Err(Failed::outcome(format!(
-        "no other node can take {}: still running on {node}{reasons}\nCorrect the cause and repeat the command, stop \
-         a package with `pkgctl halt`, or use --force",
+        "cannot move {}: still running on {node}{reasons}\nCorrect the cause and repeat the command. Unless a package \
+         is in maintenance, you can also stop it with `pkgctl halt` or use --force",
         names.join(", ")
     )))
 }

@@ -16,11 +16,11 @@ fn every_outcome_has_its_exit_code_on_every_node() {
     for (node, words, code, told) in [
         ("n1", "set app/n 9", 0, "is set"),
         ("n2", "get app/n", 0, "9"),
-        ("n3", "get app/none", 10, "has no value"),
+        ("n3", "get app/none", 10, "does not exist"),
         ("n3", "set app/n 1 --new", 11, "the current value is '9'"),
         ("n2", "set app/new 1 --new", 0, "is set"),
         ("n2", "set app/n 1 --revision 3", 12, "nothing was changed"),
-        ("n2", "set app/none 1 --revision 3", 10, "has no value"),
+        ("n2", "set app/none 1 --revision 3", 10, "does not exist"),
         ("n3", "if app/n < 10 set 10", 0, "is set"),
         ("n3", "if app/n lt 10 set 11", 12, "the current value is '10'"),
         ("n1", "if app/none = x set y", 10, "nothing was changed"),

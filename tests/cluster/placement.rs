@@ -51,7 +51,7 @@ fn a_drained_node_has_what_was_foreseen_and_gets_nothing_until_it_takes_part_aga
     let changed = bench.ctl("n2", &["plan", "web", "-f", file.to_str().unwrap()]);
     assert!(changed.contains("no package would move"), "{changed}");
     let (code, said) = bench.try_ctl("n2", &["node", "drain", "n1"]);
-    assert!(code == 1 && said.contains("no other node can take tape"), "{said}");
+    assert!(code == 1 && said.contains("cannot move tape"), "{said}");
     assert_eq!([owner(&bench, "web"), owner(&bench, "tape")], ["n2", "n1"]);
     assert!(bench.ctl("n3", &["status"]).contains("n1 was drained by"));
     let (code, refused) = bench.try_ctl("n1", &["move", "web", "--to", "n1"]);
@@ -64,7 +64,7 @@ fn a_drained_node_has_what_was_foreseen_and_gets_nothing_until_it_takes_part_aga
 
     // What `leave` has said is taken back too.
     let (code, said) = bench.try_ctl("n1", &["node", "leave"]);
-    assert!(code == 1 && said.contains("no other node can take tape"), "{said}");
+    assert!(code == 1 && said.contains("cannot move tape"), "{said}");
     assert_eq!(owner(&bench, "web"), "n2");
     let said = bench.ctl("n2", &["node", "undrain", "n1"]);
     assert!(said.contains("n1 accepts packages again"), "{said}");

@@ -47,7 +47,7 @@ pub async fn unset(client: &Client, out: &Out, verb: &Unset) -> Result<(), Faile
     let path = format!("/v1/kv/{}{}", address(key.as_str()), terms(verb.revision, &verb.owner)?);
     let deleted: KvDeleted = outcome(client.send(change(Method::DELETE, path, None)).await?)?;
     if deleted.deleted == 0 {
-        return Err(Failed::no_such_key(format!("'{key}' has no value; nothing was changed")));
+        return Err(Failed::no_such_key(format!("key '{key}' does not exist; nothing was changed")));
     }
     out.progress(&format!("'{key}' is unset"));
     out.value(&deleted);
@@ -134,8 +134,8 @@ fn judge(done: &KvOutcome, what: impl Fn() -> String) -> Result<(), Failed> {
     let changed = if done.changed.is_empty() { "nothing was changed" } else { "the `else` branch was applied" };
     let key = &unmet.key;
     match &unmet.found {
-        None if done.changed.is_empty() => Err(Failed::no_such_key(format!("'{key}' has no value; {changed}"))),
-        None => Err(Failed::unmet(format!("{}: '{key}' has no value; {changed}", what()))),
+        None if done.changed.is_empty() => Err(Failed::no_such_key(format!("key '{key}' does not exist; {changed}"))),
+        None => Err(Failed::unmet(format!("{}: key '{key}' does not exist; {changed}", what()))),
         Some(found) => Err(Failed::unmet(format!("{}: '{key}': {}; {changed}", what(), had(found)))),
     }
 }

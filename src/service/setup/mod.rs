@@ -175,7 +175,7 @@ fn configured() -> Result<Option<Config>, Failed> {
 /// The program that runs now, where the units look for it; none if it is that one.
 fn install_program() -> Result<Option<PathBuf>, Failed> {
     let failed =
-        |e: io::Error| Failed::outcome(format!("cannot read the pkgctl executable: {e}; {CONFIG} has been written"));
+        |e: io::Error| Failed::outcome(format!("cannot read the pkgctl executable: {e}; it was not installed"));
     let is = fs::metadata(OWN).map_err(failed)?;
     if fs::metadata(PROGRAM).is_ok_and(|there| (there.dev(), there.ino()) == (is.dev(), is.ino())) {
         return Ok(None);

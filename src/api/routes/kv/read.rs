@@ -100,7 +100,7 @@ fn one<D: Backend>(backend: &D, key: Key, json: bool) -> Response {
 
 /// That a key has no value.
 pub(super) fn no_such_key(key: &Key) -> ApiError {
-    ApiError::new(StatusCode::NOT_FOUND, "no_such_key", format!("'{key}' has no value"))
+    ApiError::new(StatusCode::NOT_FOUND, "no_such_key", format!("key '{key}' does not exist"))
 }
 
 /// A value's bytes as they are, shared with the tree. No browser is to take them for a page.

@@ -117,7 +117,7 @@ async fn single<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, Ap
 fn failed(condition: Option<&Condition>, key: &Key, found: Option<Kept>) -> ApiError {
     let new = Test::Revision(Compare::Equal, LogIndex(0));
     let (code, what) = match &found {
-        None => ("no_such_key", format!("'{key}' has no value")),
+        None => ("no_such_key", format!("key '{key}' does not exist")),
         Some(kept) if condition.is_some_and(|condition| condition.test == new) => {
             ("exists", format!("'{key}' already exists (revision {})", kept.revision))
         }

@@ -22,7 +22,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:clvm", "it requires Corosync; use kind = \"volume_group\" (exclusive activation)"),
     (
         "heartbeat:conntrackd",
-        "it requires promotion; run conntrackd on every node, and call it with -c, -f, -R and -B in a script",
+        "its promotion is not supported; run conntrackd on every node, and call it with -c, -f, -R and -B in a script",
     ),
     ("heartbeat:crypt", "its device outlasts the lease; open it at boot on every node"),
     ("heartbeat:CTDB", "CTDB manages its own cluster"),
@@ -63,7 +63,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:machine-info", "it only sets Pacemaker attributes"),
     ("heartbeat:ManageRAID", "its array outlasts the lease; use kind = \"volume_group\" with LVM mirroring"),
     ("heartbeat:ManageVE", "its container outlasts the lease; use heartbeat:podman or heartbeat:lxc"),
-    ("heartbeat:mariadb", "it requires promotion; use heartbeat:mysql for a single instance"),
+    ("heartbeat:mariadb", "its promotion is not supported; use heartbeat:mysql for a single instance"),
     ("heartbeat:mdraid", "its array outlasts the lease; use kind = \"volume_group\" with LVM mirroring"),
     ("heartbeat:mpathpersist", "its reservation outlasts the lease; use kind = \"lun\""),
     ("heartbeat:nfsnotify", "it needs rpc.statd, which is not visible from its PID namespace"),
