@@ -45,7 +45,11 @@ fn redis_fails_over_to_its_replica_and_a_restarted_primary_does_not_wipe_it() {
     redis(&address, &["shutdown", "nosave"]);
     until_copy(&bench, "n2", "primary", "source");
     until_copy(&bench, "n1", "replica", "following");
-    assert!(has_key("n1") && has_key("n2"));
+    // An asynchronous copy follows before it has received the data.
+    bench.until("the restarted copy has the key", || {
+        assert!(has_key("n2"), "the restarted primary has wiped its replica");
+        has_key("n1")
+    });
 
     expect(ctl(&bench, "run testpkg1"), 0, "runs on n2");
     let (_, frozen) = bench.lab.freeze_ours("n2").unwrap();
