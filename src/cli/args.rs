@@ -138,7 +138,7 @@ pub enum VerbArgs {
     /// namespaces, with the resource's environment. For a `systemd` or `container` resource, it runs on the host
     /// instead. pkgctl exits with the command's exit code.
     Exec(Exec),
-    /// Make a node eligible again after a failure, without the retry delay
+    /// End the retry delay of a package that failed on a node
     ///
     /// The failure count is kept; `pkgctl run` resets it.
     Clear(Clear),
