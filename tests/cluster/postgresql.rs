@@ -209,11 +209,11 @@ fn routine_operations_keep_both_copies_and_all_writes() {
 
     // A lower limit takes effect although a replica must start with the higher one.
     for node in ["n1", "n2"] {
-        pair.sql(node, "ALTER SYSTEM SET max_connections = 50").unwrap();
+        pair.sql(node, "ALTER SYSTEM SET max_connections = 20").unwrap();
     }
     expect(pair.ctl("restart testpkg1"), 0, "");
     pair.is_whole_with("n1");
-    assert_eq!(pair.sql("n1", "SHOW max_connections").as_deref(), Ok("50"));
+    assert_eq!(pair.sql("n1", "SHOW max_connections").as_deref(), Ok("20"));
 
     // The wait set is restored if a superuser changes it.
     pair.sql("n1", "ALTER SYSTEM SET synchronous_standby_names = ''").unwrap();
@@ -233,6 +233,10 @@ fn routine_operations_keep_both_copies_and_all_writes() {
     let since = Moment::now();
     pair.bench.until("n1 is down", || copy(&pair.bench, "n1")["problem"] == "the node is down");
     assert!(!pair.writer.has_written(since, 1) && copy(&pair.bench, "n1")["status"] == "in_sync");
+    // The waiting commits use up the connections. A new copy must still be able to join.
+    let is_full = || pair.sql("n2", "SELECT").is_err_and(|why| why.contains("too many clients"));
+    pair.bench.until("no connection is left", is_full);
+    fs::remove_dir_all(Database::directory(pair.bench.lab.place("n1"))).unwrap();
     pair.bench.lab.power_on("n1").unwrap();
     pair.is_whole_with("n2");
 }

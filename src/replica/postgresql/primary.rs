@@ -106,7 +106,7 @@ impl Postgresql {
         if status.names != wanted || self.leadership.names.as_ref() != Some(&wanted) {
             self.set_standby_names(&status.names, wanted).await?;
         }
-        self.await_checkpoints()?;
+        self.await_checkpoints().await?;
         let known = self.leadership.barrier.filter(|barrier| barrier.revision == orders.revision);
         if self.leadership.is_waiting_on && known.is_none() {
             let position = self.server()?.execute(BARRIER, QUICK).await?.parse()?;
@@ -144,7 +144,7 @@ impl Postgresql {
             server.alter(&[(STANDBY_NAMES, wanted.clone())].into()).await?;
             // The postmaster signals all processes before it forks a session that has the new value.
             let confirm = async {
-                while server.connect()?.run(&format!("SHOW {STANDBY_NAMES}"), QUICK).await?.1 != wanted {
+                while server.connect().await?.run(&format!("SHOW {STANDBY_NAMES}"), QUICK).await?.1 != wanted {
                     sleep(PROMOTION_POLL).await;
                 }
                 server.execute(BARRIER, QUICK).await
@@ -160,12 +160,12 @@ impl Postgresql {
 
     /// Commits wait only once the checkpointer has seen a non-empty list (R6a), and the first checkpoint may have begun
     /// before that. The checkpoints also make a new timeline visible to `pg_rewind`. They run beside the passes.
-    fn await_checkpoints(&mut self) -> Result<()> {
+    async fn await_checkpoints(&mut self) -> Result<()> {
         if self.leadership.is_waiting_on {
             return Ok(());
         }
         let Some(checkpoints) = &mut self.leadership.checkpoints else {
-            let session = self.server()?.connect()?;
+            let session = self.server()?.connect().await?;
             let run = async move { session.run("CHECKPOINT;\nCHECKPOINT", CHECKPOINT_LIMIT).await.map(drop) };
             let (task, handle) = run.remote_handle();
             tokio::task::spawn_local(task);

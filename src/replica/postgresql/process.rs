@@ -1,5 +1,6 @@
 //! The postmaster: its start, its end, and a session with it.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::time::error::Elapsed;
 
 use super::Postgresql;
 use super::config::{Dynamic, admit_peers, literal};
-use super::sql::{QUICK, Session, as_json, parse};
+use super::sql::{QUICK, Session, Slot, as_json, parse};
 use crate::engine::replication::{CopyId, Orders};
 use crate::replica::controller::Fatal;
 
@@ -86,7 +87,7 @@ impl Postgresql {
         let (id, lock) = (self.directory.identity().map(|(id, _)| id), self.directory.lock_file());
         let server = self.server()?;
         if let Some(status) = server.postmaster.try_wait()? {
-            bail!(Fatal(format!("PostgreSQL has exited ({status}); see `pkgctl logs`")));
+            bail!(has_exited(status));
         }
         if id != server.id {
             bail!(Fatal("the data directory was wiped or replaced while the server was running".to_owned()));
@@ -118,28 +119,37 @@ impl Server {
     }
 
     pub(super) async fn exited(&mut self) -> Fatal {
-        let status = self.postmaster.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
-        Fatal(format!("PostgreSQL has exited ({status}); see `pkgctl logs`"))
+        self.postmaster.wait().await.map_or_else(has_exited, has_exited)
     }
 
     /// A new session, which has read the current configuration.
-    pub(super) fn connect(&self) -> Result<Session> {
+    pub(super) async fn connect(&self) -> Result<Session> {
+        match self.connect_in(Slot::Client).await {
+            Err(error) if !error.is::<Elapsed>() => self.connect_in(Slot::WalSender).await.map_err(|_| error),
+            result => result,
+        }
+    }
+
+    async fn connect_in(&self, slot: Slot) -> Result<Session> {
         let mut psql = Command::new(&self.psql);
         let socket = self.socket.as_ref().context("the server does not accept connections yet")?;
-        psql.args(["-h", socket, "-p", &self.port, "-d", "postgres"]);
-        Session::open(psql)
+        psql.args(["-h", socket, "-p", &self.port, "-d", &format!("dbname=postgres {}", slot.keyword())]);
+        Ok(Session::open(psql)?.run("SELECT", QUICK).await?.0)
     }
 
     /// Fails if the postmaster does not answer a new connection. A refusal, such as at `max_connections`, is an answer.
     pub(super) async fn check_postmaster(&self) -> Result<()> {
-        match self.connect()?.run("SELECT", QUICK).await {
+        match self.connect_in(Slot::Client).await {
             Err(error) if error.is::<Elapsed>() => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
     }
 
     pub(super) async fn execute(&mut self, sql: &str, limit: Duration) -> Result<String> {
-        let session = self.session.take().map_or_else(|| self.connect(), Ok)?;
+        let session = match self.session.take() {
+            Some(session) => session,
+            None => self.connect().await?,
+        };
         let (session, output) = session.run(sql, limit).await?;
         self.session = Some(session);
         Ok(output)
@@ -157,4 +167,8 @@ impl Server {
             .await
             .map(drop)
     }
+}
+
+fn has_exited(status: impl Display) -> Fatal {
+    Fatal(format!("PostgreSQL has exited ({status}); see `pkgctl logs`"))
 }

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::Postgresql;
 use super::directory::{Directory, sync_parent};
 use super::process::Start;
+use super::sql::Slot;
 use crate::engine::LogIndex;
 use crate::engine::replication::{Content, Orders, Rebuild, Upstream};
 use crate::host::clock::{boot_now, wall_now};
@@ -45,7 +46,9 @@ impl Postgresql {
         if !rebuild.replace && matches!(content, Content::Data { dataset, .. } if orders.dataset != Some(dataset)) {
             return Ok(STEADY);
         }
-        let probe = self.probe(upstream, orders.dataset).await;
+        // A rewind that gets no connection ends in a clone. Waiting for one is cheaper, unless commits wait for this copy.
+        let slot = if orders.min_copies > 1 { Slot::WalSender } else { Slot::Client };
+        let probe = self.probe(upstream, orders.dataset, slot).await;
         if !probe.as_ref().is_ok_and(|probe| probe.can_rewind()) {
             self.set_activity(Some(format!("waiting for {}", upstream.node)));
             return probe.map(|_| STEADY).with_context(|| format!("cannot reach {}", upstream.node));

@@ -22,6 +22,27 @@ const END: &str = "end of result";
 /// The limit for statements that only read or change settings.
 pub(super) const QUICK: Duration = Duration::from_secs(5);
 
+/// Which limit of the server a connection counts against.
+///
+/// While commits wait for a missing copy, clients soon use up `max_connections`. The steps that end the wait must not need one
+/// of those connections.
+#[derive(Clone, Copy)]
+pub(super) enum Slot {
+    Client,
+    /// Counts against `max_wal_senders`. It accepts SQL, but not the extended protocol that `pg_rewind` uses.
+    WalSender,
+}
+
+impl Slot {
+    /// The keyword for a connection string.
+    pub(super) fn keyword(self) -> &'static str {
+        match self {
+            Self::Client => "replication=false",
+            Self::WalSender => "replication=database",
+        }
+    }
+}
+
 pub(super) struct Session {
     psql: Child,
     input: ChildStdin,

@@ -10,7 +10,7 @@ use super::Postgresql;
 use super::config::{Dynamic, STANDBY_NAMES, TOOL_LIMIT, admit_peers};
 use super::directory::Directory;
 use super::process::Start;
-use super::sql::{FLAGS, as_json, parse};
+use super::sql::{FLAGS, Slot, as_json, parse};
 use crate::engine::replication::{Content, Orders, Positions, Role, SyncState, Upstream};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
@@ -231,9 +231,9 @@ impl Postgresql {
         Ok(self.server()?.execute(&format!("SELECT {}", tests.join(" OR ")), TOOL_LIMIT).await? == "t")
     }
 
-    pub(super) async fn probe(&self, upstream: &Upstream, dataset: Option<u64>) -> Result<Probe> {
+    pub(super) async fn probe(&self, upstream: &Upstream, dataset: Option<u64>, slot: Slot) -> Result<Probe> {
         let mut psql = self.program("psql");
-        psql.args([FLAGS, "-c", &as_json(PROBE), "-d", &self.source(upstream)]);
+        psql.args([FLAGS, "-c", &as_json(PROBE), "-d", &format!("{} {}", self.source(upstream), slot.keyword())]);
         let probe: Probe = parse(&tool::run(&mut psql, TOOL_LIMIT).await?.output()?)?;
         if dataset != Some(probe.dataset.cast_unsigned()) {
             bail!("the server on {} has a different database system identifier", upstream.node);
@@ -243,7 +243,7 @@ impl Postgresql {
 
     /// Only streaming on the primary's current timeline proves that the copy has not diverged.
     async fn catch_up(&mut self, upstream: &Upstream, status: &Status, dataset: Option<u64>) -> Result<Duration> {
-        let probe = match self.probe(upstream, dataset).await {
+        let probe = match self.probe(upstream, dataset, Slot::WalSender).await {
             Ok(probe) => probe,
             Err(error) => {
                 self.standby.stuck = None;
