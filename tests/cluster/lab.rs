@@ -89,6 +89,7 @@ fn window(observer: &Observer, count: usize) -> (Moment, Moment) {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn two_nodes_with_one_address_are_seen_acting_at_once_and_one_alone_is_not() {
     let shared = floating_address(0);
     let spec = LabSpec::new(PKGCTL, &["n1", "n2"]).alias("n1", shared).alias("n2", shared);
@@ -136,6 +137,7 @@ fn half_open(lab: &Lab, node: &str) -> BTreeSet<Ipv4Addr> {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn a_cut_stops_what_it_says_and_a_heal_brings_it_back() {
     let spec = LabSpec::new(PKGCTL, &["n1", "n2"]).command(|place| program(place, Ipv4Addr::UNSPECIFIED));
     let Some(lab) = built(spec) else { return };
@@ -197,6 +199,7 @@ fn a_cut_stops_what_it_says_and_a_heal_brings_it_back() {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn two_nodes_apart_are_heard_by_a_third_and_loss_takes_a_share() {
     let spec = LabSpec::new(PKGCTL, &["n1", "n2", "n3"]).command(|place| program(place, Ipv4Addr::UNSPECIFIED));
     let Some(lab) = built(spec) else { return };
@@ -229,6 +232,7 @@ fn two_nodes_apart_are_heard_by_a_third_and_loss_takes_a_share() {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn a_small_disk_holds_so_much_and_keeps_it_without_power() {
     let spec = LabSpec::new(PKGCTL, &["n1"]).small("n1", "state", 1 << 20);
     let Some(lab) = built(spec) else { return };
@@ -245,6 +249,7 @@ fn a_small_disk_holds_so_much_and_keeps_it_without_power() {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn a_node_without_power_is_gone_and_comes_back_over_its_disk() {
     let spec = LabSpec::new(PKGCTL, &["n1"]).command(|place| {
         let serve = program(place, Ipv4Addr::UNSPECIFIED).join(" ");
@@ -278,6 +283,7 @@ fn a_node_without_power_is_gone_and_comes_back_over_its_disk() {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn the_frozen_stand_still_and_freezing_ours_leaves_the_program_alone() {
     // Something called pkgctl that is neither the lab's nor the user's stands for an agent.
     let spec = LabSpec::new(PKGCTL, &["n1"]).command(|place| {
@@ -315,6 +321,7 @@ fn the_frozen_stand_still_and_freezing_ours_leaves_the_program_alone() {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn a_command_in_a_node_gives_its_output_and_its_code_and_is_killed_when_it_takes_too_long() {
     let Some(lab) = built(LabSpec::new(PKGCTL, &["n1"])) else { return };
     let run = |script: &str, limit| lab.run_in("n1", &["/bin/sh", "-c", script], limit);
@@ -351,6 +358,7 @@ fn holds_a_lab_when_told_to() {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn when_the_owner_of_a_lab_is_killed_nothing_of_the_lab_remains() {
     let mut owner = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "lab::holds_a_lab_when_told_to", "--nocapture"])
@@ -377,6 +385,7 @@ fn when_the_owner_of_a_lab_is_killed_nothing_of_the_lab_remains() {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn another_user_than_root_gets_the_same_lab_without_real_time_scheduling() {
     const NOBODY: u32 = 65534;
     if !geteuid().is_root() {
@@ -399,7 +408,7 @@ fn another_user_than_root_gets_the_same_lab_without_real_time_scheduling() {
         test_support::skip!("uid {NOBODY} cannot run {}", me.display());
         return;
     }
-    let output = as_nobody(&me).args(["lab::", "--test-threads=2"]).output().unwrap();
+    let output = as_nobody(&me).args(["lab::", "--include-ignored", "--test-threads=2"]).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     eprintln!("as uid {NOBODY}:\n{printed}");
     assert!(output.status.success(), "as uid {NOBODY} it fails:\n{printed}");

@@ -1,14 +1,13 @@
 //! The tests that need the whole machine, because they assert timing under load or use its files.
 //!
-//! Each one waits until all running labs have ended, which leaves the cores idle. Tests start in the order of their names, so
-//! listing them here, next to the exclusive tests of `lab`, incurs that wait only once.
+//! They would keep all other tests waiting, so `cargo test` ignores them. The gate runs them in its stage `exclusive`.
 
 use super::{agents, crowds, hostile, machine, postgresql, removal, templates, tuning, witness};
 
 macro_rules! exclusive {
-    ($($(#[$attribute:meta])* $module:ident::$name:ident,)*) => {$(
+    ($reason:literal: $($module:ident::$name:ident,)*) => {$(
         #[test]
-        $(#[$attribute])*
+        #[ignore = $reason]
         fn $name() {
             machine::running_alone($module::$name);
         }
@@ -16,6 +15,7 @@ macro_rules! exclusive {
 }
 
 exclusive! {
+    "needs the whole machine; .ci/run runs it":
     crate::without_leases_the_observer_sees_two_nodes_acting,
     agents::agents_start_their_programs_again_after_a_kill_and_a_power_loss_and_leave_none,
     crowds::what_runs_stays_while_a_lost_nodes_packages_are_started_on_busy_cores,
@@ -24,10 +24,15 @@ exclusive! {
     removal::a_leader_that_owns_packages_is_removed_under_load_another_node_takes_its_place_and_it_comes_back_empty_as_a_new_one,
     templates::every_template_runs_as_it_stands_and_is_taken_over_by_the_standby,
     tuning::a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_nothing_is_disturbed,
-    #[ignore = "soak test; .ci/full runs it"]
+}
+
+exclusive! {
+    "soak test; .ci/full runs it":
     crowds::soak_nine_hundred_packages_outlive_a_lost_node,
-    #[ignore = "soak test; .ci/full runs it"]
     removal::soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_again_under_load_and_its_package_never_notices,
-    #[ignore = "measures"]
+}
+
+exclusive! {
+    "measures":
     witness::outages_of_a_pair_with_a_far_witness_beside_those_of_three_near_nodes,
 }

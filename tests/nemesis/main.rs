@@ -2,7 +2,7 @@
 //! from a seed what goes wrong next.
 //!
 //! `cargo test` runs a short round. The soak:
-//! `PKGCTL_NEMESIS_SECONDS=3600 cargo test --release --test nemesis -- --nocapture`; it prints what is done as it is done
+//! `PKGCTL_NEMESIS_SECONDS=3600 cargo test --release --test nemesis -- --ignored --nocapture`; it prints what is done as it is done
 //! and, last of what it prints itself, a summary in JSON. `PKGCTL_NEMESIS_SEED=S` begins with that seed: it draws the same
 //! faults again, though real processes never take them in quite the same way.
 
@@ -53,6 +53,7 @@ fn course(soak_left: Option<Duration>) -> Course {
 }
 
 #[test]
+#[ignore = "needs the whole machine; .ci/run runs it"]
 fn whatever_the_seed_brings_no_two_nodes_act_and_nothing_acknowledged_is_lost() {
     let soak = variable(SECONDS_VARIABLE).map(Duration::from_secs);
     let mut seed = variable(SEED_VARIABLE).unwrap_or(SHORT_SEED);
@@ -73,7 +74,7 @@ fn whatever_the_seed_brings_no_two_nodes_act_and_nothing_acknowledged_is_lost() 
     println!("\n{}", totals.summary(Moment::now().since(begun), failure.as_ref()));
     if let Some(failure) = failure {
         let again = format!("{SEED_VARIABLE}={seed} {SECONDS_VARIABLE}=240");
-        panic!("{}\nagain: {again} cargo test --release --test nemesis -- --nocapture", failure.why);
+        panic!("{}\nagain: {again} cargo test --release --test nemesis -- --ignored --nocapture", failure.why);
     }
 }
 

@@ -50,7 +50,7 @@ impl Options {
     pub fn again(self, seed: u64) -> String {
         // Named one by one, so that a new option cannot be left out.
         let Self { plant, plot, tunes, routine, replicated, log: _ } = self;
-        let mut words = format!("cargo run --release --bin pkgctl-sim -- --seeds 1 --first {seed}");
+        let mut words = format!("cargo run --release -p pkgctl-sim -- --seeds 1 --first {seed}");
         words.extend(plant.map(|plant| format!(" --plant {plant}")));
         words.extend(plot.map(|plot| format!(" --plot {plot}")));
         words.extend(tunes.then_some(" --tunes"));

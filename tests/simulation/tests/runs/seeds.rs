@@ -1,6 +1,6 @@
 //! A fixed set of seeds, each plot once, and that the same seed gives the same run.
 //!
-//! `cargo run --release --bin pkgctl-sim -- --seeds N` runs more; docs/internals/testing.md.
+//! `cargo run --release -p pkgctl-sim -- --seeds N` runs more; docs/internals/testing.md.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
