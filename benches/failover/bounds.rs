@@ -1,5 +1,6 @@
 //! What is promised of each fault: docs and README claim no more than this.
 
+use pkgctl::engine::Profile;
 use pkgctl::lab::demo::fault::Fault;
 
 use crate::figures::median;
@@ -8,6 +9,8 @@ use crate::run::ms;
 
 /// Added to the lease for agreement, start and first answer.
 const FAILOVER_MS: f64 = 200.0;
+/// The shortest lease must be as fast as keepalived with adverts every 100 ms.
+const FASTEST_MS: f64 = 300.0;
 /// Added to what the program itself takes.
 const HANDLING_MS: f64 = 50.0;
 /// An address alone that moves as planned.
@@ -28,6 +31,7 @@ pub enum Bound {
 pub fn bound(series: &Series) -> Bound {
     let ttl = ms(series.profile.ttl().duration());
     match series.fault {
+        Fault::PowerOff if series.profile == Profile::Fastest => Bound::Outage(FASTEST_MS),
         Fault::PowerOff | Fault::PowerOffLeader | Fault::LinkCut | Fault::LinkCutOut => {
             Bound::Outage(ttl + FAILOVER_MS)
         }

@@ -1,21 +1,25 @@
 //! How long a package is away: every fault of the demo, many times, on a real cluster in the lab, as a table, as JSON,
 //! and with `--check` against the bounds that are promised.
 //!
-//! `cargo bench --bench failover -- --runs 10 --check`. One lab at a time; a full run of both profiles takes about a
-//! quarter of an hour.
+//! `cargo bench --bench failover -- --runs 10 --check`. One lab at a time; a full run of all profiles takes about
+//! twenty minutes.
 //!
 //! - `run`: one fault, once, with the phases that the cluster's own ledger records. `own`: what the program itself needs.
 //! - `awake`: cores that do not sleep meanwhile. `bounds`: what is promised. `figures`: medians. `report`: tables and JSON.
+//! - `keepalived`: the peer. `load`: false failovers under load.
 
 mod awake;
 mod bounds;
 mod figures;
+mod keepalived;
+mod load;
 mod own;
 mod report;
 mod run;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
@@ -40,6 +44,9 @@ struct Arguments {
     /// Only this profile; may be given several times
     #[arg(long, value_enum)]
     profile: Vec<DemoProfile>,
+    /// Inject no faults, but saturate the CPU and the disk for this long; a failover is a failure
+    #[arg(long, value_name = "MINUTES", conflicts_with_all = ["runs", "fault", "json"])]
+    load: Option<u64>,
     /// Print JSON for machines as the last line
     #[arg(long)]
     json: bool,
@@ -70,20 +77,28 @@ fn main() -> ExitCode {
 /// Whether everything was healed and, if that is checked, within its bounds.
 fn measure(arguments: &Arguments) -> Result<bool> {
     let asked = !arguments.profile.is_empty();
-    let profiles = if asked { arguments.profile.clone() } else { vec![DemoProfile::Default, DemoProfile::Fast] };
+    let profiles = if asked { arguments.profile.clone() } else { DemoProfile::value_variants().to_vec() };
+    if let Some(minutes) = arguments.load {
+        let endure = |profile: DemoProfile| load::endure(&build(profile.into())?, Duration::from_mins(minutes));
+        return profiles.into_iter().try_fold(true, |all, profile| Ok(endure(profile)? && all));
+    }
     let faults = if arguments.fault.is_empty() { Fault::value_variants().to_vec() } else { arguments.fault.clone() };
     let mut all = Vec::new();
     for profile in profiles {
         match build(profile.into()) {
             Ok(cluster) => all.extend(series(&cluster, profile.into(), &faults, arguments.runs)?),
             // Without a profile on the command line, what this machine cannot do is left out, and said.
-            Err(error) if !asked && profile == DemoProfile::Fast => eprintln!("failover: left out: {error:#}"),
+            Err(error) if !asked && profile != DemoProfile::Default => eprintln!("failover: left out: {error:#}"),
             Err(error) => return Err(error),
         }
     }
+    let peer = faults.contains(&Fault::PowerOff).then(|| keepalived::outages(arguments.runs));
+    let peer =
+        peer.and_then(|peer| peer.inspect_err(|error| eprintln!("failover: keepalived left out: {error:#}")).ok());
     let missed = report::tables(&all, arguments.check);
+    peer.iter().for_each(|outages| report::keepalived(&all, outages));
     if arguments.json {
-        report::json(&all, missed);
+        report::json(&all, peer.as_deref(), missed);
     }
     Ok(missed == 0)
 }

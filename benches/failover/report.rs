@@ -84,10 +84,19 @@ fn row(series: &Series) -> Vec<String> {
     row
 }
 
+/// Prints keepalived's outages after a power loss, and each profile's in relation to them.
+pub fn keepalived(all: &[Series], outages: &[f64]) {
+    let ((least, most), middle) = (range(outages), median(outages));
+    println!("keepalived power-off: median {middle:.1} ms ({least:.1} to {most:.1})");
+    for series in all.iter().filter(|series| series.fault == Fault::PowerOff) {
+        println!("{} takes {:.2} times as long", series.profile.word(), median(&series.outages()) / middle);
+    }
+}
+
 /// One line with everything, every run's outage included.
-pub fn json(all: &[Series], missed: usize) {
+pub fn json(all: &[Series], keepalived: Option<&[f64]>, missed: usize) {
     let series: Vec<Value> = all.iter().map(one).collect();
-    println!("{}", json!({"ok": missed == 0, "series": series}));
+    println!("{}", json!({"ok": missed == 0, "series": series, "keepalived_outages_ms": keepalived}));
 }
 
 fn one(series: &Series) -> Value {

@@ -31,7 +31,8 @@ use crate::engine::lease::{Knowledge, Learn, Rules};
 use crate::engine::level::ProgramVersion;
 use crate::engine::planner::Note;
 use crate::engine::supervisor::{Finding, Settled};
-use crate::engine::{Command, LogIndex, NodeId, Nonce, Reply, SessionId, Token, VoterTime};
+use crate::engine::{Command, LogIndex, NodeId, Nonce, Profile, Reply, SessionId, Token, VoterTime};
+use crate::keeper_protocol::STEERS;
 use crate::keeper_protocol::link::KeeperEvent;
 use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView, ToKeeper, UPGRADES, Welcome};
 use crate::package::{Millis, On, PackageName, ResourceName};
@@ -102,6 +103,8 @@ pub(super) enum AgentEvent {
     },
     /// A containment inspection has ended.
     Inspected { result: Result<Inspection, String>, as_of: Option<LogIndex> },
+    /// A round of pings has ended, with whether each address has answered.
+    Pinged(Vec<(std::net::IpAddr, bool)>),
     /// A report of a package has been delivered or given up.
     Reported(Part),
     /// A proposal or step of the leader has ended.
@@ -173,6 +176,7 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) handovers: Handovers,
     pub(super) inspections: Schedule,
     pub(super) readiness_due: Option<VoterTime>,
+    pub(super) pings: super::ping::Pings,
     /// Packages of which a resource is being started.
     pub(super) starts: Lane<Part, VoterTime>,
     pub(super) leading: Option<Leading>,
@@ -248,6 +252,7 @@ impl<P: Platform> EventLoop<P> {
             handovers: Handovers::default(),
             inspections: Schedule::default(),
             readiness_due: None,
+            pings: super::ping::Pings::default(),
             starts: Lane::new(STARTS_MAX, START_HOLDS_PLACE),
             leading: None,
             rules: parts.rules,
@@ -323,6 +328,7 @@ impl<P: Platform> EventLoop<P> {
                 self.is_unheard = false;
                 self.reported(&part);
             }
+            AgentEvent::Pinged(results) => self.pings.record(&results),
             AgentEvent::Finished { key, well } => {
                 if key == units::KEY && !well {
                     (self.units, self.units_of) = (None, None);
@@ -346,6 +352,7 @@ impl<P: Platform> EventLoop<P> {
         self.beat(now);
         self.look_at_sessions(now);
         self.configure();
+        self.ping();
         self.live();
         self.relay_keep_running();
         if self.current {
@@ -528,7 +535,11 @@ impl<P: Platform> EventLoop<P> {
         let Some(keeper) = &self.keeper else { return };
         let told =
             self.consensus.read(|state| super::keeper_configuration::configuration(state, self.me, &keeper.lease));
-        let Some(wanted) = told else { return };
+        let Some(mut wanted) = told else { return };
+        // An older keeper cannot decode it, and keeps the next longer lease until it is upgraded.
+        if wanted.profile == Profile::Fastest && keeper.version < STEERS {
+            wanted.profile = Profile::Fast;
+        }
         if self.configured.as_ref() != Some(&wanted) {
             self.configured = Some(wanted.clone());
             self.tell_keeper(ToKeeper::Configure(wanted));
@@ -553,7 +564,8 @@ impl<P: Platform> EventLoop<P> {
         retime.into_iter().for_each(|command| self.propose("lease time".to_owned(), command));
         let watchdog = self.consensus.read(|state| super::self_report::watchdog(state, self.me, &lease));
         watchdog.into_iter().for_each(|command| self.propose("watchdog".to_owned(), command));
-        let interfaces = self.consensus.read(|state| super::self_report::interfaces(state, self.me, &lease));
+        let interfaces =
+            self.consensus.read(|state| super::self_report::interfaces(state, self.me, &lease, &self.pings));
         interfaces.into_iter().for_each(|command| self.propose("interfaces".to_owned(), command));
         if self.leaving {
             let (session, now) = (self.session(), self.platform.now());

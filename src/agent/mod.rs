@@ -47,6 +47,7 @@ mod links;
 mod log;
 mod ops;
 mod parts;
+mod ping;
 mod probes;
 mod processes;
 mod programs;

@@ -1,7 +1,7 @@
 //! What an agent needs of the world around it, so that the same agent runs on a host and in the simulator.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
@@ -104,6 +104,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// without services finds them well.
     fn ask(&self, _question: Question, _within: Duration) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
+    }
+
+    /// Whether an address answers an ICMP echo request within a second.
+    fn ping(&self, _address: IpAddr) -> impl Future<Output = bool> + Send {
+        async { true }
     }
 
     /// Has systemd start a service once the leash is open that holds its lease; answers what to show. A world without systemd has none.

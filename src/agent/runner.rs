@@ -282,8 +282,8 @@ impl<P: Platform> EventLoop<P> {
     /// Why this node's keeper cannot start it, if it is that of an older release: it outlives its agent's upgrade.
     fn why_too_old(&self, part: &Part, action: &Action) -> Option<String> {
         let Action::Start { resource, .. } = action else { return None };
-        let is_bind = resource.kind.hold().bind_source().is_some();
-        let is_recent = is_bind || resource.has_address_options() || resource.kind.spec().steering().is_some();
+        let is_new_mount = matches!(resource.kind.hold(), Hold::Mount(mount) if mount.is_bind() || mount.is_network());
+        let is_recent = is_new_mount || resource.has_address_options() || resource.kind.spec().steering().is_some();
         let keeper =
             self.keeper.as_ref().filter(|keeper| keeper.version < if is_recent { STEERS } else { RUNS_COMMANDS })?;
         let is_newer = match resource.kind.hold() {

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::ping::Pings;
 use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::keys::KeyStep;
 use crate::engine::state::{PackageEntry, Watchdog};
@@ -81,8 +82,8 @@ pub(super) fn watchdog(state: &State, me: NodeId, lease: &LeaseView) -> Option<C
 
 /// What the log does not say yet of interfaces that carry nothing and of addresses that others claim, if so and if every member
 /// can read it.
-pub(super) fn interfaces(state: &State, me: NodeId, lease: &LeaseView) -> Option<Command> {
-    let dead = DeadInterfaces::new(&lease.dead_interfaces);
+pub(super) fn interfaces(state: &State, me: NodeId, lease: &LeaseView, pings: &Pings) -> Option<Command> {
+    let dead = DeadInterfaces::new(&lease.dead_interfaces).with_silent(pings.unreachable(state.interfaces.get(&me)));
     let contested = ContestedAddresses::new(&lease.contested);
     let as_stated = state.interfaces.get(&me).map_or(dead.is_empty(), |stated| *stated == dead)
         && state.contested.get(&me).map_or(contested.is_empty(), |stated| *stated == contested);

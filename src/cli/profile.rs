@@ -15,6 +15,8 @@ pub enum ProfileArg {
     Vm,
     /// A lease of 10 s, for nodes at different sites
     Wan,
+    /// A lease of 250 ms; needs SCHED_FIFO on every node, and machines that `pkgctl tune` finds safe for it
+    Fastest,
 }
 
 impl From<ProfileArg> for Profile {
@@ -24,6 +26,7 @@ impl From<ProfileArg> for Profile {
             ProfileArg::Fast => Profile::Fast,
             ProfileArg::Vm => Profile::Vm,
             ProfileArg::Wan => Profile::Wan,
+            ProfileArg::Fastest => Profile::Fastest,
         }
     }
 }

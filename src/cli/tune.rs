@@ -11,7 +11,7 @@ use super::print::Out;
 use crate::api::types::{Changed, MeasuredNode, ProfileRequest, Progress, Status, TuneRequest};
 use crate::engine::Profile;
 use crate::engine::state::Watchdog;
-use crate::engine::tuning::{ProfileAdvice, advise};
+use crate::engine::tuning::{ProfileAdvice, advise_at};
 
 /// `pkgctl tune`.
 #[derive(Debug, Parser)]
@@ -19,8 +19,8 @@ pub struct TuneArgs {
     /// How long to measure, at most 600; for reliable results, measure under peak load
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=600))]
     pub seconds: u64,
-    /// After measuring, apply this profile (fast, default, vm or wan) to the running cluster; without a value, the safe
-    /// profile with the shortest lease. An unsafe profile is refused unless it lengthens the lease
+    /// After measuring, apply this profile (fastest, fast, default, vm or wan) to the running cluster; without a value,
+    /// the safe profile with the shortest lease. An unsafe profile is refused unless it lengthens the lease
     #[arg(long, value_name = "PROFILE", num_args = 0..=1, default_missing_value = "best")]
     pub apply: Option<String>,
 }
@@ -42,7 +42,8 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     let within = Duration::from_secs(verb.seconds) + ANSWERS_LATE;
     let nodes: Vec<MeasuredNode> = client.call_within(within, "POST", "/v1/tune", &request).await?;
     let measured: Vec<_> = nodes.iter().map(|one| (one.node.clone(), one.measured.clone())).collect();
-    let advice = advise(&measured);
+    let cluster = client.get::<Status>("/v1/status").await?.cluster;
+    let advice = advise_at(cluster.as_ref().map(|cluster| cluster.level).unwrap_or_default(), &measured);
     show(out, &nodes, &advice);
     let best = advice.iter().find(|one| one.against.is_empty()).map(|one| one.profile);
     let Some(wanted) = wanted else {
@@ -60,8 +61,7 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
              longer lease anyway"
         ))
     })?;
-    let status: Status = client.get("/v1/status").await?;
-    let present = status.cluster.map(|cluster| cluster.profile);
+    let present = cluster.map(|cluster| cluster.profile);
     let against = against(profile);
     if !against.is_empty() {
         // Longer leases only help machines that stand still.

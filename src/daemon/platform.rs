@@ -246,6 +246,10 @@ impl Platform for HostPlatform {
         needs::start_blocker(&need).await
     }
 
+    async fn ping(&self, address: std::net::IpAddr) -> bool {
+        crate::host::ping::answers(address, self.nonce().0).await
+    }
+
     fn pressure(&self) -> Option<String> {
         pressure::words()
     }

@@ -14,8 +14,11 @@ use crate::package::NodeName;
 const KEPT_MAX: usize = 64;
 /// An interface is identified by its name or by its subnet, and an IPv6 subnet is the longest of those.
 const NAME_MAX_BYTES: usize = 43;
+/// Part of the replicated state.
+const SILENT: &str = "does not answer pings";
 
 /// Interfaces that carry nothing, by name: `eth1` → `has no link (cable or switch port)`.
+/// From level 3 on, it also has the addresses of `ping` that do not answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DeadInterfaces(BTreeMap<String, String>);
@@ -25,6 +28,23 @@ impl DeadInterfaces {
     pub fn new(found: &BTreeMap<String, String>) -> Self {
         let named = found.iter().filter(|(name, _)| name.len() <= NAME_MAX_BYTES).take(KEPT_MAX);
         Self(named.map(|(name, why)| (name.clone(), clip(why))).collect())
+    }
+
+    /// Adds addresses that do not answer a ping.
+    pub(crate) fn with_silent(mut self, addresses: Vec<IpAddr>) -> Self {
+        let room = KEPT_MAX.saturating_sub(self.0.len());
+        self.0.extend(addresses.iter().take(room).map(|address| (address.to_string(), SILENT.to_owned())));
+        self
+    }
+
+    /// Whether an address does not answer a ping.
+    pub(crate) fn is_silent(&self, address: IpAddr) -> bool {
+        self.why(&address.to_string()) == Some(SILENT)
+    }
+
+    /// Whether an interface is dead, and not only a ping unanswered.
+    pub(crate) fn has_interface(&self) -> bool {
+        self.0.values().any(|why| why != SILENT)
     }
 
     /// Whether all of them work.

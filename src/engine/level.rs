@@ -12,8 +12,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Command;
 use super::reason::Reason;
+use super::{Command, Profile};
 use crate::package::{Package, Question, Resource, Thing};
 
 /// A level.
@@ -82,7 +82,7 @@ impl ProgramVersion {
 }
 
 /// The level of each kind: that of the release which brought it.
-const KINDS: [(&str, Level); 14] = [
+const KINDS: [(&str, Level); 15] = [
     ("ip", Level::FIRST),
     ("program", Level::FIRST),
     ("lun", Level::FIRST),
@@ -97,6 +97,7 @@ const KINDS: [(&str, Level); 14] = [
     ("cloud_ip", Level::THIRD),
     ("container", Level::THIRD),
     ("bind_mount", Level::THIRD),
+    ("network_mount", Level::THIRD),
 ];
 
 /// What a member must be able to read of a resource.
@@ -150,6 +151,7 @@ impl Command {
     pub fn level(&self) -> Level {
         match self {
             Command::BeginKeepRunning { .. } | Command::ReportKeepRunning { .. } => Level::THIRD,
+            Command::SetProfile { profile: Profile::Fastest, .. } => Level::THIRD,
             Command::SayInterfaces { .. }
             | Command::SayCondition { .. }
             | Command::SayEnding { .. }

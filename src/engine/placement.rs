@@ -340,7 +340,19 @@ fn judge(state: &State, entry: &PackageEntry, barred: &Barred, name: &NodeName) 
 
 /// Why clients get no answer from the package on that node although it is up there, if so.
 pub fn unreached(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
-    no_link(state, entry, node).or_else(|| everywhere::trouble(entry, node))
+    no_link(state, entry, node).or_else(|| everywhere::trouble(entry, node)).or_else(|| no_ping(state, entry, node))
+}
+
+/// Why the node counts as cut off: no address of `ping` answers it. If they answer no other node either, the fault is theirs.
+pub(crate) fn no_ping(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
+    state.interfaces.get(&node)?;
+    let (_, targets) = entry.definition.ping()?;
+    let is_cut_off =
+        |node: NodeId| state.interfaces.get(&node).is_some_and(|dead| targets.iter().all(|it| dead.is_silent(*it)));
+    let mut listed = entry.definition.nodes.iter().filter_map(|name| state.node_named(name));
+    let is_worse = is_cut_off(node) && listed.any(|other| state.session_of(other).is_some() && !is_cut_off(other));
+    let targets: Vec<String> = targets.iter().map(ToString::to_string).collect();
+    is_worse.then(|| format!("its pings to {} get no reply", targets.join(", ")))
 }
 
 /// Why nobody reaches an address of the package on that node, if its interface there carries nothing.

@@ -25,26 +25,36 @@ pub enum Profile {
     Vm,
     /// ttl 10 s; between sites.
     Wan,
+    /// ttl 250 ms; only where SCHED_FIFO is granted and no core stalls. Needs level 3.
+    Fastest,
 }
 
 impl FromStr for Profile {
     type Err = String;
 
     fn from_str(given: &str) -> Result<Self, String> {
-        let found = Profile::ALL.into_iter().find(|profile| profile.word() == given);
-        found.ok_or_else(|| "expected default, fast, vm or wan".to_owned())
+        let found = Profile::BY_LEASE.into_iter().find(|profile| profile.word() == given);
+        found.ok_or_else(|| "expected default, fast, fastest, vm or wan".to_owned())
     }
 }
 
 impl Profile {
-    /// Every one, the shortest lease first.
+    /// The profiles of release 0.2.0, the shortest lease first. The length is part of the public type.
     pub const ALL: [Self; 4] = [Profile::Fast, Profile::Default, Profile::Vm, Profile::Wan];
+    /// Every profile, the shortest lease first.
+    pub(crate) const BY_LEASE: [Self; 5] = [Self::Fastest, Self::Fast, Self::Default, Self::Vm, Self::Wan];
+
+    /// Whether the keeper must run with SCHED_FIFO.
+    pub(crate) fn needs_real_time(self) -> bool {
+        matches!(self, Profile::Fast | Profile::Fastest)
+    }
 
     /// The word used in files and tables.
     pub fn word(self) -> &'static str {
         match self {
             Profile::Default => "default",
             Profile::Fast => "fast",
+            Profile::Fastest => "fastest",
             Profile::Vm => "vm",
             Profile::Wan => "wan",
         }
@@ -55,6 +65,7 @@ impl Profile {
         match self {
             Profile::Default => Millis(1500),
             Profile::Fast => Millis(400),
+            Profile::Fastest => Millis(250),
             Profile::Vm => Millis(4000),
             Profile::Wan => Millis(10_000),
         }
@@ -65,6 +76,7 @@ impl Profile {
         match self {
             Profile::Default => Duration::from_millis(100),
             Profile::Fast => Duration::from_millis(20),
+            Profile::Fastest => Duration::from_millis(12),
             Profile::Vm => Duration::from_millis(250),
             Profile::Wan => Duration::from_millis(1000),
         }
@@ -75,6 +87,7 @@ impl Profile {
         let (min, max) = match self {
             Profile::Default => (150, 300),
             Profile::Fast => (45, 90),
+            Profile::Fastest => (28, 56),
             Profile::Vm => (400, 800),
             Profile::Wan => (1000, 2000),
         };
@@ -86,6 +99,7 @@ impl Profile {
         Duration::from_millis(match self {
             Profile::Default => 50,
             Profile::Fast => 15,
+            Profile::Fastest => 9,
             Profile::Vm => 120,
             Profile::Wan => 200,
         })
@@ -105,7 +119,7 @@ mod tests {
 
     #[test]
     fn elections_end_before_promises_do() {
-        for profile in Profile::ALL {
+        for profile in Profile::BY_LEASE {
             assert!(2 * profile.election().1 * 100 <= profile.ttl().duration() * 45, "{profile:?}");
         }
     }

@@ -152,7 +152,7 @@ pub enum Rejected {
         given: Token,
     },
     /// Nobody owns it, or another session does.
-    #[error("package '{package}' is not owned under that node's lease (session {session})")]
+    #[error("the request is out of date: package '{package}' is not owned by the holder of lease {session}")]
     NotOwner {
         /// The package.
         package: PackageName,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Profile;
+use super::{Level, Profile};
 use crate::package::{Millis, NodeName};
 
 /// What one node has measured.
@@ -48,9 +48,16 @@ fn bears(profile: Profile) -> Millis {
     Millis(profile.ttl().0 * 2 / 5)
 }
 
-/// Judges each profile, the shortest lease first. A node without a measurement speaks against all.
+/// Judges each profile of release 0.2.0, the shortest lease first. A node without a measurement speaks against all.
 pub fn advise(nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Vec<ProfileAdvice> {
-    Profile::ALL.into_iter().map(|profile| judge(profile, nodes)).collect()
+    advise_at(Level::SECOND, nodes)
+}
+
+/// The same for the profiles that a cluster of this level supports.
+pub(crate) fn advise_at(level: Level, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Vec<ProfileAdvice> {
+    let supported =
+        Profile::BY_LEASE.into_iter().filter(|profile| *profile != Profile::Fastest || level >= Level::THIRD);
+    supported.map(|profile| judge(profile, nodes)).collect()
 }
 
 fn judge(profile: Profile, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> ProfileAdvice {
@@ -66,7 +73,7 @@ fn judge(profile: Profile, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Pro
         if seen.stall > stall {
             against.push(format!("a CPU core of {node} stalled for {}; the safe limit is {}", seen.stall, stall));
         }
-        if profile == Profile::Fast && !seen.fifo {
+        if profile.needs_real_time() && !seen.fifo {
             against.push(format!("{node} is not permitted to run its keeper with real-time priority (CAP_SYS_NICE)"));
         }
         if seen.answer > heartbeat {
@@ -114,5 +121,9 @@ mod tests {
         let far = [node("n1", 4, true, 70, 3)];
         let bearable = advise(&far).into_iter().find(|one| one.against.is_empty()).unwrap().profile;
         assert_eq!(bearable, Profile::Vm);
+        let best = |stall| {
+            advise_at(Level::THIRD, &[node("n1", stall, true, 1, 3)]).into_iter().find(|it| it.against.is_empty())
+        };
+        assert_eq!([60, 61].map(|stall| best(stall).unwrap().profile), [Profile::Fastest, Profile::Fast]);
     }
 }

@@ -43,6 +43,7 @@ pub mod needs;
 pub mod netlink;
 pub mod own_files;
 pub mod packets;
+pub(crate) mod ping;
 pub mod pr;
 pub mod pressure;
 pub mod process;

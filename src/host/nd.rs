@@ -66,7 +66,10 @@ fn frame(from: Ipv6Addr, to: Ipv6Addr, kind_and_flags: [u8; 2], target: Ipv6Addr
 /// The Internet checksum over the pseudo-header and the message.
 fn checksum(from: Ipv6Addr, to: Ipv6Addr, message: &[u8]) -> u16 {
     let length = u32::try_from(message.len()).unwrap_or(0).to_be_bytes();
-    let whole = [&from.octets()[..], &to.octets(), &length, &[0, 0, 0, ICMPV6], message].concat();
+    internet_checksum(&[&from.octets()[..], &to.octets(), &length, &[0, 0, 0, ICMPV6], message].concat())
+}
+
+pub(super) fn internet_checksum(whole: &[u8]) -> u16 {
     let mut sum: u32 = whole.chunks(2).map(|w| u32::from(w[0]) << 8 | w.get(1).map_or(0, |b| u32::from(*b))).sum();
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);

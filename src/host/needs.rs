@@ -57,16 +57,24 @@ pub async fn examine(package: &Package) -> Examination {
     });
     let mut all = Examination::default();
     let escapes = super::containment::preflight::examine(package);
-    let (answers, escapes, warnings) =
-        tokio::join!(futures::future::join_all(looks), escapes, network::warnings(package));
+    let (answers, escapes, warnings, gateway) =
+        tokio::join!(futures::future::join_all(looks), escapes, network::warnings(package), ping_warning(package));
     for said in answers.into_iter().chain([escapes]) {
         all.findings.extend(said.findings);
         all.advice.extend(said.advice);
     }
-    all.findings.extend(warnings.into_iter().chain(steering::warning(package)));
+    all.findings.extend(warnings.into_iter().chain(gateway).chain(steering::warning(package)));
     // A device that is mounted where the package has it is in the way of both of its keys.
     all.findings.dedup_by(|later, earlier| (&later.resource, &later.what) == (&earlier.resource, &earlier.what));
     all
+}
+
+async fn ping_warning(package: &Package) -> Option<Finding> {
+    let (resource, targets) = package.ping()?;
+    let pings = targets.iter().map(|target| super::ping::answers(*target, super::clock::boot_now().0));
+    let remedy = "check this node's network, and that the target answers ICMP echo requests";
+    let is_answered = futures::future::join_all(pings).await.contains(&true);
+    (!is_answered).then(|| Finding::warning(resource.name.clone(), "ping", "no address in 'ping' answers", remedy))
 }
 
 fn lacking(finding: Finding) -> Examination {

@@ -86,6 +86,17 @@ pub enum ProcessExit {
     Signal(i32),
 }
 
+impl ProcessExit {
+    /// For messages: `exit code 1`.
+    pub(crate) fn describe(exit: Option<Self>) -> String {
+        match exit {
+            Some(Self::Code(code)) => format!("exit code {code}"),
+            Some(Self::Signal(signal)) => format!("signal {signal}"),
+            None => "status unknown".to_owned(),
+        }
+    }
+}
+
 /// Whether a process catches a signal, or blocks it in order to read it from a signalfd.
 pub(crate) fn handles_signal(pid: i32, signal: i32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();

@@ -30,7 +30,8 @@ pub const RUNS_COMMANDS: u32 = 2;
 pub const UPGRADES: u32 = 3;
 /// The first version in which a keeper can extend its lease during maintenance.
 pub(crate) const EXTENDS_LEASES: u32 = 4;
-/// The first version in which a keeper supports address options, health ports, announced routes and bind mounts.
+/// The first version in which a keeper supports address options, health ports, announced routes, bind and network
+/// mounts, and the profile `fastest`.
 pub(crate) const STEERS: u32 = 5;
 /// Largest frame accepted, in bytes.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;

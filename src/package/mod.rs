@@ -13,6 +13,7 @@ pub mod name;
 pub mod need;
 pub mod parse;
 pub mod pasted;
+mod ping;
 pub mod problem;
 pub mod secret;
 pub mod storage;

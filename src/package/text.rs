@@ -25,6 +25,9 @@ fn render(package: &Package, is_marked: impl Fn(usize, &str) -> bool) -> String 
     let listed = package.nodes.iter().map(|n| n.as_str().to_owned());
     line(&mut out, "nodes", if package.wishes.all_nodes { vec![ALL_NODES.to_owned()] } else { listed.collect() });
     package.wishes.values().into_iter().for_each(|(key, value)| line(&mut out, key, value));
+    if let Some((_, targets)) = package.ping() {
+        line(&mut out, "ping", targets.iter().map(ToString::to_string).collect::<Vec<_>>());
+    }
     for (at, resource) in package.resources.iter().enumerate() {
         out.push_str("\n[[resource]]\n");
         for (key, value) in settings(resource) {

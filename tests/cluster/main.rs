@@ -24,6 +24,7 @@ mod everywhere;
 mod fencing;
 mod filesystem;
 mod firewalls;
+mod gateway;
 mod history;
 mod hostile;
 mod imports;

@@ -48,13 +48,20 @@ pub(super) fn say_interfaces(step: &mut Step, node: NodeId, dead: &DeadInterface
     if before == *dead {
         return Ok(Reply::Already);
     }
+    // An unanswered ping only restarts the wait for failback, because it concerns only the packages that list the address.
+    if dead.has_interface() {
+        step.state.well_since.remove(&node);
+    } else {
+        step.state.well_since.insert(node, step.wall);
+    }
     let why = if dead.is_empty() {
         step.state.interfaces.remove(&node);
-        step.state.well_since.insert(node, step.wall);
-        format!("all interfaces of {name} work again")
+        match before.has_interface() {
+            true => format!("all interfaces of {name} work again"),
+            false => format!("{name} has no unanswered pings any more"),
+        }
     } else {
         step.state.interfaces.insert(node, dead.clone());
-        step.state.well_since.remove(&node);
         format!("on {name}, {}", dead.sentence())
     };
     step.record(Line::new("interfaces", why).node(Some(name)));

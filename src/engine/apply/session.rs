@@ -59,7 +59,7 @@ pub(super) fn register(
     super::fence::end_waits(step, node, session, &clean);
     step.state.down.remove(&node);
     step.state.sessions.insert(session, Session { node, nonce, ttl });
-    if step.state.level >= Level::SECOND && !step.state.interfaces.contains_key(&node) {
+    if step.state.level >= Level::SECOND && !step.state.interfaces.get(&node).is_some_and(|dead| dead.has_interface()) {
         step.state.well_since.insert(node, step.wall);
     }
     step.fact(Fact::Registered { session, node, nonce, ttl });

@@ -9,7 +9,7 @@ use crate::engine::command::Takeover;
 use crate::engine::dependencies::{bases, companions, is_leaving, lack, survives};
 use crate::engine::everywhere::{LocalHealth, condition, first_start};
 use crate::engine::occupancy::Load;
-use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, no_link, stays, unreached};
+use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, no_link, no_ping, stays, unreached};
 use crate::engine::preflight::is_reserved;
 use crate::engine::reason::{Reason, unheard};
 use crate::engine::retry::{Failures, is_over};
@@ -17,6 +17,8 @@ use crate::engine::state::{Eligibility, Ownership, PackageEntry, State};
 use crate::engine::{Command, Level, NodeId, SessionId, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, Preference};
 
+/// Longer than a node takes to change its verdict on a `ping` address.
+const PINGS_SETTLE: Millis = Millis::from_secs(4);
 /// By how much what runs on every node may be well earlier on another node than on the preferred one, or on the owner.
 const QUICKER_BY: Millis = Millis(1000);
 
@@ -146,6 +148,9 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
         if only_reached && has_link && is_coming && is_just_well(entry, to.node, seen.wall) {
             continue;
         }
+        if only_reached && has_link && pings_settle(state, entry, [owner.node, to.node], seen.wall) {
+            continue;
+        }
         let Some(from) = state.nodes.get(&owner.node).map(|member| member.name.clone()) else { continue };
         let why = match away {
             Away::Leaves(obstacle) => Reason::Leaves { owner: from, obstacle, next: to.name.clone() },
@@ -188,6 +193,14 @@ fn is_braked(draft: &Draft<'_>) -> bool {
     };
     let fled = draft.wanted.iter().filter(|(_, entry)| has_fled(entry)).count();
     fled >= BRAKE_MIN && fled * 2 > draft.wanted.len()
+}
+
+/// Whether the owner has lost its gateway, or the next node has regained it, only a moment ago. When the gateway itself fails or
+/// returns, the nodes report that one after the other.
+fn pings_settle(state: &State, entry: &PackageEntry, [owner, next]: [NodeId; 2], now: WallMillis) -> bool {
+    let is_recent = |node| state.well_since.get(&node).is_some_and(|since| !is_over(PINGS_SETTLE, *since, now));
+    let mut together = std::iter::once(entry).chain(companions(state, entry));
+    (is_recent(owner) || is_recent(next)) && together.any(|one| no_ping(state, one, owner).is_some())
 }
 
 /// Why a package is to leave its owner.

@@ -39,7 +39,8 @@ impl Collections {
     ) -> Result<(), String> {
         if voters.len() > ASKED_MAX {
             return Err(format!(
-                "cannot expire the lease of session {session}: {} voters exceed the limit of {ASKED_MAX}",
+                "cannot confirm that lease {session} has expired: the cluster has {} voters, but at most {ASKED_MAX} \
+                 can be queried",
                 voters.len()
             ));
         }

@@ -357,6 +357,13 @@ pub enum Effect {
         /// When the process dies; moved by [`Effect::Arm`], ended by [`Effect::Kill`].
         deadline: Option<HolderTime>,
     },
+    /// Discard the queued writes of a network mount. Nothing is reported back.
+    AbortStorage {
+        /// Which resource.
+        place: Place,
+        /// Its mount.
+        task: Task,
+    },
     /// Begin to undo it, whatever of it there is.
     StopStorage {
         /// Which one.

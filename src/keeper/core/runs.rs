@@ -41,7 +41,9 @@ impl Runs {
         now: HolderTime,
     ) -> Result<Effect, String> {
         if self.all.len() >= RUNS_MAX {
-            return Err(format!("this node has reached the limit of {RUNS_MAX} concurrent commands"));
+            return Err(format!(
+                "this node has reached the limit of {RUNS_MAX} concurrent health checks and resource actions"
+            ));
         }
         self.last += 1;
         let run = Run { place: place.clone(), waiter, within, ends_at: now + within.duration(), is_killed: false };

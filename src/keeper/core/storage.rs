@@ -30,6 +30,8 @@ pub struct Storage {
     fate: Option<Fate>,
     /// What was said last of why it cannot; it is tried every second.
     said: Option<String>,
+    /// The queued writes of a network mount have been discarded.
+    is_aborted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,13 +70,14 @@ impl Storage {
             patience: None,
             fate: None,
             said: None,
+            is_aborted: false,
         }
     }
 
     /// One that is up already.
     pub fn resume(task: Task) -> Self {
         let (starts, stops) = (Vec::new(), Vec::new());
-        Self { task, phase: Phase::Up, starts, stops, patience: None, fate: None, said: None }
+        Self { task, phase: Phase::Up, starts, stops, patience: None, fate: None, said: None, is_aborted: false }
     }
 
     /// What it is, if it is plainly up.
@@ -148,6 +151,11 @@ impl Storage {
     /// Its right to be up has ended. It goes down by itself, once nothing is left of what was started on top of it.
     pub fn lapse(&mut self, place: &Place, why: &str, out: &mut Outbox) {
         self.fate.get_or_insert(Fate::Lapsed(why.to_owned()));
+        // Killed programs cannot exit while their writes wait for an unreachable server.
+        let is_network = matches!(&self.task, Task::Filesystem(mount) if mount.is_network());
+        if is_network && !std::mem::replace(&mut self.is_aborted, true) {
+            out.push(Effect::AbortStorage { place: place.clone(), task: self.task.clone() });
+        }
         match self.phase {
             Phase::Starting => self.kill(place, out),
             Phase::Up => self.phase = Phase::Doomed,

@@ -199,6 +199,7 @@ impl Bench {
                     done.push(format!("take {} {}", place.resource, task.name()))
                 }
                 Effect::StopStorage { place, .. } => done.push(format!("undo {}", place.resource)),
+                Effect::AbortStorage { place, .. } => done.push(format!("abort {}", place.resource)),
                 Effect::Lease { until, .. } => done.push(format!("lease {:?}", until.map(at_ms))),
                 Effect::Watchdog(order) => done.push(format!("watchdog {order:?}")),
                 Effect::Upgrade => done.push("upgrade".to_owned()),

@@ -455,7 +455,8 @@ impl Leashes {
             End::Unexpected { .. } if self.is_past_deadline() => true,
             End::Unexpected { .. } if withheld.is_some() => false,
             End::Unexpected { leash } => {
-                tracing::warn!(package = %place.package, resource = %place.resource, "the leash exited unexpectedly: {leash:?}");
+                let how = crate::host::process::ProcessExit::describe(*leash);
+                tracing::warn!(package = %place.package, resource = %place.resource, "the leash exited unexpectedly: {how}");
                 false
             }
         };

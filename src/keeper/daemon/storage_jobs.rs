@@ -200,7 +200,7 @@ pub fn unbegun(place: Place, act: Act, why: String) -> StorageOutcome {
     let event = match act {
         Act::Do => Some(StorageEvent::Unbegun { why }),
         Act::Undo => Some(StorageEvent::Stuck { why }),
-        Act::Watch => None,
+        Act::Watch | Act::Abort => None,
     };
     StorageOutcome { place, event, note: None }
 }

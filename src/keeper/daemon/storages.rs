@@ -126,7 +126,10 @@ impl Storages {
     pub fn prepare(&mut self, place: Place, act: Act, task: Task, deadline: Option<BootTime>) -> Result<u64, String> {
         self.unbegun.retain(|child| child.ended().is_none());
         let after = if act == Act::Undo { self.end_watch(&place) } else { None };
-        let mark = if act == Act::Undo { self.mounts.give_up(&place) } else { None };
+        if act == Act::Abort && !self.record.lists(&task) {
+            return Err("it is already unmounted".to_owned());
+        }
+        let mark = if matches!(act, Act::Undo | Act::Abort) { self.mounts.give_up(&place) } else { None };
         let others = self.others(&place.package, &task);
         let was_recorded = self.record.lists(&task);
         // Recorded first, process and task: the next life waits for the one and undoes the other (rule 5).
@@ -168,7 +171,7 @@ impl Storages {
         match (self.inits.add(child.as_fd()), act) {
             (Ok(entry), _) => Ok((child, Some(entry))),
             // It only takes away, and what it does the next life does too: want of room must keep nothing mounted.
-            (Err(why), Act::Undo) => {
+            (Err(why), Act::Undo | Act::Abort) => {
                 tracing::warn!("cannot record the helper process that releases storage: {why}");
                 Ok((child, None))
             }
@@ -313,6 +316,7 @@ impl Storages {
                 StorageEvent::Down
             }
             (Act::Undo, Err(why)) => StorageEvent::Stuck { why },
+            (Act::Abort, outcome) => return Some(StorageOutcome { place, event: None, note: outcome.err() }),
             (Act::Watch, outcome) => {
                 // What has told something, or died at its deadline, is followed by another while there is a lease.
                 match is_watched {

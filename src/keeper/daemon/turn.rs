@@ -329,6 +329,7 @@ impl Daemon {
                 self.storages.prepare(place, Act::Do, task, deadline);
             }
             Effect::StopStorage { place, task } => self.storages.prepare(place, Act::Undo, task, None),
+            Effect::AbortStorage { place, task } => self.storages.prepare(place, Act::Abort, task, None),
             Effect::ConfigureAddress { place, options } => self.addresses.configure(place, options),
             Effect::StartAddress { place, ip, vacated } => {
                 self.inputs.extend(self.addresses.start(place, ip, vacated));

@@ -175,8 +175,8 @@ impl Outputs {
     /// Takes note of the process's end, if it has ended; [`Outputs::tend`] is due then.
     pub fn mind_end(&mut self) {
         if let Some(copier) = self.copier.take_if(|copier| copier.process.ended()) {
-            let how = copier.process.reap();
-            tracing::warn!("the log writer process exited ({how:?}); restarting it");
+            let how = crate::host::process::ProcessExit::describe(copier.process.reap());
+            tracing::warn!("the log writer process exited ({how}); restarting it");
         }
     }
 

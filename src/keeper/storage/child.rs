@@ -88,7 +88,10 @@ impl Child {
                 Some(ProcessExit::Signal(nix::libc::SIGKILL)) => {
                     "the storage operation timed out and was killed".to_owned()
                 }
-                how => format!("the storage helper process exited without a result ({how:?}); see the keeper's log"),
+                how => format!(
+                    "the storage helper process exited without a result ({}); see the keeper's log",
+                    ProcessExit::describe(how)
+                ),
             };
             TaskReport { is_watched: true, ..Err(why).into() }
         }))

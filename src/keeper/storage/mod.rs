@@ -6,7 +6,7 @@
 //! started later see it, because their namespaces follow the host's.
 //!
 //! - [`role`]: the process. [`child`]: the keeper's end of it.
-//! - [`lun`], [`volumes`], [`filesystem`], `bind`: what it does. [`tool`]: programs that it runs; [`lvm`]: what one of them says. [`paths`]: a LUN's, while it is owned. [`holders`]: who keeps a device or a mount from being given up.
+//! - [`lun`], [`volumes`], [`filesystem`], `bind`, `network`: what it does. [`tool`]: programs that it runs; [`lvm`]: what one of them says. [`paths`]: a LUN's, while it is owned. [`holders`]: who keeps a device or a mount from being given up.
 //! - [`mounted`]: whether a mount is still where it was made.
 //! - [`claims`]: whose a device or a mount point is, whatever it is called.
 //! - [`record`]: what one keeper's life may leave, for the next to undo.
@@ -19,6 +19,7 @@ pub mod holders;
 pub mod lun;
 pub mod lvm;
 pub mod mounted;
+mod network;
 pub mod paths;
 pub mod record;
 pub mod role;
@@ -84,6 +85,7 @@ impl Task {
             // Whose a registration is its key says.
             Task::Lun { .. } => false,
             Task::VolumeGroup(group) => volumes::is_active(&group.group),
+            Task::Filesystem(mount) if mount.is_network() => network::is_mounted(mount),
             Task::Filesystem(filesystem) => !filesystem.is_bind() && filesystem::is_mounted(&filesystem.device),
         }
     }
@@ -108,6 +110,8 @@ pub enum Act {
     Undo,
     /// Watch what was taken, until there is something to tell of it.
     Watch,
+    /// Discard the queued writes of a network mount. It runs beside other operations, and `Undo` still follows.
+    Abort,
 }
 
 /// The first message to the process.

@@ -72,7 +72,8 @@ impl Mark {
     /// XFS says nothing of its end in the table, but refuses to tell of its root, which needs no disk.
     fn has_stopped(&self) -> Option<String> {
         let point = &self.point;
-        let is_dead = stat(point.as_str()) == Err(Errno::EIO);
+        // A filesystem without a block device may be on a server that does not answer.
+        let is_dead = !self.device.starts_with("0:") && stat(point.as_str()) == Err(Errno::EIO);
         is_dead.then(|| format!("{point} is no longer writable: the filesystem shut down after errors; see dmesg"))
     }
 }

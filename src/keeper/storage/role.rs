@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::unistd::{Pid, setsid};
 
-use super::{Act, Order, Task, TaskReport, bind, filesystem, lun, paths, volumes};
+use super::{Act, Order, Task, TaskReport, bind, filesystem, lun, network, paths, volumes};
 use crate::engine::codec;
 use crate::engine::time::BootTime;
 use crate::host::kill_timer::KillTimer;
@@ -109,6 +109,7 @@ fn carry_out(order: &Order) -> TaskReport {
     let Order { act, task, others, after, mark, was_found } = order;
     after.iter().for_each(|pid| await_end(Pid::from_raw(*pid)));
     match (task, act) {
+        (_, Act::Abort) => mark.as_ref().map_or(Ok(()), network::abort).into(),
         (Task::Lun { lun, key }, Act::Do) => lun::start(lun, *key, others),
         (Task::Lun { lun, key }, Act::Undo) => lun::stop(lun, *key, others),
         (Task::Lun { lun, key }, Act::Watch) => paths::watch(lun, *key),
@@ -117,13 +118,21 @@ fn carry_out(order: &Order) -> TaskReport {
         (Task::VolumeGroup(group), Act::Undo) if *was_found => volumes::leave(group).into(),
         (Task::VolumeGroup(group), Act::Undo) => volumes::stop(group).into(),
         (Task::Filesystem(filesystem), Act::Do) => {
-            let start = if filesystem.is_bind() { bind::start } else { filesystem::start };
+            let start = match filesystem {
+                mount if mount.is_bind() => bind::start,
+                mount if mount.is_network() => network::start,
+                _ => filesystem::start,
+            };
             match start(filesystem, others) {
                 Ok(mark) => TaskReport { mark: Some(mark), ..Ok(()).into() },
                 Err(why) => Err(why).into(),
             }
         }
         (Task::Filesystem(mount), Act::Undo) if mount.is_bind() => bind::stop(mount, others, mark.as_ref()).into(),
+        (Task::Filesystem(mount), Act::Undo) if mount.is_network() && *was_found => Ok(()).into(),
+        (Task::Filesystem(mount), Act::Undo) if mount.is_network() => {
+            network::stop(mount, others, mark.as_ref()).into()
+        }
         (Task::Filesystem(filesystem), Act::Undo) if *was_found => filesystem::leave(filesystem, others).into(),
         (Task::Filesystem(filesystem), Act::Undo) => filesystem::stop(filesystem, others, mark.as_ref()).into(),
     }

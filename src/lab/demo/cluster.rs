@@ -91,8 +91,11 @@ impl DemoCluster {
         say: &dyn Fn(&str),
     ) -> Result<Self> {
         let lab = Lab::build(LabSpec::new(binary.clone(), nodes).command(command))?;
-        if profile == Profile::Fast && !lab.realtime() {
-            bail!("the fast profile needs SCHED_FIFO, which is not permitted here (not root, or in a container)");
+        if profile.needs_real_time() && !lab.realtime() {
+            bail!(
+                "the {} profile needs SCHED_FIFO, which is not permitted here (not root, or in a container)",
+                profile.word()
+            );
         }
         let cluster = Self {
             lab,

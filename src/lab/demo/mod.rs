@@ -61,6 +61,8 @@ pub enum DemoProfile {
     Default,
     /// A lease of 400 ms
     Fast,
+    /// A lease of 250 ms
+    Fastest,
 }
 
 impl From<DemoProfile> for Profile {
@@ -68,6 +70,7 @@ impl From<DemoProfile> for Profile {
         match word {
             DemoProfile::Default => Profile::Default,
             DemoProfile::Fast => Profile::Fast,
+            DemoProfile::Fastest => Profile::Fastest,
         }
     }
 }

@@ -59,7 +59,7 @@ pub enum IntroductionError {
     },
     /// It has another secret, or somebody stands in between.
     #[error(
-        "the peer at {address} did not prove that it has this node's secret, so nothing was disclosed to it: compare \
+        "the peer at {address} did not prove that it has this node's secret, so neither the secret nor a join token was sent to it: compare \
          the output of `pkgctl cluster secret` on both nodes; if it matches, another host is impersonating the peer"
     )]
     Unproved {

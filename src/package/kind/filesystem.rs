@@ -219,11 +219,14 @@ fn filesystem(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
     } else {
         return Some(word.to_owned());
     };
-    report.add(given.span(), what, format!("write the type that 'blkid' shows for the device, for example {TYPE}"));
+    let remedy = format!(
+        "write the type that 'blkid' shows for the device, for example {TYPE}, or use kind \"network_mount\" or \"bind_mount\""
+    );
+    report.add(given.span(), what, remedy);
     None
 }
 
-fn options(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<String> {
+pub(super) fn options(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<String> {
     let Some(given) = keys.texts("options", OPTIONS, report) else { return Vec::new() };
     if given.get_ref().len() > OPTIONS_MAX {
         let what = format!("{} mount options are listed; the maximum is {OPTIONS_MAX}", given.get_ref().len());

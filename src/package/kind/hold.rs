@@ -62,7 +62,7 @@ impl<'s> Hold<'s> {
     pub fn device(self) -> Option<&'s str> {
         match self {
             Hold::Reservation(lun) => Some(&lun.device),
-            Hold::Mount(filesystem) => Some(&filesystem.device),
+            Hold::Mount(filesystem) => (!filesystem.is_network()).then_some(&filesystem.device),
             Hold::Address(_) | Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Volumes(_) => None,
             Hold::Replica(_) => None,
         }

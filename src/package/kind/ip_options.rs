@@ -57,6 +57,9 @@ pub struct IpOptions {
     pub(crate) label: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) routes: Vec<IpRoute>,
+    /// The package's key; see `package::ping`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ping: Vec<IpAddr>,
 }
 
 impl IpOptions {
@@ -81,6 +84,14 @@ impl Kind {
                 Self::IpWithOptions(IpWithOptions { ip, options, route_holder: None })
             }
             other => other,
+        }
+    }
+
+    /// Stores the package key `ping` in an address.
+    pub(in crate::package) fn with_ping(self, ping: Vec<IpAddr>) -> Self {
+        match self {
+            Self::IpWithOptions(it) => Self::Ip(it.ip).with_ip_options(IpOptions { ping, ..it.options }),
+            other => other.with_ip_options(IpOptions { ping, ..IpOptions::default() }),
         }
     }
 
@@ -113,7 +124,7 @@ impl Kind {
 
 impl Spec for IpWithOptions {
     fn values(&self) -> Vec<(&'static str, Value)> {
-        let IpOptions { announce, label, routes } = &self.options;
+        let IpOptions { announce, label, routes, ping: _ } = &self.options;
         let mut values = self.ip.values();
         let word = Announce::ALL.into_iter().find(|(one, _)| one == announce && !one.is_arp());
         values.extend(word.map(|(_, word)| ("announce", word.into())));
@@ -154,6 +165,7 @@ pub(super) fn read(keys: &Keys<'_>, address: Option<IpAddr>, report: &mut Diagno
         announce: announce(keys, report).unwrap_or_default(),
         label: label(keys, address, report),
         routes: routes(keys, address, report),
+        ping: Vec::new(),
     }
 }
 

@@ -19,6 +19,7 @@ pub mod ip;
 mod ip_options;
 pub mod lun;
 mod named;
+mod network_mount;
 pub mod ocf;
 mod postgresql;
 pub mod program;
@@ -44,6 +45,7 @@ pub use self::ip::IpResource;
 pub use self::ip_options::{Announce, IpOptions, IpRoute, IpWithOptions};
 pub use self::lun::LunResource;
 pub use self::named::{Given, Named};
+pub use self::network_mount::NetworkMountResource;
 pub use self::ocf::OcfResource;
 pub use self::postgresql::PostgresqlResource;
 pub use self::program::ProgramResource;
@@ -183,6 +185,8 @@ kinds! {
     Container(ContainerResource) in container;
     /// A bind mount of a directory on one of the package's filesystems.
     BindMount(BindMountResource) in bind_mount;
+    /// An NFS export or CIFS share, mounted on the owner.
+    NetworkMount(NetworkMountResource) in network_mount;
 }
 
 impl Kind {

@@ -75,6 +75,8 @@ pub enum Guarantee {
     Nothing,
     /// Nothing needs to: the resource only directs traffic, so a stale one costs availability but causes no split brain.
     Steering,
+    /// Nothing needs to: a read-only network mount cannot change the data.
+    ReadOnly,
 }
 
 impl Guarantee {
@@ -86,6 +88,7 @@ impl Guarantee {
             Guarantee::Systemd => "systemd",
             Guarantee::Nothing => "none",
             Guarantee::Steering => "steering",
+            Guarantee::ReadOnly => "read_only",
         }
     }
 }

@@ -22,7 +22,7 @@ use super::file::sheet::too_large;
 use super::file::{Diagnostics, Keys, Sheet};
 use super::problem::{Problems, quoted};
 use super::text::to_toml;
-use super::{Constraints, Finding, NodeName, Package, PackageName, constraints};
+use super::{Constraints, Finding, NodeName, Package, PackageName, constraints, ping};
 
 /// Keys of the file outside its resources.
 pub const KEYS: &[&str] = &[
@@ -38,6 +38,7 @@ pub const KEYS: &[&str] = &[
     "with",
     "apart_from",
     "autostart",
+    "ping",
     "resource",
 ];
 /// Longest definition, written out as a file. It bounds the record that the log stores: values of 64 KiB and more go
@@ -190,6 +191,9 @@ fn draft(keys: &Keys<'_>, report: &mut Diagnostics) -> Draft {
     for resource in resources.iter_mut().flatten().filter_map(|read| read.resource.as_mut()) {
         name.iter().for_each(|package| resource.kind.name_unit(package, &resource.name));
     }
+    let is_complete = resources.as_ref().is_some_and(|all| all.iter().all(|read| read.resource.is_some()));
+    let valid = resources.iter_mut().flatten().filter_map(|read| read.resource.as_mut());
+    ping::read(keys, valid.collect(), is_complete, report);
     let description = description.map(|d| (*d.get_ref()).to_owned()).unwrap_or_default();
     Draft { name, description, nodes, wishes, resources }
 }

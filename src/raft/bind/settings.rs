@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn every_profile_makes_a_valid_configuration() {
-        for profile in [Profile::Default, Profile::Fast, Profile::Vm, Profile::Wan] {
+        for profile in Profile::BY_LEASE {
             let [near, far] = [false, true].map(|witness| settings(profile, witness, "c".into(), true).unwrap());
             assert!(!near.enable_elect);
             assert_eq!(near.snapshot_policy, SnapshotPolicy::Never);

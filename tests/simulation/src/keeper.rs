@@ -191,6 +191,7 @@ impl Life {
             | Effect::EndRun { .. }
             | Effect::StartStorage { .. }
             | Effect::StopStorage { .. }
+            | Effect::AbortStorage { .. }
             | Effect::Watchdog(_)
             | Effect::Upgrade => {}
             Effect::Exit => self.done = true,

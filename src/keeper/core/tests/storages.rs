@@ -135,6 +135,23 @@ fn at_the_leases_end_everything_goes_down_from_the_top_and_only_then_the_session
 }
 
 #[test]
+fn a_network_mount_is_aborted_at_the_leases_end_without_waiting_for_its_programs() {
+    let (mut b, session) = Bench::leased();
+    let (mount, program) = (place("p", "share", 9, session), place("p", "program", 9, session));
+    let Storage::Filesystem(local) = filesystem() else { unreachable!() };
+    let storage = Storage::Filesystem(FilesystemResource { filesystem: "nfs4".to_owned(), ..local });
+    b.op(Op::StartStorage { place: mount.clone(), storage });
+    b.storage(&mount, StorageEvent::Up);
+    b.running(&program, 100);
+    b.done();
+    b.run(2000);
+    let done: Vec<String> = b.done().into_iter().filter(|done| done.ends_with("share")).collect();
+    assert_eq!(done, ["abort share"]);
+    b.gone(&program);
+    assert_eq!(b.done(), ["undo share"]);
+}
+
+#[test]
 fn a_start_that_the_leases_end_finds_on_its_way_is_killed_and_undone() {
     let (mut b, session) = Bench::leased();
     let f = place("p", "filesystem", 9, session);

@@ -26,10 +26,13 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ),
     ("heartbeat:crypt", "its device outlasts the lease; open it at boot on every node"),
     ("heartbeat:CTDB", "CTDB manages its own cluster"),
-    ("heartbeat:docker", "dockerd runs the container outside the lease; use heartbeat:podman, or set unfenced = true"),
+    (
+        "heartbeat:docker",
+        "dockerd runs the container outside the lease; use kind = \"container\", or set unfenced = true",
+    ),
     (
         "heartbeat:docker-compose",
-        "dockerd runs the containers outside the lease; use heartbeat:podman for each, or set unfenced = true",
+        "dockerd runs the containers outside the lease; use kind = \"container\" for each, or set unfenced = true",
     ),
     (
         "heartbeat:ethmonitor",
@@ -49,7 +52,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:IPaddr", "use kind = \"ip\", which is bound to the lease"),
     ("heartbeat:IPaddr2", "use kind = \"ip\", which is bound to the lease"),
     ("heartbeat:ipsec", "its kernel tunnel outlasts the lease"),
-    ("heartbeat:IPsrcaddr", "use kind = \"ip\", and configure programs to bind to that source address"),
+    ("heartbeat:IPsrcaddr", "use kind = \"ip\" with `routes`"),
     ("heartbeat:IPv6addr", "use kind = \"ip\", which is bound to the lease"),
     ("heartbeat:iscsi", "its session outlasts the lease; log in at boot on every node, and use kind = \"lun\""),
     ("heartbeat:iSCSILogicalUnit", "its kernel target outlasts the lease; use a userspace target: tgtd -f"),
@@ -62,7 +65,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:lxd-info", "it only sets Pacemaker attributes"),
     ("heartbeat:machine-info", "it only sets Pacemaker attributes"),
     ("heartbeat:ManageRAID", "its array outlasts the lease; use kind = \"volume_group\" with LVM mirroring"),
-    ("heartbeat:ManageVE", "its container outlasts the lease; use heartbeat:podman or heartbeat:lxc"),
+    ("heartbeat:ManageVE", "its container outlasts the lease; use kind = \"container\" or heartbeat:lxc"),
     ("heartbeat:mariadb", "its promotion is not supported; use heartbeat:mysql for a single instance"),
     ("heartbeat:mdraid", "its array outlasts the lease; use kind = \"volume_group\" with LVM mirroring"),
     ("heartbeat:mpathpersist", "its reservation outlasts the lease; use kind = \"lun\""),
@@ -88,7 +91,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ),
     ("heartbeat:oraasm", "init starts Oracle's ohasd, which outlasts the lease"),
     ("heartbeat:ovsmonitor", "it only sets Pacemaker attributes"),
-    ("heartbeat:pingd", "it only sets Pacemaker attributes; use kind = \"script\" with a `status` that pings"),
+    ("heartbeat:pingd", "it only sets Pacemaker attributes; use the package key `ping`"),
     (
         "heartbeat:portblock",
         "its rules outlast the lease; put the ip resource last, so that it starts after the service",
@@ -96,8 +99,8 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:rabbitmq-cluster", "the service runs its own elections; run it with on = \"every-node\""),
     ("heartbeat:rabbitmq-server-ha", "the service runs its own elections; run it with on = \"every-node\""),
     ("heartbeat:Raid1", "its array outlasts the lease; use kind = \"volume_group\" with LVM mirroring"),
-    ("heartbeat:rkt", "systemd starts its container, which outlasts the lease; use heartbeat:podman"),
-    ("heartbeat:Route", "its route outlasts the lease; set it at boot on every node"),
+    ("heartbeat:rkt", "systemd starts its container, which outlasts the lease; use kind = \"container\""),
+    ("heartbeat:Route", "its route outlasts the lease; use kind = \"ip\" with `routes`"),
     (
         "heartbeat:SAPDatabase",
         "SAP's host agent runs the database outside the lease; use heartbeat:db2, heartbeat:oracle or \
@@ -136,7 +139,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("pacemaker:HealthSMART", "it only sets Pacemaker attributes"),
     ("pacemaker:ifspeed", "it only sets Pacemaker attributes"),
     ("pacemaker:o2cb", "it requires Corosync"),
-    ("pacemaker:ping", "it only sets Pacemaker attributes; use kind = \"script\" with a `status` that pings"),
+    ("pacemaker:ping", "it only sets Pacemaker attributes; use the package key `ping`"),
     ("pacemaker:remote", "it connects Pacemaker remote nodes; join those nodes to this cluster instead"),
     ("pacemaker:Stateful", "it requires promotion; set replication = \"async\", or use heartbeat:Dummy"),
     ("pacemaker:SysInfo", "it only sets Pacemaker attributes"),

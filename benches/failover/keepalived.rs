@@ -1,0 +1,65 @@
+//! The peer: keepalived with VRRPv3 and adverts every 100 ms, in the same lab and under the same observer.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use pkgctl::lab::verdict::{FaultWindow, judge};
+use pkgctl::lab::{Lab, LabNode, LabSpec, Moment, Observer, PROBE_EVERY, ProbeResult, floating_address};
+
+use crate::awake::Awake;
+use crate::run::ms;
+
+const PROGRAM: &str = "/usr/sbin/keepalived";
+const NODES: [&str; 2] = ["n1", "n2"];
+const PORT: u16 = 8080;
+const WITHIN: Duration = Duration::from_secs(30);
+/// How long the owner serves before it fails. Each run adds a little, so that the faults are spread over the advert interval.
+const SERVES_FOR: Duration = Duration::from_secs(2);
+const STAGGER: Duration = Duration::from_millis(37);
+
+/// The server already runs on the backup, so keepalived has to move only the address.
+fn command(place: &LabNode) -> Vec<String> {
+    let script = "\"$0\" demo-program --listen 0.0.0.0:$1 --name $2 &
+        rm -f $3/*.pid; exec $4 --dont-fork --vrrp --log-console -f $3/keepalived.conf -p $3/main.pid -r $3/vrrp.pid";
+    let (binary, disk) = (place.binary.display().to_string(), place.disk.display().to_string());
+    ["/bin/sh", "-c", script, &binary, &PORT.to_string(), &place.name, &disk, PROGRAM].map(str::to_owned).to_vec()
+}
+
+/// The outage in milliseconds after each power loss of the master.
+pub fn outages(runs: u32) -> Result<Vec<f64>> {
+    ensure!(Path::new(PROGRAM).exists(), "{PROGRAM} is not installed");
+    let lab = Lab::build(LabSpec::new(env!("CARGO_BIN_EXE_pkgctl"), &NODES).command(command).powered_off())?;
+    let address = floating_address(0);
+    // Priority 200 gives a skew time of 22 ms.
+    let configuration = format!(
+        "vrrp_instance bench {{\nversion 3\nstate BACKUP\nnopreempt\ninterface eth0\nvirtual_router_id 51\npriority 200\n\
+         advert_int 0.1\nvirtual_ipaddress {{\n{address}/24\n}}\n}}\n"
+    );
+    for node in NODES {
+        fs::write(lab.place(node).disk.join("keepalived.conf"), &configuration)?;
+        lab.power_on(node)?;
+    }
+    let _awake = Awake::keep();
+    (0..runs).map(|run| once(&lab, (address, PORT).into(), SERVES_FOR + STAGGER * run)).collect()
+}
+
+fn once(lab: &Lab, target: SocketAddr, serves_for: Duration) -> Result<f64> {
+    let (observer, begun) = (Observer::start(lab, target)?, Moment::now());
+    let owner = |since: Moment| match observer.wait_for_answer(since, WITHIN, |_| true).map(|probe| probe.result) {
+        Some(ProbeResult::Answered(reply)) => Ok(reply.node),
+        _ => bail!("keepalived's address does not answer: {}", lab.console(NODES[0])),
+    };
+    owner(begun)?;
+    observer.wait_for(serves_for, |_| None::<()>);
+    let from = Moment::now();
+    let master = owner(from)?;
+    let at = lab.power_off(&master)?;
+    observer.wait_for_answer(at, WITHIN, |reply| reply.node != master).context("the backup did not take over")?;
+    let window = FaultWindow { at, owner: master.clone(), from, to: Moment::now() };
+    let outage = ms(judge(&window, &observer.finish(), &[], PROBE_EVERY).outage);
+    eprintln!("keepalived power-off: outage {outage:.1} ms");
+    lab.power_on(&master).map(|_| outage).map_err(Into::into)
+}
