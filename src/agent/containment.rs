@@ -12,6 +12,7 @@ use crate::engine::state::PackageEntry;
 use crate::engine::{Command, Level, LogIndex, NodeId, State, VoterTime};
 use crate::keeper_protocol::RunningKind;
 use crate::package::PackageName;
+use crate::package::kind::Hold;
 use crate::resource::inspector::{Inspection, Listed};
 use crate::resource::instance::{Instance, service_unit};
 
@@ -108,7 +109,9 @@ impl<P: Platform> EventLoop<P> {
             reports.entry(package).or_default().hazards.insert(hazard);
         }
         let (now_us, mut ended) = (inspector.now_us(), BTreeSet::new());
-        for (inspected, seen) in inspection.observations {
+        for (inspected, mut seen) in inspection.observations {
+            seen.network_mounts
+                .retain(|point| !self.consensus.read(|state| mounts(state, &inspected.place.package, point)));
             let is_open = seen.is_leash_open;
             let Some(instance) = inspector.instances().observe(&inspected, seen, now_us) else { continue };
             if !is_open && !self.is_supervised(&instance) {
@@ -214,6 +217,12 @@ impl<P: Platform> EventLoop<P> {
         }
         is_settled
     }
+}
+
+/// Whether the package itself mounts a filesystem there. That resource already shows the guarantee.
+fn mounts(state: &State, package: &PackageName, point: &str) -> bool {
+    let mut resources = state.packages.get(package).into_iter().flat_map(|entry| &entry.definition.resources);
+    resources.any(|resource| matches!(resource.kind.hold(), Hold::Mount(own) if own.mount == point))
 }
 
 fn add_instance(report: &mut ContainmentReport, instance: &Instance) {

@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::bench::Bench;
 use super::steering::{NODES, SOURCE, fail_over, get, install, output, run_template};
 use super::templates::on;
+use super::updates::expect;
 
 const N1: &str = "10.0.0.11";
 const N2: &str = "10.0.0.12";
@@ -27,7 +28,7 @@ fn treat_pings(bench: &Bench, n1: &str, n2: &str) {
 
 #[lab]
 fn a_package_follows_its_gateway_and_stays_if_the_gateway_answers_no_node() {
-    let Some(bench) = Bench::founded(&NODES).filter(|bench| install(bench, &[])) else { return };
+    let Some(bench) = Bench::unhurried(&NODES).filter(|bench| install(bench, &[])) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
     for (node, address) in [(CLIENT, "10.0.0.1"), ("n1", N1), ("n2", N2)] {
         on(&bench, node, &format!("ip addr add {address}/24 dev eth0"));
@@ -53,8 +54,9 @@ fn a_package_follows_its_gateway_and_stays_if_the_gateway_answers_no_node() {
 
     treat_pings(&bench, "drop", "accept");
     bench.until("n2 serves", || serves("n2"));
-    let (code, said) = bench.try_ctl("n3", &["doctor"]);
-    assert!(code == 1 && said.contains("its pings to 10.0.0.1 get no reply"), "{said}");
+    expect(bench.try_ctl("n3", &["why", "gateway"]), 0, "its pings to 10.0.0.1 get no reply");
+    let (_, said) = bench.try_ctl("n3", &["doctor"]);
+    assert!(said.contains("'gateway' on n1: warning: no address in 'ping' answers"), "{said}");
 
     // Removing the key restarts nothing, and n1 is as good as before.
     let file = bench.lab.scratch().join("gateway.toml");
