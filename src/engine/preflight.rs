@@ -4,6 +4,7 @@
 //! cannot prevent one.
 
 use super::dependencies::{bases, colocated_bases, companions, dependents, is_leaving};
+use super::everywhere::{LocalHealth, condition};
 use super::forecast::{Supposition, forecast};
 use super::occupancy::Occupancy;
 use super::placement::{Barred, Obstacle, Placement, Ruled, eligible, place_among, stays, unreached};
@@ -86,6 +87,10 @@ impl<'s> Preflight<'_, 's> {
     ) -> Result<(), Obstacle> {
         let state = self.state;
         self.can_start(entry, node)?;
+        // A first start of the every-node resources is waited for on the target.
+        if condition(entry, node) != Some(LocalHealth::Coming) {
+            self.stays_reachable(entry, node)?;
+        }
         // A promotion first replays everything, and the service is down meanwhile.
         if let Some(copy) = Group::of(state, entry).and_then(|group| group.view(node))
             && copy.lag_bytes > Some(REPLAY_LAG_MAX_BYTES)
@@ -196,7 +201,13 @@ impl<'s> Preflight<'_, 's> {
         }
         occupancy.on(node).bears(entry, state.capacities.get(&node))?;
         self.can_start(entry, node)?;
-        let is_served = current.is_none_or(|current| unreached(state, entry, current).is_none());
+        self.stays_reachable(entry, node)
+    }
+
+    /// A package that serves clients must not go to a node where it would not, from which it would only flee again.
+    fn stays_reachable(&self, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
+        let state = self.state;
+        let is_served = current_node(state, entry).is_none_or(|current| unreached(state, entry, current).is_none());
         match unreached(state, entry, node).filter(|_| is_served) {
             Some(why) => Err(Obstacle::Unfit { why: format!("cannot serve clients: {why}") }),
             None => Ok(()),

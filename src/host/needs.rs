@@ -13,7 +13,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::ifaddrs::getifaddrs;
+use nix::sys::socket::SockaddrStorage;
 use nix::unistd::{AccessFlags, access};
 use tokio::time::timeout;
 
@@ -64,6 +65,7 @@ pub async fn examine(package: &Package) -> Examination {
         all.advice.extend(said.advice);
     }
     all.findings.extend(warnings.into_iter().chain(gateway).chain(steering::warning(package)));
+    all.findings.extend(steering::gateway_warnings(package));
     // A device that is mounted where the package has it is in the way of both of its keys.
     all.findings.dedup_by(|later, earlier| (&later.resource, &later.what) == (&earlier.resource, &earlier.what));
     all
@@ -245,6 +247,9 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
             )),
             None => Ok(()),
         },
+        Thing::Executable(path) if path.starts_with("/sbin/mount.") && !Path::new(path).exists() => {
+            amiss(format!("{path} does not exist"), "install nfs-common (nfs-utils) or cifs-utils on that node")
+        }
         Thing::Executable(path) | Thing::Script(path) if !Path::new(path).exists() => {
             amiss(format!("{path} does not exist"), "install it on that node, or correct the path")
         }
@@ -305,12 +310,12 @@ fn mounted(path: &str) -> Option<Mounted> {
 
 /// Which interface of this host has an address.
 fn interface_with(address: IpAddr) -> Option<String> {
-    let has = |one: &InterfaceAddress| {
-        let found = one.address.as_ref()?;
-        let v4 = found.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
-        v4.or_else(|| found.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
-    };
-    getifaddrs().ok()?.find(|one| has(one) == Some(address)).map(|one| one.interface_name)
+    getifaddrs().ok()?.find(|one| one.address.and_then(ip_of) == Some(address)).map(|one| one.interface_name)
+}
+
+fn ip_of(address: SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+    v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
 }
 
 /// What LVM says of a group, whoever has it now.

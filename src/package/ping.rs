@@ -45,7 +45,9 @@ fn target(given: &At<&str>, floating: &[IpAddr], report: &mut Diagnostics) -> Op
     let what = match text.parse().map(|address: IpAddr| address.to_canonical()) {
         Err(_) => "is not an IP address; host names and prefix lengths are not accepted",
         Ok(address) if floating.contains(&address) => "is a floating IP of this package",
-        Ok(IpAddr::V6(address)) if address.is_unicast_link_local() => "is link-local, so it depends on an interface",
+        Ok(IpAddr::V6(address)) if address.is_unicast_link_local() => {
+            "is link-local; use a global address of that router"
+        }
         Ok(address) if address.is_loopback() || address.is_multicast() || address.is_unspecified() => {
             "is not the address of another machine"
         }

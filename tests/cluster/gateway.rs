@@ -48,6 +48,7 @@ fn a_package_follows_its_gateway_and_stays_if_the_gateway_answers_no_node() {
     let first = token();
     treat_pings(&bench, "drop", "drop");
     assert!(bench.ctl("n3", &["check", "gateway"]).contains("no address in 'ping' answers"));
+    assert!(bench.ctl("n3", &["status"]).contains("10.0.0.1 does not answer the pings of n1, n2"));
     bench.ctl("n3", &["run", "gateway"]);
     treat_pings(&bench, "accept", "accept");
     assert!(token() == first && serves("n1"), "{}", bench.ctl("n3", &["status", "gateway"]));
@@ -57,6 +58,10 @@ fn a_package_follows_its_gateway_and_stays_if_the_gateway_answers_no_node() {
     expect(bench.try_ctl("n3", &["why", "gateway"]), 0, "its pings to 10.0.0.1 get no reply");
     let (_, said) = bench.try_ctl("n3", &["doctor"]);
     assert!(said.contains("'gateway' on n1: warning: no address in 'ping' answers"), "{said}");
+    let second = token();
+    expect(bench.try_ctl("n3", &["node", "drain", "n2"]), 1, "its pings to 10.0.0.1 get no reply");
+    assert_eq!(token(), second, "the drain must not move it to n1");
+    bench.ctl("n3", &["node", "undrain", "n2"]);
 
     // Removing the key restarts nothing, and n1 is as good as before.
     let file = bench.lab.scratch().join("gateway.toml");

@@ -2,6 +2,7 @@
 //! address, and that nobody could take over.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use crate::api::local::Local;
 use crate::engine::interfaces::contested_sentence;
@@ -19,6 +20,7 @@ pub(super) fn warnings(state: &State, local: &Local, survives: usize) -> Vec<Str
     all.extend(hazards(state));
     all.extend(unready(state));
     all.extend(unanswered(state));
+    all.extend(silent_gateways(state));
     all.extend(if survives > 0 { without_standby(state, local) } else { None });
     all
 }
@@ -35,6 +37,17 @@ fn contested(state: &State) -> Vec<String> {
     };
     let each = state.contested.iter().filter_map(of);
     each.flat_map(|(node, all)| all.iter().map(|(address, by)| contested_sentence(*address, by, node))).collect()
+}
+
+fn silent_gateways(state: &State) -> Vec<String> {
+    let targets = running(state).filter_map(|(_, entry, _)| entry.definition.ping()).flat_map(|(_, targets)| targets);
+    let warning = |target: &IpAddr| {
+        let silent =
+            state.interfaces.iter().filter(|(id, dead)| dead.is_silent(*target) && state.session_of(**id).is_some());
+        let nodes: Vec<String> = silent.map(|(id, _)| state.name_of(*id)).collect();
+        (!nodes.is_empty()).then(|| format!("{target} does not answer the pings of {}", nodes.join(", ")))
+    };
+    targets.collect::<BTreeSet<_>>().into_iter().filter_map(warning).take(NAMED_MAX).collect()
 }
 
 /// Containment hazards: in full for the first few packages, by package name for the rest.

@@ -148,7 +148,7 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
         if only_reached && has_link && is_coming && is_just_well(entry, to.node, seen.wall) {
             continue;
         }
-        if only_reached && has_link && pings_settle(state, entry, [owner.node, to.node], seen.wall) {
+        if only_reached && has_link && stays_despite_ping(state, entry, [owner.node, to.node], seen.wall) {
             continue;
         }
         let Some(from) = state.nodes.get(&owner.node).map(|member| member.name.clone()) else { continue };
@@ -195,12 +195,13 @@ fn is_braked(draft: &Draft<'_>) -> bool {
     fled >= BRAKE_MIN && fled * 2 > draft.wanted.len()
 }
 
-/// Whether the owner has lost its gateway, or the next node has regained it, only a moment ago. When the gateway itself fails or
-/// returns, the nodes report that one after the other.
-fn pings_settle(state: &State, entry: &PackageEntry, [owner, next]: [NodeId; 2], now: WallMillis) -> bool {
+/// Whether an owner that has lost its gateway keeps the package for now. When the gateway itself fails or returns, the nodes
+/// report that one after the other. A drain takes precedence over `ping`.
+fn stays_despite_ping(state: &State, entry: &PackageEntry, [owner, next]: [NodeId; 2], now: WallMillis) -> bool {
     let is_recent = |node| state.well_since.get(&node).is_some_and(|since| !is_over(PINGS_SETTLE, *since, now));
     let mut together = std::iter::once(entry).chain(companions(state, entry));
-    (is_recent(owner) || is_recent(next)) && together.any(|one| no_ping(state, one, owner).is_some())
+    (is_recent(owner) || is_recent(next) || stays(state, next).is_err())
+        && together.any(|one| no_ping(state, one, owner).is_some())
 }
 
 /// Why a package is to leave its owner.

@@ -1,15 +1,18 @@
 //! Checks the requirements of addresses, health ports and announced routes.
 
+use std::net::IpAddr;
 use std::path::Path;
 
+use ipnet::IpNet;
 use nix::errno::Errno;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::if_nametoindex;
 
-use super::Amiss;
+use super::{Amiss, ip_of};
 use crate::host::health_port::bind_everywhere;
 use crate::host::leased_route::TUN;
 use crate::host::netlink::route::{Route, no_interface_on};
-use crate::package::{Finding, On, Package};
+use crate::package::{Finding, On, Package, Resource};
 
 /// `interface` is a name or a subnet.
 pub(super) fn interface(interface: &str) -> Result<(), Amiss> {
@@ -45,6 +48,24 @@ pub(super) fn tun() -> Result<(), Amiss> {
     }
 }
 
+/// Warns of gateways in `routes` that are on no network of this node. The start fails unless a direct route leads to them.
+pub(super) fn gateway_warnings(package: &Package) -> Vec<Finding> {
+    let is_local = |gateway: IpAddr| {
+        let network = |it: InterfaceAddress| IpNet::with_netmask(ip_of(it.address?)?, ip_of(it.netmask?)?).ok();
+        getifaddrs().into_iter().flatten().filter_map(network).any(|network| network.contains(&gateway))
+    };
+    let warning = |resource: &Resource| {
+        let (ip, options) = (resource.kind.hold().address()?, resource.kind.ip_options()?);
+        let own = IpNet::new(ip.address, ip.prefix).ok()?;
+        let gateway =
+            options.routes.iter().filter_map(|route| route.via).find(|via| !own.contains(via) && !is_local(*via))?;
+        let what =
+            format!("the gateway {gateway} is on no network of this node, so adding the route will probably fail");
+        Some(Finding::warning(resource.name.clone(), "routes", &what, "set 'via' to a router on the address's network"))
+    };
+    package.resources.iter().filter_map(warning).collect()
+}
+
 /// Warns if a health port alone selects among services that run on every node.
 pub(super) fn warning(package: &Package) -> Option<Finding> {
     let is_only_steered = package.on(On::Owner).all(|resource| resource.kind.spec().steering().is_some());
@@ -58,4 +79,18 @@ pub(super) fn warning(package: &Package) -> Option<Finding> {
             "if that is not acceptable, remove on = \"every-node\"",
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_a_gateway_outside_all_networks_gives_a_warning() {
+        for (via, warnings) in [("192.0.2.1", 0), ("127.0.0.2", 0), ("198.51.100.1", 1)] {
+            let ip =
+                format!("kind = 'ip'\naddress = '192.0.2.9/24'\nroutes = [{{ to = '10.0.0.0/8', via = '{via}' }}]");
+            let package =
+                crate::package::parse("p", &format!("name = 'p'\nnodes = ['n1']\n[[resource]]\n{ip}")).unwrap();
+            assert_eq!(super::gateway_warnings(&package).len(), warnings, "{via}");
+        }
+    }
 }

@@ -250,6 +250,9 @@ fn unfit(option: &str) -> Option<(&'static str, String)> {
     {
         return Some(("is not a valid mount option", format!("write for example {OPTIONS}")));
     }
+    if option.starts_with("user=") {
+        return Some(("is ambiguous", "for CIFS, write username=NAME; otherwise remove it".to_owned()));
+    }
     let here = !NOT_HERE.contains(&word) && !word.starts_with("x-") && !word.starts_with("comment");
     (!here).then(|| ("is an option for fstab or mount(8), not for the filesystem", "remove it".to_owned()))
 }

@@ -222,6 +222,9 @@ fn route<'t>(value: &'t At<DeValue<'t>>, source: Option<IpAddr>, report: &mut Di
             Some(network) if source.is_some_and(|source| source.is_ipv4() != network.addr().is_ipv4()) => {
                 format!("{text} and the floating address belong to different address families")
             }
+            Some(network) if key == "via" && source == Some(network.addr()) => {
+                format!("{text} is the floating address itself, not a gateway")
+            }
             Some(network) => return Some(network),
         };
         report.add(given.span(), what, format!("write for example {ROUTES}"));

@@ -147,13 +147,14 @@ fn source(given: &At<&str>, protocol: Option<&str>, report: &mut Diagnostics) ->
     let text = if is_nfs { text.to_owned() } else { text.replace('\\', "/") };
     let (parts, form) = if is_nfs {
         let parts = text.split_once(":/").filter(|(_, path)| !path.starts_with('/'));
-        (parts, "HOST:/PATH, for example \"10.0.0.5:/export\"")
+        (parts, "HOST:/PATH, for example \"10.0.0.5:/export\" or \"[fd00::5]:/export\"")
     } else {
         let parts = text.strip_prefix("//").and_then(|rest| rest.trim_end_matches('/').split_once('/'));
         (parts, "//HOST/SHARE, for example \"//files/share\"")
     };
     let is_host = |host: &str| {
-        host.starts_with(|c: char| c.is_alphanumeric() || c == '[') && !host.contains([' ', ',', '/', '@'])
+        let is_name = host.starts_with(char::is_alphanumeric) && !host.contains(':');
+        (is_name || (host.starts_with('[') && host.ends_with(']'))) && !host.contains([' ', ',', '/', '@'])
     };
     if parts.is_some_and(|(host, _)| is_host(host))
         && text.len() <= SOURCE_MAX_BYTES
@@ -176,7 +177,10 @@ fn options(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<String> {
             "sharecache" => ("the option sharecache would let a forced unmount affect other mounts", "remove it"),
             _ => continue,
         };
-        keys.get("options").into_iter().for_each(|value| report.add(value.span(), what, remedy));
+        // The problem quotes its line, which must not be the one with the password.
+        keys.get(if is_secret { "kind" } else { "options" })
+            .into_iter()
+            .for_each(|value| report.add(value.span(), what, remedy));
     }
     options
 }
