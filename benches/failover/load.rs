@@ -25,7 +25,11 @@ pub fn endure(cluster: &DemoCluster, time: Duration) -> Result<bool> {
     let threads = BUSY_THREADS_PER_CORE * thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(|| while !is_over.load(Ordering::Relaxed) {});
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
         }
         let disk = scope.spawn(|| -> io::Result<()> {
             let (mut file, block) = (tempfile::tempfile_in(directory)?, vec![1; WRITE_BYTES]);

@@ -88,8 +88,9 @@ mod tests {
         let source = Path::new(env!("CARGO_MANIFEST_DIR"));
         let templates = fs::read_dir(source.join("pkg-templates")).unwrap().map(|entry| entry.unwrap().path());
         // `agent.toml` is written with the machine's address.
-        let all =
-            templates.chain(["alerts.yml", "bird.conf", "dashboard.json"].map(|name| source.join("conf").join(name)));
+        let all = templates.chain(
+            ["alerts.yml", "bird.conf", "dashboard.json", "ganesha.conf"].map(|name| source.join("conf").join(name)),
+        );
         let mut all: BTreeSet<PathBuf> = all.map(|path| dir.join(path.strip_prefix(source).unwrap())).collect();
         let scripts = fs::read_dir(source.join("conf/cloud")).unwrap();
         all.extend(scripts.map(|entry| dir.join("cloud").join(entry.unwrap().file_name())));
