@@ -24,7 +24,8 @@ pub struct ClusterClient {
     /// The directory to create for the certificate, its key and client.toml [default: ./pkgctl-NAME]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// viewer can see the cluster's state, but not logs or keys; operator can also control packages (such as run, halt,
+    /// viewer can see the cluster's state, but not logs or the key-value store; operator can also control
+    /// packages (such as run, halt,
     /// move, restart and maintenance) and read their logs; admin is equivalent to root on every node [default: the
     /// user's current role, or admin for a new user]
     #[arg(long, value_name = "viewer|operator|admin")]

@@ -293,10 +293,7 @@ fn why(name: &str) -> &'static str {
         "ip_subnet_node" => {
             "an address can run on any node of the package: remove nodes without this subnet from `nodes`"
         }
-        "fs_server" => {
-            "network mounts are not supported: a filesystem resource needs a block device. Mount it at boot on every \
-             node"
-        }
+        "fs_server" => "network mounts are not imported: add a resource with kind = \"network_mount\"",
         "failback_policy" => {
             "with placement = \"fewest\" there is no preferred node to fail back to; use `pkgctl move`"
         }

@@ -62,7 +62,7 @@ impl Surveys {
             return Err(format!("cannot query {} nodes: the limit is {ASKED_MAX}", nodes.len()));
         }
         if self.under_way.len() >= SURVEYS_MAX {
-            return Err(format!("{SURVEYS_MAX} node queries are already in progress; retry when one has finished"));
+            return Err(format!("{SURVEYS_MAX} queries to other keepers are in progress; retry when one has finished"));
         }
         self.last_nonce = self.last_nonce.wrapping_add(1);
         let answers = match subject {

@@ -48,7 +48,7 @@ impl Others {
         match self.earlier.iter().find(is_same) {
             None => Ok(()),
             Some(StorageClaim { package, task }) => Err(format!(
-                "on this node, {device} is or overlaps device {number} of package '{package}' ({}). Packages cannot \
+                "on this node, {device} ({number}) is or overlaps a device of package '{package}' ({}). Packages cannot \
                  share a device, even under different names; use separate devices, or stop one of the packages",
                 task.device()
             )),

@@ -252,8 +252,11 @@ fn decode_entries(purged: Option<LogMark>, kept: BTreeMap<u64, Vec<(u16, Vec<u8>
         }
         let bytes: Vec<u8> = parts.into_iter().flat_map(|(_, bytes)| bytes).collect();
         let record: LogRecord = codec::open(&bytes).map_err(|e| format!("entry {index}: {e}"))?;
-        if record.mark.index != index || before.is_some_and(|mark| record.mark.term < mark.term) {
+        if record.mark.index != index {
             return Err(format!("entry {index} is labelled as entry {}", record.mark));
+        }
+        if before.is_some_and(|mark| record.mark.term < mark.term) {
+            return Err(format!("entry {index} has a lower term than the previous entry"));
         }
         before = Some(record.mark);
         let parts = u16::try_from(count).map_err(|_| format!("entry {index} has too many parts"))?;
