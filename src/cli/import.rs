@@ -67,10 +67,10 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
 
 /// Writes every file, or none where one of them is there already.
 fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
-    let packages = imported
-        .packages
-        .iter()
-        .map(|package| (to.join(format!("{}.toml", package.name)), package.text.clone(), 0o644));
+    let packages = imported.packages.iter().map(|package| {
+        let mode = if package.has_secret() { new_file::PRIVATE } else { 0o644 };
+        (to.join(format!("{}.toml", package.name)), package.text.clone(), mode)
+    });
     // Passwords of power switches.
     let fences = imported
         .fences
@@ -147,5 +147,15 @@ mod tests {
         assert_eq!(write(&to, &imported).unwrap(), [to.join("till.toml")]);
         let again = write(&to, &imported).unwrap_err().message;
         assert!(again.contains("already exists"), "{again}");
+    }
+
+    #[test]
+    fn a_package_file_with_a_password_is_private() {
+        let dir = tempfile::tempdir().unwrap();
+        let text =
+            "package_name till\nnode_name a\nservice_name till\nservice_cmd \"/opt/till --password=x\"\n".to_owned();
+        let imported = read_all(&[Source { name: "till.conf".to_owned(), text }], &ImportOptions::default()).unwrap();
+        let permissions = fs::metadata(&write(dir.path(), &imported).unwrap()[0]).unwrap().permissions();
+        assert_eq!(std::os::unix::fs::PermissionsExt::mode(&permissions) & 0o777, 0o600);
     }
 }

@@ -8,6 +8,11 @@ use toml::Value;
 use crate::package::file::suggest::nearest;
 use crate::package::name::NAME_MAX_BYTES;
 use crate::package::parse;
+use crate::package::secret::mask_line;
+
+/// No package has this key, so it makes `init` refuse the file.
+const MISSING: &str = "missing_resource";
+const ADD_IT: &str = "add a resource for it and delete this line, or leave this service in Pacemaker";
 
 /// Everything that came of the files.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -66,6 +71,8 @@ pub(super) struct Made {
     /// What it wishes of its place: keys of the package.
     pub wishes: Vec<(&'static str, Value)>,
     pub resources: Vec<Part>,
+    /// A resource that it cannot run without, and that was not imported.
+    pub lacks: Option<String>,
 }
 
 /// A resource in the making.
@@ -133,6 +140,11 @@ impl Draft {
         Self { name: name_of(name), text: String::new(), made_of }
     }
 
+    /// Whether its file appears to contain a password.
+    pub(crate) fn has_secret(&self) -> bool {
+        self.text.lines().any(|line| mask_line(line) != line)
+    }
+
     /// Whether it runs that unit of systemd's.
     pub(super) fn has_unit(&self, unit: &str) -> bool {
         let keys = self.made_of.resources.iter().flat_map(|resource| &resource.keys);
@@ -140,7 +152,7 @@ impl Draft {
     }
 
     fn write(&mut self) {
-        let Made { description, nodes, wishes, resources } = &self.made_of;
+        let Made { description, nodes, wishes, resources, lacks } = &self.made_of;
         let mut text = String::new();
         line(&mut text, "name", self.name.as_str());
         if !description.is_empty() {
@@ -148,6 +160,10 @@ impl Draft {
         }
         line(&mut text, "nodes", nodes.clone());
         wishes.iter().for_each(|(key, value)| line(&mut text, key, value.clone()));
+        if let Some(lacks) = lacks {
+            let _ = writeln!(text, "# `pkgctl init` refuses this file until the next line is deleted.");
+            line(&mut text, MISSING, lacks.as_str());
+        }
         for resource in resources {
             text.push('\n');
             if !resource.remark.is_empty() {
@@ -169,12 +185,14 @@ impl Draft {
     /// What the file's own rules refuse of it.
     fn problems(&self) -> Vec<Note> {
         let Err(problems) = parse(&format!("{}.toml", self.name), &self.text) else { return Vec::new() };
-        let notes = problems.problems.into_iter().map(|problem| Note {
-            file: problems.file.clone(),
-            line: problem.line,
-            outcome: ImportOutcome::ToFillIn,
-            what: problem.what,
-            why: self.remedy(problem.line).map_or(problem.remedy, str::to_owned),
+        let is_marker =
+            |line: usize| self.text.lines().nth(line.saturating_sub(1)).is_some_and(|it| it.starts_with(MISSING));
+        let notes = problems.problems.into_iter().map(|problem| {
+            let (what, why) = match self.made_of.lacks.as_ref().filter(|_| is_marker(problem.line)) {
+                Some(lacks) => (format!("{} needs {lacks}, which is not imported", self.name), ADD_IT.to_owned()),
+                None => (problem.what, self.remedy(problem.line).map_or(problem.remedy, str::to_owned)),
+            };
+            Note { file: problems.file.clone(), line: problem.line, outcome: ImportOutcome::ToFillIn, what, why }
         });
         notes.collect()
     }

@@ -2,6 +2,10 @@
 
 use crate::import::Unread;
 
+const NESTING_MAX: usize = 32;
+/// How much text all variables of a file may insert together.
+const EXPANSION_MAX_BYTES: usize = 1 << 20;
+
 /// A line, with the block that belongs to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directive {
@@ -50,6 +54,9 @@ pub fn read(file: &str, text: &str, host: &str) -> Result<Vec<Directive>, Unread
                     if inner.is_empty() {
                         return Err(broken(line, "this block has no keyword before it"));
                     }
+                    if open.len() > NESTING_MAX {
+                        return Err(broken(line, &format!("blocks are nested more than {NESTING_MAX} deep")));
+                    }
                     open.push(Vec::new());
                     is_new = true;
                 }
@@ -73,7 +80,8 @@ pub fn read(file: &str, text: &str, host: &str) -> Result<Vec<Directive>, Unread
         let last = open[open.len() - 2].last().map_or(1, |directive| directive.line);
         return Err(broken(last, "the block that begins here is never closed"));
     }
-    Ok(defined(open.pop().unwrap_or_default()))
+    defined(open.pop().unwrap_or_default())
+        .map_err(|line| broken(line, &format!("variables expand to more than {EXPANSION_MAX_BYTES} bytes")))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,8 +170,9 @@ fn tokens(line: &str) -> Vec<Token> {
     found
 }
 
-/// Puts in what `$NAME=value` lines define.
-fn defined(directives: Vec<Directive>) -> Vec<Directive> {
+/// Puts in what `$NAME=value` lines define. The error is the line at which the limit is exceeded.
+fn defined(directives: Vec<Directive>) -> Result<Vec<Directive>, usize> {
+    let mut budget = EXPANSION_MAX_BYTES;
     let mut names: Vec<(String, String)> = Vec::new();
     let mut rest = Vec::new();
     for mut directive in directives {
@@ -173,26 +182,29 @@ fn defined(directives: Vec<Directive>) -> Vec<Directive> {
                 names.push((name.to_owned(), value.trim().to_owned()));
             }
             None => {
-                put_in(&mut directive, &names);
+                put_in(&mut directive, &names, &mut budget)?;
                 rest.push(directive);
             }
         }
     }
-    rest
+    Ok(rest)
 }
 
-fn put_in(directive: &mut Directive, names: &[(String, String)]) {
+fn put_in(directive: &mut Directive, names: &[(String, String)], budget: &mut usize) -> Result<(), usize> {
     for word in directive.words.iter_mut().filter(|word| word.contains('$')) {
         for (name, value) in names.iter().rev() {
-            *word = word.replace(&format!("${{{name}}}"), value);
+            let (braced, bare) = (format!("${{{name}}}"), format!("${name}"));
+            let uses = word.matches(&braced).count() + usize::from(word.contains(&bare));
+            *budget = budget.checked_sub(uses.saturating_mul(value.len())).ok_or(directive.line)?;
+            *word = word.replace(&braced, value);
             // `$VIP/24`, but not `$VIP2`.
             let ends = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
-            if let Some((before, rest)) = word.split_once(&format!("${name}")).filter(|(_, rest)| ends(rest)) {
+            if let Some((before, rest)) = word.split_once(&bare).filter(|(_, rest)| ends(rest)) {
                 *word = format!("{before}{value}{rest}");
             }
         }
     }
-    directive.block.iter_mut().for_each(|inner| put_in(inner, names));
+    directive.block.iter_mut().try_for_each(|inner| put_in(inner, names, budget))
 }
 
 #[cfg(test)]
@@ -224,6 +236,15 @@ mod tests {
         assert_eq!(words("a"), [(4, "p 150".to_owned())]);
         assert_eq!(words("b"), [(5, "p 90".to_owned()), (6, "q".to_owned())]);
         assert_eq!(words("c"), [(6, "q".to_owned())]);
+    }
+
+    #[test]
+    fn deep_nesting_and_exponential_variables_are_refused_with_their_line() {
+        let doubling: String = (0..32).map(|at| format!("$V{}=${{V{at}}}${{V{at}}}\n", at + 1)).collect();
+        for (text, line) in [("a {\n".repeat(200_000), 33), (format!("$V0=x\n{doubling}a ${{V32}}\n"), 34)] {
+            let Err(Unread::Broken { line: told, .. }) = read("k", &text, "k") else { panic!("line {line}") };
+            assert_eq!(told, line);
+        }
     }
 
     #[test]

@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use roxmltree::Node;
 
+use super::values::{self, INFINITY as ALWAYS, add_scores, truth};
 use super::{Cib, id, property};
 use crate::import::draft::{ImportOutcome, Imported};
 
 /// Constraints that `crm_resource --move` and `--ban` leave behind.
 const LEFT_BY_MOVES: [&str; 4] = ["cli-prefer-", "cli-ban-", "cli-standby-", "drbd-fence-by-handler-"];
-
-/// Must, and must not.
-const ALWAYS: i64 = 1_000_000;
 
 type Element<'d> = Node<'d, 'd>;
 
@@ -32,16 +30,15 @@ pub struct Constraints<'d> {
 
 fn score(node: Element<'_>) -> i64 {
     match node.attribute("score").or_else(|| node.attribute("kind")).unwrap_or("INFINITY") {
-        "INFINITY" | "+INFINITY" | "Mandatory" | "Serialize" => ALWAYS,
-        "-INFINITY" => -ALWAYS,
-        other => other.parse().unwrap_or(0),
+        "Mandatory" => ALWAYS,
+        other => values::score(other),
     }
 }
 
 impl<'d> Constraints<'d> {
-    pub fn read(cib: &Cib<'_, 'd>, tops: &[Element<'d>], imported: &mut Imported) -> Self {
+    pub fn read(cib: &Cib<'_, 'd>, tops: &[Element<'d>], nodes: &[String], imported: &mut Imported) -> Self {
         let package = (0..tops.len()).collect();
-        let is_opt_in = property(cib, "symmetric-cluster") == Some("false");
+        let is_opt_in = property(cib, "symmetric-cluster").and_then(truth) == Some(false);
         let mut all = Self {
             tops: tops.to_vec(),
             package,
@@ -58,7 +55,7 @@ impl<'d> Constraints<'d> {
             let left_out = match constraint.tag_name().name() {
                 "rsc_colocation" => all.colocate(constraint),
                 "rsc_order" => all.order(constraint),
-                "rsc_location" => all.locate(constraint),
+                "rsc_location" => all.locate(constraint, nodes),
                 _ => None,
             };
             if let Some(why) = left_out {
@@ -109,22 +106,44 @@ impl<'d> Constraints<'d> {
     }
 
     fn order(&mut self, constraint: Element<'d>) -> Option<&'static str> {
-        let mut members = self.members(constraint, ["first", "then"]);
+        let members = self.members(constraint, ["first", "then"]);
+        if constraint.attribute("kind") == Some("Serialize") {
+            return Some("serialization is not supported: packages can start at the same time");
+        }
         let is_between = members.windows(2).any(|pair| self.package[pair[0]] != self.package[pair[1]]);
         if is_between && score(constraint) < ALWAYS {
             return Some("optional ordering is not supported: `after` always makes a package wait for another");
         }
+        let mut stages = self.stages(constraint);
         // An order of stops is that of starts, reversed.
         if constraint.attribute("first-action") == Some("stop") {
-            members.reverse();
+            stages.reverse();
         }
-        self.before.extend(members.windows(2).map(|pair| (pair[0], pair[1])));
-        None
+        for pair in stages.windows(2) {
+            self.before.extend(pair[0].iter().flat_map(|first| pair[1].iter().map(move |then| (*first, *then))));
+        }
+        let is_asymmetric = is_between && constraint.attribute("symmetrical").and_then(truth) == Some(false);
+        is_asymmetric
+            .then_some("symmetrical=false is not supported: `after` also stops a package before the other stops")
     }
 
-    fn locate(&mut self, constraint: Element<'d>) -> Option<&'static str> {
+    /// The members of an order, in groups that start one after the other.
+    fn stages(&self, constraint: Element<'d>) -> Vec<Vec<usize>> {
+        let ends = ["first", "then"].into_iter().filter_map(|end| self.find(constraint.attribute(end)?));
+        let mut stages: Vec<Vec<usize>> = ends.map(|one| vec![one]).collect();
+        for set in constraint.children().filter(|node| node.has_tag_name("resource_set")) {
+            match set.attribute("sequential").and_then(truth) {
+                Some(false) => stages.push(self.in_sets(set)),
+                Some(true) | None => stages.extend(self.in_sets(set).into_iter().map(|one| vec![one])),
+            }
+        }
+        stages.retain(|stage| !stage.is_empty());
+        stages
+    }
+
+    fn locate(&mut self, constraint: Element<'d>, nodes: &[String]) -> Option<&'static str> {
         if LEFT_BY_MOVES.iter().any(|start| id(constraint).starts_with(start)) {
-            return None;
+            return Some("constraints left by a move or ban are not imported: adjust `nodes` if it is meant to last");
         }
         let Some(top) = constraint.attribute("rsc").and_then(|name| self.find(name)) else {
             let is_fence = constraint.attribute("rsc").is_some();
@@ -132,9 +151,9 @@ impl<'d> Constraints<'d> {
                 .then_some("resource name patterns are not imported: set the order of `nodes` in each package");
         };
         if let Some(node) = constraint.attribute("node") {
-            *self.scores.entry((top, node)).or_default() += score(constraint);
-            return None;
+            return self.add_score(top, node, score(constraint), nodes);
         }
+        let mut left_out = None;
         // As crmsh and pcs write "on this node": a rule with one expression about its name.
         for rule in constraint.children().filter(|node| node.has_tag_name("rule")) {
             let expressions: Vec<_> = rule.children().filter(Node::is_element).collect();
@@ -149,9 +168,16 @@ impl<'d> Constraints<'d> {
                     "rules are not imported: a health check in the package may be able to test the same condition",
                 );
             };
-            *self.scores.entry((top, node)).or_default() += score(rule);
+            left_out = left_out.or(self.add_score(top, node, score(rule), nodes));
         }
-        None
+        left_out
+    }
+
+    fn add_score(&mut self, top: usize, node: &'d str, score: i64, nodes: &[String]) -> Option<&'static str> {
+        let sum = self.scores.entry((top, node)).or_default();
+        *sum = add_scores(*sum, score);
+        let is_unknown = !nodes.iter().any(|known| known == node);
+        is_unknown.then_some("no imported node has the name in this constraint: adjust `nodes` in the package")
     }
 
     /// What has to run before some that run together, and what never shares their node.
@@ -195,12 +221,14 @@ impl<'d> Constraints<'d> {
     pub fn nodes(&self, together: &[Element<'d>], all: &[String]) -> Vec<String> {
         let members: Vec<usize> =
             together.iter().filter_map(|top| self.tops.iter().position(|other| other == top)).collect();
-        let wanted =
-            |node: &String| members.iter().filter_map(|top| self.scores.get(&(*top, node.as_str()))).sum::<i64>();
-        let is_named = |node: &&String| members.iter().any(|top| self.scores.contains_key(&(*top, node.as_str())));
-        let may = all.iter().filter(|node| !self.is_opt_in || is_named(node));
-        let mut nodes: Vec<(i64, &String)> = may.map(|node| (-wanted(node), node)).collect();
-        nodes.retain(|(unwanted, _)| *unwanted < ALWAYS / 2);
+        // Any member can forbid a node: by a negative score, or in an opt-in cluster by having none.
+        let wanted = |node: &String| {
+            members.iter().try_fold(0, |sum, top| {
+                let own = self.scores.get(&(*top, node.as_str())).copied().or((!self.is_opt_in).then_some(0));
+                own.filter(|own| *own >= 0).map(|own| add_scores(sum, own))
+            })
+        };
+        let mut nodes: Vec<(i64, &String)> = all.iter().filter_map(|node| Some((-wanted(node)?, node))).collect();
         nodes.sort_by_key(|(unwanted, _)| *unwanted);
         nodes.into_iter().map(|(_, node)| node.clone()).collect()
     }

@@ -2,20 +2,19 @@
 //!
 //! - `constraints`: what runs together, in which order, and where.
 //! - `primitive`: a resource of theirs as one of ours.
+//! - `fencing`: fence devices. `values`: booleans, scores and sets of attributes.
 
 mod constraints;
+mod fencing;
 mod primitive;
+mod values;
 
 use roxmltree::{Document, Node};
 
 use self::constraints::Constraints;
-use super::draft::{Draft, FenceDraft, ImportOutcome, Imported, Made, name_of};
+use self::values::{is_conditional, pairs, truth};
+use super::draft::{Draft, ImportOutcome, Imported, Made};
 use super::{ImportOptions, Source, Unread};
-
-/// Fence agents that end no machine: they take its registrations off the LUNs.
-const GUARD_STORAGE: [&str; 2] = ["fence_scsi", "fence_mpath"];
-/// Parameters of fence devices that say whom they switch off, or how Pacemaker calls them.
-const ABOUT_HOSTS: &str = "pcmk_";
 
 /// A file while it is read.
 pub(super) struct Cib<'s, 'd> {
@@ -39,12 +38,6 @@ pub(super) fn id<'d>(node: Node<'d, 'd>) -> &'d str {
     node.attribute("id").unwrap_or_default()
 }
 
-/// Names and values of its own sets: `instance_attributes` or `meta_attributes`.
-pub(super) fn pairs<'d>(node: Node<'d, 'd>, set: &'static str) -> impl Iterator<Item = (&'d str, &'d str)> {
-    let sets = node.children().filter(move |child| child.has_tag_name(set));
-    sets.flat_map(|set| set.descendants()).filter_map(|pair| Some((pair.attribute("name")?, pair.attribute("value")?)))
-}
-
 pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
     let mut imported = Imported::default();
     for source in sources {
@@ -60,19 +53,20 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
 
 fn read(cib: &Cib<'_, '_>, wishes: &ImportOptions, imported: &mut Imported) {
     let nodes: Vec<String> = match wishes.nodes.is_empty() {
-        true => cib.elements("node").filter_map(|node| node.attribute("uname")).map(str::to_owned).collect(),
+        true => members(cib, imported),
         false => wishes.nodes.iter().map(ToString::to_string).collect(),
     };
     let mut tops = Vec::new();
     let resources = cib.elements("resources").next();
     for top in resources.iter().flat_map(|resources| resources.children()).filter(Node::is_element) {
-        match top.tag_name().name() {
-            "template" => {}
-            "primitive" if top.attribute("class") == Some("stonith") => fence(cib, top, &nodes, imported),
-            _ => tops.push(top),
+        let primitives = top.descendants().filter(|node| node.has_tag_name("primitive"));
+        let (devices, others): (Vec<_>, Vec<_>) = primitives.partition(|node| is_fence_device(*node));
+        devices.iter().for_each(|device| fencing::read(cib, *device, &nodes, imported));
+        if !top.has_tag_name("template") && (devices.is_empty() || !others.is_empty()) {
+            tops.push(top);
         }
     }
-    let constraints = Constraints::read(cib, &tops, imported);
+    let constraints = Constraints::read(cib, &tops, &nodes, imported);
     let mut made_of = Vec::new();
     for together in constraints.packages() {
         let mut made = Made::default();
@@ -84,6 +78,7 @@ fn read(cib: &Cib<'_, '_>, wishes: &ImportOptions, imported: &mut Imported) {
         if is_replicated {
             made.resources.iter_mut().for_each(primitive::lies_on_drbd);
         }
+        made.lacks = together.iter().find(|top| primitive::unsupported(**top).is_some()).map(|top| id(*top).to_owned());
         made.nodes = constraints.nodes(&together, &nodes);
         // A clone that nothing needs to be beside has no owner.
         let moves = made.resources.iter().any(|part| !part.every_node);
@@ -101,7 +96,12 @@ fn read(cib: &Cib<'_, '_>, wishes: &ImportOptions, imported: &mut Imported) {
         imported.packages.push(Draft::new(name, made));
     }
     for (index, together) in &made_of {
-        for (key, others) in ["after", "apart_from"].into_iter().zip(constraints.others(together)) {
+        let [before, apart] = constraints.others(together);
+        for lost in before.iter().filter(|top| made_of.iter().all(|(_, tops)| !tops.contains(top))) {
+            let why = format!("it is not imported, so {} no longer waits for it", imported.packages[*index].name);
+            imported.note((cib.file, cib.line(*lost)), ImportOutcome::Differs, id(*lost), why);
+        }
+        for (key, others) in [("after", before), ("apart_from", apart)] {
             let others = made_of.iter().filter(|(_, tops)| others.iter().any(|other| tops.contains(other)));
             let names: Vec<String> = others.map(|(other, _)| imported.packages[*other].name.clone()).collect();
             if !names.is_empty() {
@@ -114,15 +114,37 @@ fn read(cib: &Cib<'_, '_>, wishes: &ImportOptions, imported: &mut Imported) {
     }
     standbys(cib, imported);
     properties(cib, imported);
+    conditional_sets(cib, imported);
+}
+
+pub(super) fn is_fence_device(primitive: Node<'_, '_>) -> bool {
+    primitive.attribute("class") == Some("stonith")
+}
+
+/// The names of the full members.
+fn members(cib: &Cib<'_, '_>, imported: &mut Imported) -> Vec<String> {
+    let named = cib.elements("node").filter_map(|node| Some((node, node.attribute("uname")?)));
+    let (remote, members): (Vec<_>, Vec<_>) = named.partition(|(node, _)| node.attribute("type") == Some("remote"));
+    for (node, name) in remote {
+        let why = "remote nodes are not supported: join it as a full member, and add it to `nodes`";
+        imported.note((cib.file, cib.line(node)), ImportOutcome::LeftOut, name, why);
+    }
+    members.into_iter().map(|(_, name)| name.to_owned()).collect()
+}
+
+fn conditional_sets(cib: &Cib<'_, '_>, imported: &mut Imported) {
+    let sets = cib.elements("instance_attributes").chain(cib.elements("meta_attributes"));
+    for set in sets.filter(|set| is_conditional(*set)) {
+        let why = "settings that depend on a rule are not imported: every node uses the unconditional ones";
+        imported.note((cib.file, cib.line(set)), ImportOutcome::LeftOut, id(set), why);
+    }
 }
 
 /// Nodes that Pacemaker gives nothing to.
 fn standbys(cib: &Cib<'_, '_>, imported: &mut Imported) {
     for node in cib.elements("node") {
-        let is_set = |(name, value): &(&str, &str)| {
-            matches!(*name, "standby" | "maintenance")
-                && matches!(value.to_ascii_lowercase().as_str(), "on" | "true" | "yes" | "1")
-        };
+        let is_set =
+            |(name, value): &(&str, &str)| matches!(*name, "standby" | "maintenance") && truth(value) == Some(true);
         for (word, value) in pairs(node, "instance_attributes").filter(is_set) {
             let name = node.attribute("uname").unwrap_or_default();
             let why = format!(
@@ -140,57 +162,6 @@ pub(super) fn property<'d>(cib: &Cib<'_, 'd>, name: &str) -> Option<&'d str> {
     all.filter(|pair| pair.attribute("name") == Some(name)).find_map(|pair| pair.attribute("value"))
 }
 
-/// What switches off the nodes that it names.
-fn fence(cib: &Cib<'_, '_>, device: Node<'_, '_>, nodes: &[String], imported: &mut Imported) {
-    let options: Vec<(&str, &str)> = pairs(device, "instance_attributes").collect();
-    let agent = device.attribute("type").unwrap_or_default();
-    let named = options.iter().find(|(name, _)| matches!(*name, "pcmk_host_list" | "pcmk_host_map" | "hostlist"));
-    let hosts: Vec<(String, Option<String>)> = match named {
-        Some((_, list)) => list
-            .split([' ', ',', ';'])
-            .filter(|word| !word.is_empty())
-            .map(|word| match word.split_once(':') {
-                Some((host, port)) => (host.to_owned(), Some(port.to_owned())),
-                None => (word.to_owned(), None),
-            })
-            .collect(),
-        None => Vec::new(),
-    };
-    let at = (cib.file, cib.line(device));
-    if GUARD_STORAGE.contains(&agent) {
-        let why = "use a `lun` resource above the filesystem instead. It refuses a LUN that has another cluster manager's \
-             reservation keys: while the LUN is not in use, clear them with `sg_persist --out --clear --param-rk=KEY \
-             DEVICE`";
-        return imported.note(at, ImportOutcome::LeftOut, &format!("{agent} {}", id(device)), why);
-    }
-    if !agent.starts_with("fence_") || hosts.is_empty() {
-        let why = match agent.starts_with("fence_") {
-            true => "the device lists no hosts to fence: run `pkgctl fence set NODE` for each node",
-            false => "pkgctl uses standard fence agents (fence-agents-all) and has built-in watchdog support",
-        };
-        return imported.note(at, ImportOutcome::LeftOut, &format!("{agent} {}", id(device)), why);
-    }
-    // Without a map, Pacemaker names the plug by the node.
-    let plug_is_host = hosts.len() > 1 && !options.iter().any(|(name, _)| matches!(*name, "port" | "plug"));
-    for (host, port) in hosts.into_iter().filter(|(host, _)| nodes.is_empty() || nodes.contains(host)) {
-        let (node, port) = (name_of(&host), port.or_else(|| plug_is_host.then(|| host.clone())));
-        if imported.fences.iter().any(|fence| fence.node == node) {
-            let what = format!("{agent} {} for {host}", id(device));
-            imported.note(
-                at,
-                ImportOutcome::LeftOut,
-                &what,
-                "pkgctl supports one fence device per node, and another was already imported for this node",
-            );
-            continue;
-        }
-        let given = options.iter().filter(|(name, _)| !name.starts_with(ABOUT_HOSTS) && *name != "hostlist");
-        let mut options: Vec<String> = given.map(|(name, value)| format!("{name}={value}")).collect();
-        options.extend(port.map(|port| format!("port={port}")));
-        imported.fences.push(FenceDraft { node, agent: agent.to_owned(), options });
-    }
-}
-
 /// Settings of the whole cluster that people rely on.
 fn properties(cib: &Cib<'_, '_>, imported: &mut Imported) {
     for pair in cib.elements("crm_config").flat_map(|config| config.descendants()) {
@@ -198,7 +169,7 @@ fn properties(cib: &Cib<'_, '_>, imported: &mut Imported) {
             (Some("no-quorum-policy"), Some("ignore")) => {
                 "pkgctl needs quorum to prevent split-brain: use three voters, or two and a witness"
             }
-            (Some("maintenance-mode"), Some("true")) => {
+            (Some("maintenance-mode"), Some(value)) if truth(value) == Some(true) => {
                 "imported packages are halted until `pkgctl run` starts them; use `pkgctl maintenance` for \
                  maintenance mode"
             }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use roxmltree::Node;
 
-use super::{Cib, id, pairs};
+use super::values::{pairs, truth};
+use super::{Cib, id, is_fence_device};
 use crate::import::ImportOptions;
 use crate::import::draft::{ImportOutcome, Imported, Part};
 use crate::package::Millis;
@@ -32,25 +33,48 @@ pub fn lies_on_drbd(part: &mut Part) {
     }
 }
 
+/// Why a top-level resource is not imported at all.
+pub fn unsupported(top: Node<'_, '_>) -> Option<&'static str> {
+    let is_promotable = pairs(top, "meta_attributes").any(|(key, it)| key == "promotable" && truth(it) == Some(true));
+    match top.tag_name().name() {
+        "bundle" => Some("bundles are not imported: use kind = \"container\""),
+        tag if tag != "master" && !is_promotable => None,
+        _ if is_drbd(top) => Some(DRBD),
+        _ => Some(
+            "promotable clones are not imported: use kind = \"postgresql\" or replication = \"async\"; a service that \
+             elects its own primary can run with on = \"every-node\"",
+        ),
+    }
+}
+
 /// Everything in a primitive, a group or a clone, in its order.
 pub fn parts(cib: &Cib<'_, '_>, top: Node<'_, '_>, wishes: &ImportOptions, imported: &mut Imported) -> Vec<Part> {
-    let tag = top.tag_name().name();
-    let meta: BTreeMap<_, _> = pairs(top, "meta_attributes").collect();
-    if tag == "master" || meta.get("promotable").is_some_and(|value| *value == "true") {
-        let why = match is_drbd(top) {
-            true => DRBD,
-            false => {
-                "promotable clones are not imported: use kind = \"postgresql\" or replication = \"async\"; a service that \
-                 elects its own primary can run with on = \"every-node\""
-            }
-        };
-        imported.note((cib.file, cib.line(top)), ImportOutcome::LeftOut, id(top), why);
+    let at = (cib.file, cib.line(top));
+    if let Some(why) = unsupported(top) {
+        imported.note(at, ImportOutcome::LeftOut, id(top), why);
         return Vec::new();
     }
-    let primitives = top.descendants().filter(|node| node.has_tag_name("primitive"));
-    let is_everywhere = tag == "clone";
+    let limit = pairs(top, "meta_attributes").find(|(key, _)| *key == "clone-max").map(|(_, limit)| limit.trim());
+    let is_everywhere = top.has_tag_name("clone") && limit != Some("1");
+    if let Some(limit) = limit.filter(|_| is_everywhere) {
+        let why = "an every-node resource runs on all nodes of its package";
+        imported.note(at, ImportOutcome::Differs, &format!("{} clone-max={limit}", id(top)), why);
+    }
+    let primitives = top.descendants().filter(|node| node.has_tag_name("primitive") && !is_fence_device(*node));
+    let mut is_stopped = false;
     let mut parts = Vec::new();
     for primitive in primitives {
+        // A stopped member of a group also stops the later ones.
+        is_stopped |= Primitive::read(cib, primitive)
+            .meta
+            .get("target-role")
+            .is_some_and(|it| it.eq_ignore_ascii_case("stopped"));
+        if is_stopped {
+            let why = "Pacemaker keeps it stopped (target-role of itself, its group or an earlier member): enable it \
+                 and import again if it should run";
+            imported.note((cib.file, cib.line(primitive)), ImportOutcome::LeftOut, id(primitive), why);
+            continue;
+        }
         let Some(mut part) = part(cib, primitive, wishes, imported) else { continue };
         part.every_node = is_everywhere;
         if is_everywhere && !matches!(part.kind, "program" | "script" | "ocf" | "systemd") {
@@ -136,10 +160,12 @@ fn part(cib: &Cib<'_, '_>, node: Node<'_, '_>, wishes: &ImportOptions, imported:
             let options = text(&["options"]);
             let options: Vec<String> =
                 options.split(',').filter(|one| !matches!(*one, "" | "defaults" | "rw")).map(str::to_owned).collect();
-            let mut part = Part::new("filesystem", name)
-                .with("device", device(&text(&["device"])))
-                .with("mount", text(&["directory"]))
-                .with("type", text(&["fstype"]));
+            let fstype = text(&["fstype"]);
+            let part = match fstype.as_str() {
+                "nfs" | "nfs4" | "cifs" | "smb3" => Part::new("network_mount", name).with("source", text(&["device"])),
+                _ => Part::new("filesystem", name).with("device", device(&text(&["device"]))),
+            };
+            let mut part = part.with("mount", text(&["directory"])).with("type", fstype);
             if text(&["device"]).starts_with("/dev/drbd") {
                 lies_on_drbd(&mut part);
             }
@@ -188,8 +214,8 @@ fn tell_rest(at: (&str, usize), name: &str, primitive: &Primitive<'_>, used: &[&
 
 /// Tells what Pacemaker does about a resource, or does not, and pkgctl does otherwise.
 fn tell_conduct(at: (&str, usize), name: &str, primitive: &Primitive<'_>, imported: &mut Imported) {
-    let is = |key, value| primitive.meta.get(key).is_some_and(|given| given.eq_ignore_ascii_case(value));
-    for (key, value) in [("is-managed", "false"), ("maintenance", "true")] {
+    let is = |key, value| primitive.meta.get(key).and_then(|given| truth(given)) == Some(value);
+    for (key, value) in [("is-managed", false), ("maintenance", true)] {
         if is(key, value) {
             let why = "pkgctl starts, monitors and moves every resource in a package: use `pkgctl maintenance` while you \
                  work on the package, or `pkgctl halt` to stop it";
