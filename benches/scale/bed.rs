@@ -18,6 +18,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Before anything is measured of a cluster in which nothing happens.
 const SETTLE: Duration = Duration::from_secs(5);
+/// A node is not idle while it still repeats the ARP announcements of its new addresses.
+const ANNOUNCING: Duration = Duration::from_secs(60);
 const WATCHED: Duration = Duration::from_secs(10);
 /// The longest interval of an agent's periodic checks. A shorter window would miss them or overweight them.
 const IDLE: Duration = Duration::from_secs(60);
@@ -69,7 +71,7 @@ impl Bed {
         self.say(&format!("all up after `run`: {}", seconds(measured.run)));
         ensure!(measured.run.is_some(), "the packages never came up: {}", self.cluster.lab.console(NODES[0]));
 
-        pause(SETTLE);
+        pause(ANNOUNCING + SETTLE);
         (measured.idle, measured.idle_packages) = self.idle(&crowd)?;
         self.say(&format!("idle, percent of a core: {:?}", measured.idle));
 
