@@ -8,6 +8,8 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use super::disk::{Disk, Part, settle, sync_directory};
 use super::{Table, Write, close_guarded, guarded};
@@ -29,6 +31,9 @@ const CACHE_BYTES: u64 = 8 << 20;
 /// (2.5 MiB) and holds it under this bound.
 pub const SEGMENT_BYTES: usize = 4 << 20;
 
+/// How long a flush can remain blocked after one of sled's background writes has failed.
+const ERROR_POLL: Duration = Duration::from_secs(1);
+
 /// A sled database.
 pub struct SledTable {
     /// There until it is dropped.
@@ -36,6 +41,8 @@ pub struct SledTable {
     data: File,
     blobs: PathBuf,
     disk: Arc<dyn Disk>,
+    /// Dropping this ends the thread of [`watch_for_errors`].
+    watcher: Option<mpsc::Sender<()>>,
 }
 
 impl SledTable {
@@ -51,7 +58,8 @@ impl SledTable {
             .map_err(from_sled)?;
         // The handle is opened before the first write, so that no write error can pass between it and us.
         let data = File::options().read(true).write(true).open(path.join("db"))?;
-        Ok(Self { db: Some(db), data, blobs: path.join("blobs"), disk })
+        let watcher = Some(watch_for_errors(db.clone())?);
+        Ok(Self { db: Some(db), data, blobs: path.join("blobs"), disk, watcher })
     }
 
     fn db(&self) -> io::Result<&sled::Db> {
@@ -149,12 +157,30 @@ impl Drop for SledTable {
     /// sled's own threads may hold its file for a while after it is dropped; a store that says it is closed can be
     /// opened again, so this waits for sled's lock to go. No other process can have it: the store's own lock is ours.
     fn drop(&mut self) {
+        // Closing flushes too. Do that first, while the watcher runs; a failure has been reported or loses nothing durable.
+        let _ = guarded(|| self.db()?.flush().map_err(from_sled));
+        self.watcher = None;
         let db = self.db.take();
         match (close_guarded(db), self.data.try_clone()) {
             (Ok(()), Ok(data)) => drop(nix::fcntl::Flock::lock(data, nix::fcntl::FlockArg::LockExclusive)),
             (Err(e), _) | (_, Err(e)) => tracing::warn!("cannot close the log: {e}"),
         }
     }
+}
+
+/// When the background write of a batch fails, sled records the error but does not wake a flush that is already waiting, which
+/// would block the store forever. Another flush sees the error and wakes the first.
+fn watch_for_errors(db: sled::Db) -> io::Result<mpsc::Sender<()>> {
+    let (keep_running, stop) = mpsc::channel();
+    std::thread::Builder::new().name("pkgctl-log-watch".into()).spawn(move || {
+        while stop.recv_timeout(ERROR_POLL) == Err(RecvTimeoutError::Timeout) {
+            if db.context.global_error().is_err() {
+                let _ = db.flush();
+            }
+        }
+        let _ = close_guarded(db);
+    })?;
+    Ok(keep_running)
 }
 
 /// Removes what an opening that was cut short left behind: sled would take its unfinished page map for a damaged one,

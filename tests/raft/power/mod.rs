@@ -4,9 +4,11 @@
 //! - `promises`: what must be there, given what it said.
 //! - `trace`: the child's system calls as strace recorded them. `disk`: what they leave on a disk whose power is lost.
 //! - `os_crash`: the same on a real file system that is shut down under it.
+//! - `failed_write`: one write fails, and the store must report that instead of blocking.
 //! - `span`: how much was written between two syncs. `replay`: many such losses, and what must hold after each.
 
 mod disk;
+mod failed_write;
 mod os_crash;
 mod promises;
 mod replay;
