@@ -51,7 +51,7 @@ pub(super) fn move_to(bench: &Bench, name: &str, node: &str) {
 }
 
 /// Freezes n1 and later cuts it off, and moves the package back each time. `serves` tells whether clients reach that node,
-/// and `is_withdrawn` whether the frozen n1 has stopped attracting them.
+/// and `is_withdrawn` whether the frozen n1 has stopped attracting them. Ends with an update and `doctor`.
 pub(super) fn fail_over(bench: &Bench, name: &str, serves: impl Fn(&str) -> bool, is_withdrawn: impl Fn() -> bool) {
     let wait_for = |node: &str, fault: &str, since: Moment| {
         bench.until(&format!("{name}, {fault}: {node} serves"), || serves(node));
@@ -69,6 +69,16 @@ pub(super) fn fail_over(bench: &Bench, name: &str, serves: impl Fn(&str) -> bool
     bench.lab.heal("n1").unwrap();
     move_to(bench, name, "n1");
     wait_for("n1", "moved", Moment::now());
+
+    let (template, extended) =
+        (format!("{SOURCE}/pkg-templates/{name}.toml"), bench.lab.scratch().join("extended.toml"));
+    let extra = "\n[[resource]]\nkind = \"program\"\nname = \"extra\"\ncommand = [\"/bin/sleep\", \"1000\"]\n";
+    fs::write(&extended, fs::read_to_string(&template).unwrap() + extra).unwrap();
+    for file in [extended.to_str().unwrap(), &template] {
+        bench.ctl("n3", &["init", name, "--update", "--restart", "-f", file]);
+        wait_for("n1", "updated", Moment::now());
+    }
+    bench.until("doctor finds no problem", || bench.try_ctl("n3", &["doctor"]).0 == 0);
 }
 
 #[lab]
