@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use openraft::AsyncRuntime;
 
 use super::ask::{AgentRequest, AgentResponse};
@@ -10,7 +11,8 @@ use super::platform::Platform;
 use super::spawn;
 use crate::engine::command::Entry;
 use crate::engine::fence::call::{CODE_OFF, FenceAsk, FenceSaid, FenceVerb};
-use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome};
+use crate::engine::fence::levels::{attempt_limit, by_level, combine};
+use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
 use crate::engine::{Command, LogIndex, NodeId, Reply, codec};
 use crate::package::{Millis, NodeName};
 use crate::raft::Consensus;
@@ -122,10 +124,10 @@ impl<P: Platform> Fencer<P> {
         let answer = if executor == self.me {
             self.end_here(node, action, begun).await
         } else {
-            let Some((_, device)) = self.device(node) else {
+            let Some((_, devices)) = self.devices(node) else {
                 return Tried::Failed("the node has no fence device".to_owned());
             };
-            let within = device.delay.duration() + device.timeout.duration() * 2 + ANSWER_MARGIN + BEGUN_WITHIN;
+            let within = attempt_limit(&devices).duration() + ANSWER_MARGIN + BEGUN_WITHIN;
             match self.ask(executor, &AgentRequest::EndNode { node, action, begun }, within).await {
                 Ok(AgentResponse::Fence(said)) => said,
                 Ok(AgentResponse::No { why }) | Err(why) => FenceSaid::Failed { why },
@@ -152,30 +154,54 @@ impl<P: Platform> Fencer<P> {
                 why: format!("this node has not received the fencing request yet (log entry {begun})"),
             };
         }
-        let Some((name, device)) = self.device(node) else {
+        let Some((name, devices)) = self.devices(node) else {
             return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
         };
-        if device.delay > Millis(0) {
-            P::Rt::sleep(device.delay.duration()).await;
+        let delay = devices[0].device.delay;
+        if delay > Millis(0) {
+            P::Rt::sleep(delay.duration()).await;
         }
         let current = |s: &crate::engine::State| s.fencing.get(&node).is_some_and(|f| f.under_way && f.begun == begun);
-        if !self.consensus.read(current) {
-            return FenceSaid::Failed { why: "the fencing attempt is no longer active".to_owned() };
+        let (mut failures, mut is_absent) = (Vec::new(), true);
+        for level in by_level(&devices) {
+            if !self.consensus.read(current) {
+                return FenceSaid::Failed { why: "the fencing attempt is no longer active".to_owned() };
+            }
+            let said = self.end_through(level, &name, action).await;
+            match said.expect(action.word(), CODE_FENCED) {
+                Err(why) if level.len() < devices.len() => failures.push(format!("level {}: {why}", level[0].level)),
+                Ok(()) | Err(_) => return said,
+            }
+            is_absent &= said == FenceSaid::Absent;
         }
-        let ended = self.run(&device, &name, action.word(), device.timeout).await;
-        match (action, &ended) {
-            (FenceAction::Reboot, _) | (FenceAction::Off, FenceSaid::Absent | FenceSaid::Failed { .. }) => ended,
-            (FenceAction::Off, FenceSaid::Ran { code, .. }) if *code != CODE_FENCED => ended,
-            (FenceAction::Off, FenceSaid::Ran { .. }) => {
-                let said = self.run(&device, &name, FenceVerb::Status.word(), device.timeout).await;
-                match said.expect(FenceVerb::Status.word(), CODE_OFF) {
-                    Ok(()) => ended,
-                    Err(why) => {
-                        FenceSaid::Failed { why: format!("the power-off succeeded but could not be verified: {why}") }
-                    }
-                }
+        if is_absent { FenceSaid::Absent } else { FenceSaid::Failed { why: failures.join("; ") } }
+    }
+
+    /// Fences through the devices of one level. Rebooting outlets in turn would never cut the power, so all go off first.
+    async fn end_through(&self, level: &[LeveledDevice], name: &NodeName, action: FenceAction) -> FenceSaid {
+        if let ([only], FenceAction::Reboot) = (level, action) {
+            return self.run(&only.device, name, action.word(), only.device.timeout).await;
+        }
+        let (off, status) = (FenceAction::Off.word(), FenceVerb::Status.word());
+        let mut ended = FenceSaid::Absent;
+        for LeveledDevice { device, .. } in level {
+            ended = self.run(device, name, off, device.timeout).await;
+            if ended.expect(off, CODE_FENCED).is_err() {
+                return ended;
             }
         }
+        for LeveledDevice { device, .. } in level {
+            if let Err(why) = self.run(device, name, status, device.timeout).await.expect(status, CODE_OFF) {
+                return FenceSaid::Failed { why: format!("the power-off succeeded but could not be verified: {why}") };
+            }
+        }
+        for LeveledDevice { device, .. } in level.iter().filter(|_| action == FenceAction::Reboot) {
+            let on = FenceVerb::On.word();
+            if let Err(why) = self.run(device, name, on, device.timeout).await.expect(on, CODE_FENCED) {
+                tracing::warn!("{name} is fenced, but a device did not power it on again: {why}");
+            }
+        }
+        ended
     }
 
     /// Answers a question that ends no machine.
@@ -186,14 +212,16 @@ impl<P: Platform> Fencer<P> {
                 self.platform.run_fence_agent(agent, input, LOOK_MAX.duration(), true).await
             }
             FenceAsk::Run { node, verb } => {
-                let Some((name, device)) = self.device(node) else {
+                let Some((name, devices)) = self.devices(node) else {
                     return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
                 };
-                let within = match verb {
-                    FenceVerb::On => device.timeout.min(ON_MAX),
-                    FenceVerb::Status | FenceVerb::Monitor => device.timeout.min(LOOK_MAX),
+                let limit = match verb {
+                    FenceVerb::On => ON_MAX,
+                    FenceVerb::Status | FenceVerb::Monitor => LOOK_MAX,
                 };
-                self.run(&device, &name, verb.word(), within).await
+                let runs =
+                    devices.iter().map(|one| self.run(&one.device, &name, verb.word(), one.device.timeout.min(limit)));
+                combine(&devices, verb, join_all(runs).await)
             }
         }
     }
@@ -248,8 +276,10 @@ impl<P: Platform> Fencer<P> {
         }
     }
 
-    fn device(&self, node: NodeId) -> Option<(NodeName, FenceDevice)> {
-        self.consensus.read(|s| Some((s.member_or_former(node)?.clone(), s.fence_devices.get(&node)?.clone())))
+    /// None if the node has no device.
+    fn devices(&self, node: NodeId) -> Option<(NodeName, Vec<LeveledDevice>)> {
+        let found = self.consensus.read(|s| Some((s.member_or_former(node)?.clone(), s.fence_topology(node))));
+        found.filter(|(_, devices)| !devices.is_empty())
     }
 
     fn name(&self, node: NodeId) -> String {

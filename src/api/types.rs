@@ -294,6 +294,16 @@ pub struct FenceRequest {
     pub unchecked: bool,
 }
 
+/// `POST /v1/fences/N/devices`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FenceAddRequest {
+    pub level: u8,
+    pub device: FenceDevice,
+    #[serde(default)]
+    pub unchecked: bool,
+}
+
 /// `PUT /v1/fences/N` answers who cannot run the agent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FenceSet {

@@ -14,12 +14,13 @@ use super::confirm::Typed;
 use super::exit::Failed;
 use super::print::{Out, cell};
 use super::standalone;
-use crate::api::types::{Changed, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView, Progress};
+use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView, Progress};
 use crate::bounded;
 use crate::config::FILE_LIMIT;
 use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceSaid};
+use crate::engine::fence::levels::attempt_limit;
 use crate::engine::fence::secret::{MASK, secrets_of};
-use crate::engine::fence::{FenceAction, FenceDevice, Fencing};
+use crate::engine::fence::{FenceAction, FenceDevice, Fencing, LeveledDevice};
 use crate::engine::{LogIndex, Reply};
 use crate::package::{Millis, NodeName};
 
@@ -35,6 +36,8 @@ Examples:
   pkgctl fence set n1 --agent /usr/sbin/fence_ipmilan --option ip=10.9.0.1 \\
       --option username=fence --option lanplus=1 --option-file /root/n1.secret
                             n1.secret (mode 0600) contains password=...
+  pkgctl fence add n1 --level 2 --agent /usr/sbin/fence_apc --option-file pdu
+                            a fallback for when the first device fails
   pkgctl fence test n1      run `monitor` and `status` from every member
   pkgctl fence list         list devices and pending operations
   pkgctl fence off n1 --force
@@ -49,15 +52,19 @@ package has a resource that lease expiry cannot stop (guarantee `none` in
 /// `pkgctl fence …`.
 #[derive(Debug, Subcommand)]
 pub enum FenceArgs {
-    /// Add or replace a node's fence device; options are validated against the fence agent's metadata
+    /// Set or replace a node's first fence device; options are validated against the fence agent's metadata
     Set(FenceSetArgs),
+    /// Add a further power outlet or a fallback device to a node that has a fence device
+    ///
+    /// An added device that differs only in its secrets or timeout is replaced.
+    Add(FenceAddArgs),
     /// List fence devices and pending fencing operations
     List,
-    /// Show a node's fence device, with secrets masked
+    /// Show a node's fence devices, with secrets masked
     Show(FenceNode),
-    /// Delete a node's fence device
+    /// Delete all fence devices of a node
     Delete(FenceNode),
-    /// Test a node's fence device by running `monitor` and `status` from every online member
+    /// Test a node's fence devices by running `monitor` and `status` from every online member
     Test(FenceNode),
     /// Power off a node through its fence device
     Off(FenceEnd),
@@ -97,6 +104,18 @@ pub struct FenceSetArgs {
     /// Do not validate the options against the fence agent's metadata
     #[arg(long)]
     pub unchecked: bool,
+}
+
+/// `pkgctl fence add`.
+#[derive(Debug, Parser)]
+#[command(mut_arg("action", |arg| arg.hide(true)), mut_arg("delay", |arg| arg.hide(true)))]
+pub struct FenceAddArgs {
+    #[command(flatten)]
+    device: FenceSetArgs,
+    /// The level, 1 to 9. All devices of a level must power the node off; the next level is tried if one fails. The first
+    /// device is on level 1
+    #[arg(long, value_name = "N")]
+    level: u8,
 }
 
 /// The values of `--action`.
@@ -154,7 +173,8 @@ pub struct FenceEnd {
 /// Carries a verb out.
 pub async fn fence(client: &Client, out: &Out, verb: &FenceArgs) -> Result<(), Failed> {
     match verb {
-        FenceArgs::Set(verb) => set(client, out, verb).await,
+        FenceArgs::Set(verb) => set(client, out, verb, None).await,
+        FenceArgs::Add(verb) => set(client, out, &verb.device, Some(verb.level)).await,
         FenceArgs::List => list(client, out).await,
         FenceArgs::Show(verb) => show(client, out, &verb.node).await,
         FenceArgs::Delete(verb) => delete(client, out, &verb.node).await,
@@ -175,7 +195,8 @@ fn nothing() -> serde_json::Value {
     serde_json::json!({})
 }
 
-async fn set(client: &Client, out: &Out, verb: &FenceSetArgs) -> Result<(), Failed> {
+/// With a level, adds the device.
+async fn set(client: &Client, out: &Out, verb: &FenceSetArgs, level: Option<u8>) -> Result<(), Failed> {
     let options = options(verb)?;
     let seen = verb.options.iter().filter_map(|given| given.split_once('=')).map(|(name, value)| (name.trim(), value));
     for (name, _) in seen.filter(|(name, value)| !secrets_of(name, value).is_empty()) {
@@ -183,12 +204,16 @@ async fn set(client: &Client, out: &Out, verb: &FenceSetArgs) -> Result<(), Fail
     }
     let (agent, action) = (verb.agent.clone(), verb.action.into());
     let device = FenceDevice { agent, options, action, timeout: verb.timeout, delay: verb.delay };
-    let request = FenceRequest { device, unchecked: verb.unchecked };
-    let set: FenceSet = client.call("PUT", &path(&verb.node, ""), &request).await?;
-    let node = &verb.node;
+    let (node, unchecked) = (&verb.node, verb.unchecked);
+    let set: FenceSet = match level {
+        None => client.call("PUT", &path(node, ""), &FenceRequest { device, unchecked }).await?,
+        Some(level) => {
+            client.call("POST", &path(node, "/devices"), &FenceAddRequest { level, device, unchecked }).await?
+        }
+    };
     match set.reply {
         Reply::Already => out.say(&format!("{node} already has this fence device")),
-        _ => out.say(&format!("{node} has a fence device now; test it with `pkgctl fence test {node}`")),
+        _ => out.say(&format!("{node} has this fence device now; test it with `pkgctl fence test {node}`")),
     }
     set.missing.iter().for_each(|(member, why)| out.warn(&format!("{member} cannot run {}: {why}", verb.agent)));
     out.value(&set);
@@ -242,6 +267,12 @@ async fn view_of(client: &Client, node: &NodeName) -> Result<FenceView, Failed> 
     })
 }
 
+/// All devices of the node. An agent of 0.2.0 lacks the route, and has only the device in `view`.
+async fn devices(client: &Client, view: &FenceView) -> Result<Vec<LeveledDevice>, Failed> {
+    let first = || view.device.iter().map(|device| LeveledDevice { level: 1, device: device.clone() }).collect();
+    Ok(client.get_if_any(&path(&view.node, "/devices")).await?.unwrap_or_else(first))
+}
+
 async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
     let all = views(client).await?;
     out.value(&all);
@@ -279,7 +310,10 @@ fn stands(view: &FenceView) -> String {
 
 async fn show(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
     let view = view_of(client, node).await?;
-    out.value(&view);
+    let devices = devices(client, &view).await?;
+    let mut value = serde_json::json!(view);
+    value["devices"] = serde_json::json!(devices);
+    out.value(&value);
     out.table(&["NODE", "AGENT", "ACTION", "STATE", "WAITING"], &[row(&view)]);
     if let Some(failed) = view.fencing.as_ref().and_then(Fencing::failed) {
         out.say(&format!("\n{failed}"));
@@ -289,11 +323,16 @@ async fn show(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
         return Ok(());
     };
     let delay = if device.delay == Millis(0) { "no delay".to_owned() } else { format!("delay {}", device.delay) };
-    out.say(&format!("\ntimeout {}, {delay}", device.timeout));
-    let options: Vec<Vec<String>> =
-        device.options.iter().map(|(name, value)| vec![name.clone(), value.clone()]).collect();
-    out.table(&["OPTION", "VALUE"], &options);
-    if device.options.values().any(|value| value.contains(MASK)) {
+    for (index, LeveledDevice { level, device }) in devices.iter().enumerate() {
+        let name = format!("device {}: level {level}, {}, ", index + 1, device.agent);
+        let name = if devices.len() > 1 { name.as_str() } else { "" };
+        let delay = if index == 0 { format!(", {delay}") } else { String::new() };
+        out.say(&format!("\n{name}timeout {}{delay}", device.timeout));
+        let options: Vec<Vec<String>> =
+            device.options.iter().map(|(name, value)| vec![name.clone(), value.clone()]).collect();
+        out.table(&["OPTION", "VALUE"], &options);
+    }
+    if devices.iter().flat_map(|one| one.device.options.values()).any(|value| value.contains(MASK)) {
         out.progress("(secrets are not shown)");
     }
     Ok(())
@@ -303,7 +342,7 @@ async fn delete(client: &Client, out: &Out, node: &NodeName) -> Result<(), Faile
     let changed: Changed = client.call("DELETE", &path(node, ""), &nothing()).await?;
     out.say(&match changed.reply {
         Reply::Already => format!("{node} had no fence device"),
-        _ => format!("deleted the fence device of {node}"),
+        _ => format!("deleted all fence devices of {node}"),
     });
     out.value(&changed);
     Ok(())
@@ -324,10 +363,12 @@ async fn test(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
     let well = |test: &&&FenceTest| test.monitor.expect("monitor", 0).is_ok();
     match (others.iter().filter(well).count(), others.len()) {
         (0, _) => {
-            return Err(Failed::outcome(format!("no other member can fence {node}")).with_found(&tests));
+            return Err(
+                Failed::outcome(format!("the fence test of {node} failed on every other member")).with_found(&tests)
+            );
         }
         (some, all) if some < all => {
-            out.warn(&format!("{} of {all} other members cannot fence {node}", all - some));
+            out.warn(&format!("the fence test of {node} failed on {} of {all} other members", all - some));
         }
         (_, _) => {}
     }
@@ -351,13 +392,13 @@ async fn order(client: &Client, out: &Out, verb: &FenceEnd, action: FenceAction)
     let node = &verb.node;
     let request = FenceOrder { action, force: verb.force };
     let before = view_of(client, node).await?;
+    let within = attempt_limit(&devices(client, &before).await?).duration() + MARGIN;
     let changed: Changed = client.call("POST", &path(node, "/order"), &request).await?;
     if verb.no_wait {
         out.say(&format!("fencing of {node} was requested; `pkgctl fence show {node}` shows the progress"));
         out.value(&changed);
         return Ok(());
     }
-    let within = before.device.map_or(MARGIN, |d| d.timeout.duration() * 2 + d.delay.duration() + MARGIN);
     match timeout(within, ended(&client.after_change(), node, before.fenced)).await {
         Ok(ended) => ended?,
         Err(_elapsed) => {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::command::Entry;
-use super::fence::FenceDevice;
+use super::fence::{FenceDevice, LeveledDevice};
 use super::standalone::INDEX_GAP;
 use super::{ClusterId, Command, Level, LogIndex, NodeId, Profile, State, Token, WallMillis, apply};
 use crate::package::{NodeName, Package, PackageName};
@@ -35,6 +35,8 @@ pub(crate) struct Settings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeSettings {
     pub fence: Option<FenceDevice>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub added_fences: Vec<LeveledDevice>,
     pub capacities: BTreeMap<String, u32>,
     /// Drained without a time limit.
     pub drained: bool,
@@ -160,6 +162,7 @@ impl NodeSettings {
     fn of(state: &State, node: NodeId) -> Self {
         Self {
             fence: state.fence_devices.get(&node).cloned(),
+            added_fences: state.added_fence_devices.get(&node).cloned().unwrap_or_default(),
             capacities: state.capacities.get(&node).cloned().unwrap_or_default(),
             drained: state.drained.get(&node).is_some_and(|drain| drain.until.is_none()),
         }
@@ -172,6 +175,17 @@ impl NodeSettings {
             match now.fence {
                 None => plan.add(item, Command::SetFence { node: node.clone(), device }),
                 Some(_) => plan.different.push(item),
+            }
+        }
+        // An interrupted restore leaves some of the devices, and must add the rest.
+        if now.fence.is_none() || now.fence == self.fence {
+            for (index, added) in self.added_fences.iter().enumerate() {
+                let item = format!("fence device {} of {node}", index + 2);
+                match now.added_fences.iter().find(|known| known.is_same_device(added)) {
+                    None => plan.add(item, Command::AddFence { node: node.clone(), added: added.clone() }),
+                    Some(known) if known != added => plan.different.push(item),
+                    Some(_) => {}
+                }
             }
         }
         if !self.capacities.is_empty() && self.capacities != now.capacities {

@@ -13,7 +13,7 @@ pub use super::Rejected;
 use super::containment::ContainmentReport;
 use super::event::{ResourceStep, Timeline};
 use super::everywhere::LocalReport;
-use super::fence::{FenceAction, FenceDevice, FenceOutcome};
+use super::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
 use super::interfaces::{ContestedAddresses, DeadInterfaces};
 use super::kv;
 use super::maintenance::Scope;
@@ -422,7 +422,14 @@ pub enum Command {
         /// How.
         device: FenceDevice,
     },
-    /// Forgets a node's fence device.
+    /// Adds a further outlet or a fallback device to a node that has a fence device.
+    AddFence {
+        /// The node to be fenced.
+        node: NodeName,
+        /// The device and its level.
+        added: LeveledDevice,
+    },
+    /// Forgets a node's fence devices.
     DeleteFence {
         /// Which node.
         node: NodeName,

@@ -175,7 +175,7 @@ impl Command {
             Command::Report { steps, .. } | Command::Release { steps, .. } if !steps.is_empty() => Level::SECOND,
             // Members that do not know of roles would let it do everything.
             Command::AdmitOperator { grant: Some(_), .. } => Level::SECOND,
-            Command::ReportOutages { .. } => Level::THIRD,
+            Command::ReportOutages { .. } | Command::AddFence { .. } => Level::THIRD,
             // They would give a witness packages.
             Command::AddNode { node, .. } if node.witness => Level::SECOND,
             Command::RaiseLevel { .. }

@@ -37,7 +37,8 @@ impl Redactor {
     pub(crate) fn new(state: &State, local: &[Value]) -> Self {
         let mut redactor = Self::default();
         state.packages.values().for_each(|entry| redactor.add_package(&entry.definition));
-        for (name, value) in state.fence_devices.values().flat_map(|device| &device.options) {
+        let added = state.added_fence_devices.values().flatten().map(|added| &added.device);
+        for (name, value) in state.fence_devices.values().chain(added).flat_map(|device| &device.options) {
             redactor.secrets.extend(secrets_of(name, value));
             redactor.add_value(name, value);
         }

@@ -203,6 +203,7 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         token_offset: state.token_offset,
         http: state.http.get(&me).map(|own| (me, *own)).into_iter().collect(),
         fence_devices: state.fence_devices.clone(),
+        added_fence_devices: state.added_fence_devices.clone(),
         down: [(me, wall)].into(),
         packages: state.packages.clone(),
         containment: state.containment.clone(),
@@ -222,6 +223,7 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
     let why = wording::forced_standalone(state.level, &node.name, cluster, &by, state.raft_voters.len(), old.id);
     let known = |id: &NodeId| next.nodes.contains_key(id) || standalone.formers.contains_key(id);
     next.fence_devices.retain(|id, _| known(id));
+    next.added_fence_devices.retain(|id, _| known(id));
     next.standalone = Some(standalone);
     let event = Event {
         index: begun,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::containment::Containment;
 use super::everywhere::LocalReport;
-use super::fence::{Awaiting, FenceDevice, Fencing};
+use super::fence::{Awaiting, FenceDevice, Fencing, LeveledDevice};
 use super::interfaces::{ContestedAddresses, DeadInterfaces};
 use super::keys::Rotation;
 use super::kv::Tree;
@@ -73,6 +73,9 @@ pub struct State {
     /// How nodes are switched off from outside; secrets among it are never shown.
     #[serde(default)]
     pub fence_devices: BTreeMap<NodeId, FenceDevice>,
+    /// The further devices of nodes in `fence_devices`, by level.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub added_fence_devices: BTreeMap<NodeId, Vec<LeveledDevice>>,
     /// Packages that are given to nobody until a node is fenced.
     #[serde(default)]
     pub awaiting: BTreeMap<PackageName, Awaiting>,

@@ -164,3 +164,44 @@ fn an_unenforced_package_waits_for_a_real_fence_agent_a_confirmation_or_its_old_
     assert!(of("unowned").is_some() && of("unowned") < of("assigned") && of("taken_over").is_none(), "{told:?}");
     bench.no_double_activity(watch);
 }
+
+#[lab]
+fn a_fallback_level_switches_every_outlet_off_before_any_is_switched_on() {
+    if !Path::new(AGENT).exists() {
+        return test_support::skip!("{AGENT} is not there (apt install fence-agents)");
+    }
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
+    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    bench.until("the cluster supports levels", || bench.cluster()["cluster"]["level"].as_u64() >= Some(3));
+    let scratch = bench.lab.scratch();
+    let (agent, calls) = (scratch.join("fence_logged"), scratch.join("calls"));
+    // The real agent, except that a device fails while NAME.broken exists.
+    let body = format!(
+        "#!/bin/sh\noptions=$(cat)\neval \"$options\"\n[ ! -e $status_file.broken ] || exit 1\n\
+         case $action in on | off | reboot) echo ${{status_file##*/}} $action >>{calls:?};; esac\necho \"$options\" | {AGENT}\n"
+    );
+    std::fs::write(&agent, body).unwrap();
+    std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755)).unwrap();
+    for (command, name) in [("set n3", "bmc"), ("add n3 --level 2", "left"), ("add n3 --level 2", "right")] {
+        let line = format!(
+            "fence {command} --agent {} --option status_file={}",
+            agent.display(),
+            scratch.join(name).display()
+        );
+        bench.ctl("n1", &line.split(' ').collect::<Vec<_>>());
+    }
+    bench.ctl("n1", &["fence", "on", "n3"]);
+    assert!(bench.ctl("n1", &["fence", "show", "n3"]).contains("device 3: level 2"));
+    let fence = |action: &str| {
+        std::fs::write(&calls, "").unwrap();
+        let (code, said) = bench.try_ctl("n1", &["fence", action, "n3", "--force"]);
+        (code, std::fs::read_to_string(&calls).unwrap().replace('\n', "; "), said)
+    };
+    assert_eq!(fence("reboot").1, "bmc reboot; ");
+    std::fs::write(scratch.join("bmc.broken"), "").unwrap();
+    let (code, called, _) = fence("reboot");
+    assert_eq!((code, called.as_str()), (0, "left off; right off; left on; right on; "));
+    std::fs::write(scratch.join("right.broken"), "").unwrap();
+    let (code, _, said) = fence("off");
+    assert!(code == 1 && said.contains("level 1:") && said.contains("level 2:"), "one outlet is not enough: {said}");
+}

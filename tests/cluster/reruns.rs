@@ -39,6 +39,7 @@ fn every_mutating_command_reports_whether_it_changed_anything() {
         ("maintenance off testpkg1", once),
         ("halt testpkg1", once),
         ("fence set n3 --agent /bin/true --unchecked", once),
+        ("fence add n3 --level 2 --agent /bin/true --unchecked", once),
         ("fence delete n3", once),
         ("cluster remove n3 --undo", never),
         ("cluster token", always),

@@ -12,9 +12,10 @@ use super::packages::change;
 use super::still_answers;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::api::types::{Changed, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView};
+use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView};
 use crate::engine::fence::call::{FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::fence::metadata::Metadata;
+use crate::engine::fence::{FenceDevice, LeveledDevice};
 use crate::engine::state::State as ClusterState;
 use crate::engine::{Command, NodeId, Rejected};
 use crate::package::NodeName;
@@ -37,7 +38,7 @@ pub async fn list<D: Backend>(State(backend): State<D>) -> Answer<Vec<FenceView>
 fn view(state: &ClusterState, id: NodeId, node: &NodeName) -> FenceView {
     FenceView {
         node: node.clone(),
-        device: state.fence_devices.get(&id).map(crate::engine::fence::FenceDevice::masked),
+        device: state.fence_devices.get(&id).map(FenceDevice::masked),
         fencing: state.fencing.get(&id).cloned(),
         fenced: state.fenced.get(&id).copied(),
         waiting: state.waiting_for(id).into_iter().cloned().collect(),
@@ -53,20 +54,53 @@ pub async fn set<D: Backend>(
 ) -> Answer<FenceSet> {
     let (node, _) = named(&backend, &given)?;
     let device = request.device;
-    let mut problems = device.problems();
+    let missing = validate(&backend, &device, device.problems(), request.unchecked).await?;
+    let Json(changed) = change(&backend, Command::SetFence { node, device }, by).await?;
+    Ok(Json(FenceSet { index: changed.index, reply: changed.reply, missing }))
+}
+
+/// `POST /v1/fences/N/devices`.
+pub(super) async fn add<D: Backend>(
+    State(backend): State<D>,
+    Called(given): Called,
+    by: By,
+    Body(request): Body<FenceAddRequest>,
+) -> Answer<FenceSet> {
+    let (node, _) = named(&backend, &given)?;
+    let added = LeveledDevice { level: request.level, device: request.device };
+    let missing = validate(&backend, &added.device, added.problems(), request.unchecked).await?;
+    let Json(changed) = change(&backend, Command::AddFence { node, added }, by).await?;
+    Ok(Json(FenceSet { index: changed.index, reply: changed.reply, missing }))
+}
+
+/// `GET /v1/fences/N/devices`, without secrets.
+pub(super) async fn devices<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<Vec<LeveledDevice>> {
+    backend.linearize().await?;
+    let (_, node) = named(&backend, &given)?;
+    let devices = backend.read(|state| state.fence_topology(node));
+    Ok(Json(devices.into_iter().map(|one| LeveledDevice { device: one.device.masked(), ..one }).collect()))
+}
+
+/// Fails with `problems` or those that the agent's metadata reveals. Returns the members that cannot run the agent.
+async fn validate<D: Backend>(
+    backend: &D,
+    device: &FenceDevice,
+    mut problems: Vec<String>,
+    unchecked: bool,
+) -> Result<BTreeMap<NodeName, String>, ApiError> {
     let mut missing = BTreeMap::new();
     // A path that is none is asked of nobody.
-    if problems.is_empty() && !request.unchecked {
+    if problems.is_empty() && !unchecked {
         let ask = FenceAsk::Metadata { agent: device.agent.clone() };
         let mut known = None;
-        for (member, said) in everywhere(&backend, &ask).await {
+        for (member, said) in everywhere(backend, &ask).await {
             match understood(&said) {
                 Ok(metadata) => known = known.or(Some(metadata)),
                 Err(why) => drop(missing.insert(member, why)),
             }
         }
         match known {
-            Some(metadata) => problems.extend(metadata.problems(&device)),
+            Some(metadata) => problems.extend(metadata.problems(device)),
             None => {
                 let each: Vec<String> = missing.iter().map(|(member, why)| format!("{member}: {why}")).collect();
                 problems.push(format!("no member can run {}: {}", device.agent, each.join("; ")));
@@ -76,8 +110,7 @@ pub async fn set<D: Backend>(
     if !problems.is_empty() {
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", problems.join("\n")));
     }
-    let Json(changed) = change(&backend, Command::SetFence { node, device }, by).await?;
-    Ok(Json(FenceSet { index: changed.index, reply: changed.reply, missing }))
+    Ok(missing)
 }
 
 fn understood(said: &FenceSaid) -> Result<Metadata, String> {

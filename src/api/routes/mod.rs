@@ -110,6 +110,7 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/raft/whole", post(local::end_standalone::<D>))
         .route("/v1/fences", get(fence::list::<D>))
         .route("/v1/fences/{name}", put(fence::set::<D>).delete(fence::delete::<D>))
+        .route("/v1/fences/{name}/devices", get(fence::devices::<D>).post(fence::add::<D>))
         .route("/v1/fences/{name}/test", post(fence::test::<D>))
         .route("/v1/fences/{name}/on", post(fence::on::<D>))
         .route("/v1/fences/{name}/order", post(fence::order::<D>))

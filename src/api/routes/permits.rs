@@ -32,6 +32,7 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/plan"
         | "/v1/raft"
         | "/v1/fences"
+        | "/v1/fences/{name}/devices"
         | "/v1/replicas"
         | "/v1/maintenance"
         | "/v1/maintenance/keep-running"

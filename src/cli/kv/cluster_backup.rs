@@ -51,7 +51,8 @@ pub async fn backup(client: &Client, out: &Out, verb: &ClusterBackup) -> Result<
     for _ in 0..packages {
         settings.packages.push(next_value(&mut lines).await?);
     }
-    let fences = settings.nodes.values().filter(|node| node.fence.is_some()).count();
+    let fences: usize =
+        settings.nodes.values().map(|node| usize::from(node.fence.is_some()) + node.added_fences.len()).sum();
     let saved = Saved::from_lines(lines).await?;
     let head = saved.file_head(String::new()).with_settings(settings);
     let head = into_file(saved, head, &path).await?;

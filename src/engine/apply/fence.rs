@@ -2,7 +2,8 @@
 //! here or a new session of the node itself (`session::register`).
 
 use super::step::{Line, Step, clip};
-use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome};
+use crate::engine::fence::levels::DEVICES_MAX;
+use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
 use crate::engine::state::Session;
 use crate::engine::{LogIndex, NodeId, Rejected, Reply, SessionId, wording};
 use crate::package::{NodeName, PackageName};
@@ -23,12 +24,43 @@ pub(super) fn set(step: &mut Step, node: &NodeName, device: &FenceDevice) -> Res
     Ok(Reply::Done)
 }
 
-/// Forgets a node's device. Whoever waits for its fencing goes on waiting, for the node itself or a confirmation.
+/// Adds a device, or replaces an added one that differs only in its secrets or timeout.
+pub(super) fn add(step: &mut Step, node: &NodeName, added: &LeveledDevice) -> Result<Reply, Rejected> {
+    let id = step.to_fence(node)?;
+    let problems = added.problems();
+    if !problems.is_empty() {
+        return Err(Rejected::Invalid(problems.join("\n")));
+    }
+    let mut devices = step.state.fence_topology(id);
+    match devices.iter().position(|known| known.is_same_device(added)) {
+        None if devices.is_empty() => return Err(Rejected::NoFenceDevice { node: node.clone() }),
+        None if devices.len() >= DEVICES_MAX => {
+            return Err(Rejected::Invalid(format!(
+                "{node} already has {DEVICES_MAX} fence devices, which is the limit"
+            )));
+        }
+        None => devices.insert(devices.partition_point(|known| known.level <= added.level), added.clone()),
+        Some(0) => {
+            return Err(Rejected::Invalid(format!(
+                "that is the first device of {node}; change it with `pkgctl fence set`"
+            )));
+        }
+        Some(index) if devices[index] == *added => return Ok(Reply::Already),
+        Some(index) => devices[index] = added.clone(),
+    }
+    step.state.added_fence_devices.insert(id, devices.split_off(1));
+    let why = format!("fence device {} added to level {} of {node}", added.device.agent, added.level);
+    step.record(Line::new("fence_set", why).node(Some(node.clone())));
+    Ok(Reply::Done)
+}
+
+/// Forgets a node's devices. Whoever waits for its fencing goes on waiting, for the node itself or a confirmation.
 pub(super) fn delete(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected> {
     let id = step.to_fence(node)?;
     if step.state.fence_devices.remove(&id).is_none() {
         return Ok(Reply::Already);
     }
+    step.state.added_fence_devices.remove(&id);
     step.state.fencing.remove(&id);
     step.record(
         Line::new("fence_deleted", wording::fence_device_deleted(step.state.level, node)).node(Some(node.clone())),

@@ -127,6 +127,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
             expire::expire(step, *session, agreed, moves, *timeline)
         }
         Command::SetFence { node, device } => fence::set(step, node, device),
+        Command::AddFence { node, added } => fence::add(step, node, added),
         Command::DeleteFence { node } => fence::delete(step, node),
         Command::OrderFence { node, action, force } => fence::order(step, node, *action, *force),
         Command::BeginFence { node, after, why } => fence::begin(step, *node, *after, why),

@@ -84,6 +84,7 @@ pub(super) fn end_standalone(step: &mut Step) -> Result<Reply, Rejected> {
     step.state.standalone = None;
     let nodes = &step.state.nodes;
     step.state.fence_devices.retain(|node, _| nodes.contains_key(node));
+    step.state.added_fence_devices.retain(|node, _| nodes.contains_key(node));
     step.state.fencing.retain(|node, _| nodes.contains_key(node));
     step.state.fenced.retain(|node, _| nodes.contains_key(node));
     step.record(Line::new("whole", why));

@@ -101,6 +101,11 @@ fn fencing(state: &State) -> Check {
         let over = state.sessions.contains_key(&awaiting.session);
         must(!over, || format!("'{package}' waits because of session {}, which is live", awaiting.session))?;
     }
+    for node in state.added_fence_devices.keys() {
+        must(state.fence_devices.contains_key(node), || {
+            format!("node {node} has added fence devices but no first one")
+        })?;
+    }
     let named = state.fence_devices.keys().chain(state.fencing.keys()).chain(state.fenced.keys());
     for node in named {
         must(state.member_or_former(*node).is_some(), || format!("unknown node {node} can be fenced"))?;

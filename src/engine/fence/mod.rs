@@ -4,6 +4,7 @@
 //! who waits for whom, what is under way, and what an agent's metadata asks for.
 
 pub mod call;
+pub(crate) mod levels;
 pub mod metadata;
 pub mod secret;
 
@@ -12,6 +13,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::levels::LeveledDevice;
 use self::secret::{secrets_of, shown, strike};
 use super::{LogIndex, NodeId, SessionId, State, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};

@@ -192,6 +192,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::Release { .. }
         | Command::Report { .. }
         | Command::SetFence { .. }
+        | Command::AddFence { .. }
         | Command::DeleteFence { .. }
         | Command::OrderFence { .. }
         | Command::BeginFence { .. }

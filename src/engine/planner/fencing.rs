@@ -1,7 +1,8 @@
 //! Nodes that something waits for are fenced: one attempt at a time each, with a pause after one that failed.
 
 use super::{Decision, Observations, Plan, Step};
-use crate::engine::fence::{FenceDevice, Fencing};
+use crate::engine::fence::Fencing;
+use crate::engine::fence::levels::attempt_limit;
 use crate::engine::retry::is_over;
 use crate::engine::{NodeId, State};
 use crate::package::{Millis, PackageName};
@@ -14,8 +15,8 @@ const LOST_AFTER: Millis = Millis::from_secs(30);
 pub(super) fn fence(state: &State, seen: &Observations, plan: &mut Plan) {
     for node in state.to_be_fenced() {
         let fencing = state.fencing.get(&node).cloned().unwrap_or_default();
-        let (Some(device), Some(action)) = (state.fence_devices.get(&node), state.fence_action(node)) else { continue };
-        if seen.fencing.contains(&node) || !is_due(device, &fencing, seen) {
+        let Some(action) = state.fence_action(node) else { continue };
+        if seen.fencing.contains(&node) || !is_due(attempt_limit(&state.fence_topology(node)), &fencing, seen) {
             continue;
         }
         let executors = executors(state, seen, node);
@@ -26,10 +27,10 @@ pub(super) fn fence(state: &State, seen: &Observations, plan: &mut Plan) {
     }
 }
 
-fn is_due(device: &FenceDevice, fencing: &Fencing, seen: &Observations) -> bool {
+fn is_due(limit: Millis, fencing: &Fencing, seen: &Observations) -> bool {
     let pause = if fencing.under_way {
         // Another leader's, of which nothing has been heard: it may still be at it.
-        Millis(device.delay.0 + device.timeout.0 * 2 + LOST_AFTER.0)
+        Millis(limit.0 + LOST_AFTER.0)
     } else if fencing.failures > 0 && fencing.ordered.is_none() {
         fencing.pause()
     } else {

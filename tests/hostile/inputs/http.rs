@@ -364,6 +364,7 @@ fn example(method: &str, template: &str) -> (&'static str, String) {
         ("POST", "/v1/raft/force-standalone") => ("", text(r#"{"cluster":"test","fence":true}"#)),
         ("POST", "/v1/cluster/leave") => ("", text(r#"{"cluster":"test","exported":7}"#)),
         ("PUT", "/v1/fences/{name}") => ("", text(FENCE)),
+        ("POST", "/v1/fences/{name}/devices") => ("", FENCE.replacen('{', r#"{"level":2,"#, 1)),
         ("POST", "/v1/fences/{name}/order") => ("", text(r#"{"action":"off","force":true}"#)),
         ("GET", "/v1/kv/") => ("level=stale&limit=3&from=a&to=b&keys&depth=1", text("")),
         ("GET", "/v1/kv/{key}") => ("json&level=consistent", text("")),

@@ -1,7 +1,7 @@
 //! External fencing in the log: who must wait, and what ends the wait.
 
 use super::*;
-use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, TIMEOUT_DEFAULT};
+use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, LeveledDevice, TIMEOUT_DEFAULT};
 use crate::package::FilesystemResource;
 
 fn device() -> FenceDevice {
@@ -295,4 +295,26 @@ fn bad_devices_are_refused_with_everything_that_is_wrong() {
     let stranger = Command::SetFence { node: NodeName::new("zz").unwrap(), device: device() };
     assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
     assert_eq!(log.say(Command::DeleteFence { node: node_name(0) }), Reply::Already);
+}
+
+#[test]
+fn added_devices_are_ordered_by_level_and_outlive_a_change_of_the_first() {
+    let add = |level, plug: &str, password: &str| {
+        let options = [("plug", plug), ("passwd", password)].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let device = FenceDevice { options: options.into(), ..device() };
+        Command::AddFence { node: node_name(0), added: LeveledDevice { level, device } }
+    };
+    let mut log = Log::three();
+    log.state.level = crate::engine::Level::THIRD;
+    assert!(matches!(log.refused(add(1, "a", "old")), Rejected::NoFenceDevice { .. }));
+    log.say(Command::SetFence { node: node_name(0), device: device() });
+    let replies = [add(2, "c", "x"), add(1, "b", "old"), add(1, "b", "new"), add(1, "b", "new")].map(|it| log.say(it));
+    assert_eq!(replies, [Reply::Done, Reply::Done, Reply::Done, Reply::Already]);
+    assert!(matches!(log.refused(add(0, "d", "x")), Rejected::Invalid(_)));
+    log.say(Command::SetFence { node: node_name(0), device: FenceDevice { delay: Millis(1), ..device() } });
+    let stored = log.state.fence_topology(log.nodes[0]);
+    let stored: Vec<_> = stored.iter().map(|one| (one.level, one.device.options["passwd"].as_str())).collect();
+    assert_eq!(stored, [(1, "hunter2"), (1, "new"), (2, "x")]);
+    log.say(Command::DeleteFence { node: node_name(0) });
+    assert_eq!(log.state.fence_topology(log.nodes[0]), []);
 }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::standalone::gone_standalone;
 use super::*;
 use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
-use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome};
+use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
 use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::kv::{self, Change, Compare, Condition, Guard, Key, RequestId, Test, Txn};
 use crate::engine::operator::{ClientName, Grant, Role};
@@ -51,6 +51,11 @@ fn fencing() -> impl Strategy<Value = Command> {
                 timeout: Millis(ms),
                 delay: Millis(0),
             },
+        }),
+        (a_node(), 0..4u8, number()).prop_map(|(node, level, ms)| {
+            let (agent, action) = ("/usr/sbin/fence_y".into(), FenceAction::Off);
+            let device = FenceDevice { agent, options: BTreeMap::new(), action, timeout: Millis(ms), delay: Millis(0) };
+            Command::AddFence { node, added: LeveledDevice { level, device } }
         }),
         a_node().prop_map(|node| Command::DeleteFence { node }),
         (a_node(), action(), any::<bool>()).prop_map(|(node, action, force)| Command::OrderFence {

@@ -1,0 +1,100 @@
+//! Several fence devices for one node. All devices of a level must succeed, and levels are tried in ascending order.
+
+use serde::{Deserialize, Serialize};
+
+use super::FenceDevice;
+use super::call::{CODE_OFF, CODE_ON, FenceSaid, FenceVerb};
+use crate::engine::{NodeId, State};
+use crate::package::Millis;
+
+pub(crate) const LEVEL_MAX: u8 = 9;
+/// Devices of one node, including the first.
+pub(crate) const DEVICES_MAX: usize = 16;
+
+/// A fence device and its level. The action and delay of a node's first device apply to all of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeveledDevice {
+    pub(crate) level: u8,
+    pub(crate) device: FenceDevice,
+}
+
+impl LeveledDevice {
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let mut problems = self.device.problems();
+        if !(1..=LEVEL_MAX).contains(&self.level) {
+            problems.push(format!("the level must be between 1 and {LEVEL_MAX}, not {}", self.level));
+        }
+        if self.device.action != super::FenceAction::Off || self.device.delay != Millis(0) {
+            problems
+                .push("the action and the delay apply to the whole node; set them with `pkgctl fence set`".to_owned());
+        }
+        problems
+    }
+
+    /// Whether the two differ only in secrets or the timeout.
+    pub(crate) fn is_same_device(&self, other: &Self) -> bool {
+        let identity = |one: &Self| (one.level, one.device.agent.clone(), one.device.masked().options);
+        identity(self) == identity(other)
+    }
+}
+
+impl State {
+    /// All fence devices of a node, by level.
+    pub(crate) fn fence_topology(&self, node: NodeId) -> Vec<LeveledDevice> {
+        let first = self.fence_devices.get(&node).map(|device| LeveledDevice { level: 1, device: device.clone() });
+        first.into_iter().chain(self.added_fence_devices.get(&node).into_iter().flatten().cloned()).collect()
+    }
+}
+
+pub(crate) fn by_level(devices: &[LeveledDevice]) -> impl Iterator<Item = &[LeveledDevice]> {
+    devices.chunk_by(|one, next| one.level == next.level)
+}
+
+/// The longest time that one fencing attempt can take.
+pub(crate) fn attempt_limit(devices: &[LeveledDevice]) -> Millis {
+    // `off` and `status`, and for a reboot through several devices also `on`.
+    let calls = |level: &[LeveledDevice]| if level.len() > 1 { 3 } else { 2 };
+    let of_level = |level: &[LeveledDevice]| level.iter().map(|one| one.device.timeout.0 * calls(level)).sum::<u64>();
+    Millis(devices.first().map_or(0, |first| first.device.delay.0) + by_level(devices).map(of_level).sum::<u64>())
+}
+
+/// One result for a node from those of its devices, which are in the same order: the first failure, if any.
+pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: Vec<FenceSaid>) -> FenceSaid {
+    let is_off = |said: &FenceSaid| verb == FenceVerb::Status && said.expect(verb.word(), CODE_OFF).is_ok();
+    if results.len() <= 1 || results.iter().all(|said| *said == FenceSaid::Absent) {
+        return results.pop().unwrap_or(FenceSaid::Absent);
+    }
+    for (index, said) in results.iter().enumerate().filter(|(_, said)| !is_off(said)) {
+        if let Err(why) = said.expect(verb.word(), CODE_ON) {
+            return FenceSaid::Failed { why: format!("device {}: {why}", index + 1) };
+        }
+    }
+    let all_off = |level: u8| devices.iter().zip(&results).all(|(one, said)| one.level != level || is_off(said));
+    let code = if devices.iter().any(|one| all_off(one.level)) { CODE_OFF } else { CODE_ON };
+    FenceSaid::Ran { code, output: String::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fence::FenceAction;
+
+    fn devices(levels: &[u8]) -> Vec<LeveledDevice> {
+        let (action, timeout, delay) = (FenceAction::Off, Millis(1000), Millis(7));
+        let device = FenceDevice { agent: "/x".to_owned(), options: [].into(), action, timeout, delay };
+        levels.iter().map(|level| LeveledDevice { level: *level, device: device.clone() }).collect()
+    }
+
+    #[test]
+    fn a_node_is_off_only_if_all_devices_of_a_level_are() {
+        let ran = |code| FenceSaid::Ran { code, output: String::new() };
+        let status = |codes: [i32; 3]| combine(&devices(&[1, 2, 2]), FenceVerb::Status, codes.map(ran).to_vec());
+        assert_eq!([[0, 0, 0], [0, 2, 0], [0, 2, 2], [2, 0, 0]].map(status), [0, 0, 2, 2].map(ran));
+        assert_eq!(status([2, 2, 1]), FenceSaid::Failed { why: "device 3: 'status' exited with code 1".to_owned() });
+    }
+
+    #[test]
+    fn an_attempt_has_time_for_every_level() {
+        assert_eq!([&[1][..], &[1, 2, 2]].map(|levels| attempt_limit(&devices(levels)).0), [2007, 8007]);
+    }
+}
