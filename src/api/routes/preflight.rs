@@ -13,7 +13,7 @@ use super::body::By;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::engine::dependencies::dependents;
-use crate::engine::placement::eligible;
+use crate::engine::placement::{Obstacle, eligible};
 use crate::engine::state::{Desired, PackageEntry, Phase, State};
 use crate::engine::{Command, Level, NodeId, Token};
 use crate::package::{Finding, NodeName, Package, PackageName};
@@ -22,6 +22,19 @@ use crate::package::{Finding, NodeName, Package, PackageName};
 const SURVEY_CONCURRENCY: usize = 8;
 /// After this time, the background reports stand in for the missing answers.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often, and how many times, a switchover looks whether the nodes that have just come up have become eligible.
+const ARRIVAL_POLLS: (Duration, u32) = (Duration::from_millis(50), 60);
+
+/// Waits briefly for nodes that have just come up, so that a switchover neither avoids them nor stops a package for lack of them.
+pub(super) async fn await_arrivals<D: Backend>(backend: &D) {
+    for _ in 0..ARRIVAL_POLLS.1 {
+        let barred = backend.local().barred();
+        if backend.read(|state| state.sessions.keys().all(|session| barred.get(*session) != Some(Obstacle::Arriving))) {
+            return;
+        }
+        tokio::time::sleep(ARRIVAL_POLLS.0).await;
+    }
+}
 
 /// The packages that a request may stop, with their fencing tokens before it.
 pub(super) type Affected = BTreeMap<PackageName, Token>;

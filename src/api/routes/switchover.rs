@@ -8,7 +8,7 @@ use super::body::{Body, By, Called, QueryParams, name};
 use super::cluster::Leaving;
 use super::packages::{change, choose};
 use super::plan::observations;
-use super::preflight::{Affected, Survey, affected, is_on};
+use super::preflight::{Affected, Survey, affected, await_arrivals, is_on};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, MoveRequest, Moving};
@@ -49,6 +49,7 @@ pub(super) async fn switch<D: Backend>(
 ) -> Result<Json<WithEffects<Moving>>, ApiError> {
     let (package, to) = (name(&given)?, request.to.as_ref());
     backend.linearize().await?;
+    await_arrivals(&backend).await;
     let mut affected = backend.read(|state| affected(state, |entry| entry.definition.name == package));
     let is_asked = |other: &PackageName, node: &NodeName| *other != package || to.is_none_or(|to| to == node);
     let survey = if force { Survey::default() } else { Survey::take(&backend, &affected, None, is_asked, &by).await? };
@@ -73,6 +74,7 @@ pub(super) struct Evacuation<'a, D> {
 impl<'a, D: Backend> Evacuation<'a, D> {
     /// Asks the nodes whether they are ready, unless `force` is set.
     pub(super) async fn prepare(backend: &'a D, node: NodeId, force: bool, by: &'a By) -> Result<Self, ApiError> {
+        await_arrivals(backend).await;
         let affected = backend.read(|state| affected(state, |entry| is_on(entry, node)));
         let survey =
             if force { Survey::default() } else { Survey::take(backend, &affected, None, |_, _| true, by).await? };
