@@ -176,6 +176,11 @@ async fn off(client: &Client, out: &Out, end: &End) -> Result<(), Failed> {
         Scope::Everything => "cluster-wide maintenance has ended".to_owned(),
         Scope::Node(_) | Scope::Package(_) => format!("maintenance has ended for {scope}"),
     });
+    if let Scope::Package(name) = &scope
+        && rollout::status(&client.after_change(), name).await.is_ok_and(|status| status.maintenance.is_some())
+    {
+        out.warn(&format!("node or cluster maintenance still covers '{name}'; `pkgctl maintenance` lists it"));
+    }
     let (mut forced, mut result) = (ForcedStops::default(), Ok(()));
     for (name, began) in &deferred {
         // Maintenance of another scope can still cover the package.

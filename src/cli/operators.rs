@@ -30,7 +30,7 @@ pub struct ClusterClient {
     /// user's current role, or admin for a new user]
     #[arg(long, value_name = "viewer|operator|admin")]
     pub role: Option<Role>,
-    /// Restrict the operator role to these packages
+    /// Restrict the operator role to these packages; setting a role without this option removes any restriction
     #[arg(long, value_name = "P,P…", value_delimiter = ',', requires = "role")]
     pub packages: Vec<PackageName>,
 }
@@ -42,7 +42,7 @@ pub struct ClusterRole {
     pub name: ClientName,
     /// The new role, which applies to all of the user's certificates: viewer, operator or admin
     pub role: Role,
-    /// Restrict the operator role to these packages
+    /// Restrict the operator role to these packages; setting a role without this option removes any restriction
     #[arg(long, value_name = "P,P…", value_delimiter = ',')]
     pub packages: Vec<PackageName>,
 }
