@@ -9,8 +9,8 @@ use super::exit::Failed;
 use super::init::read;
 use super::new_file;
 use super::print::Out;
-use crate::bounded::Limit;
-use crate::import::{ImportOptions, ImportOutcome, Imported, Note, Source, import as read_all};
+use crate::bounded::{self, Limit};
+use crate::import::{FenceDraft, ImportOptions, ImportOutcome, Imported, Note, Source, import as read_all};
 use crate::package::NodeName;
 
 /// A CIB of some thousand resources has a few megabytes.
@@ -45,8 +45,8 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
     let mut sources = Vec::new();
     for path in &verb.files {
         let name = path.display().to_string();
-        let text = read(path, SOURCE_LIMIT)
-            .map_err(|e| Failed::usage(format!("cannot read {name}: {e}; nothing was written")))?;
+        let text =
+            read_source(path).map_err(|e| Failed::usage(format!("cannot read {name}: {e}; nothing was written")))?;
         sources.push(Source { name, text });
     }
     let wishes = ImportOptions { nodes: verb.nodes.clone(), device: verb.device.clone() };
@@ -65,6 +65,25 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
     Ok(())
 }
 
+/// Comments in a legacy encoding are common and harmless. The importer refuses replacement characters elsewhere.
+fn read_source(path: &Path) -> io::Result<String> {
+    read(path, SOURCE_LIMIT).or_else(|error| match error.kind() {
+        io::ErrorKind::InvalidData => {
+            bounded::text(String::from_utf8_lossy(&bounded::read_file(path, SOURCE_LIMIT)?).into_owned().into_bytes())
+        }
+        _ => Err(error),
+    })
+}
+
+/// `n1.fence` for a node's first device, then `n1.2.fence` and so on.
+fn fence_file(fences: &[FenceDraft], index: usize) -> String {
+    let node = &fences[index].node;
+    match fences[..index].iter().filter(|earlier| earlier.node == *node).count() {
+        0 => format!("{node}.fence"),
+        earlier => format!("{node}.{}.fence", earlier + 1),
+    }
+}
+
 /// Writes every file, or none where one of them is there already.
 fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
     let packages = imported.packages.iter().map(|package| {
@@ -72,10 +91,9 @@ fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
         (to.join(format!("{}.toml", package.name)), package.text.clone(), mode)
     });
     // Passwords of power switches.
-    let fences = imported
-        .fences
-        .iter()
-        .map(|fence| (to.join(format!("{}.fence", fence.node)), fence.options.join("\n") + "\n", new_file::PRIVATE));
+    let fences = imported.fences.iter().enumerate().map(|(index, fence)| {
+        (to.join(fence_file(&imported.fences, index)), fence.options.join("\n") + "\n", new_file::PRIVATE)
+    });
     let files: Vec<(PathBuf, String, u32)> = packages.chain(fences).collect();
     if let Some((there, ..)) = files.iter().find(|(path, ..)| path.symlink_metadata().is_ok()) {
         let what = format!(
@@ -112,18 +130,17 @@ fn say_what_differs(out: &Out, imported: &Imported) {
 }
 
 fn say_what_is_next(out: &Out, imported: &Imported, files: &[PathBuf]) {
+    for (fence, path) in imported.fences.iter().zip(files.iter().skip(imported.packages.len())) {
+        let (node, agent, path) = (&fence.node, &fence.agent, path.display());
+        let command =
+            fence.level().map_or_else(|| format!("set {node}"), |level| format!("add {node} --level {level}"));
+        out.say(&format!("wrote {path}; next: pkgctl fence {command} --agent /usr/sbin/{agent} --option-file {path}"));
+    }
     for (package, path) in imported.packages.iter().zip(files) {
         let shown = path.display();
         out.say(&format!(
             "wrote {shown}; next: pkgctl check {} -f {shown}, pkgctl init {} -f {shown}",
             package.name, package.name
-        ));
-    }
-    for (fence, path) in imported.fences.iter().zip(files.iter().skip(imported.packages.len())) {
-        let (node, agent) = (&fence.node, &fence.agent);
-        out.say(&format!(
-            "wrote {0}; next: pkgctl fence set {node} --agent /usr/sbin/{agent} --option-file {0}",
-            path.display()
         ));
     }
 }

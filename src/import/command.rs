@@ -12,6 +12,11 @@ pub fn words(line: &str) -> Vec<String> {
     ["/bin/sh", "-c", line].map(str::to_owned).to_vec()
 }
 
+/// Whether a line has pipes, redirections or command lists outside quotes.
+pub fn has_operators(line: &str) -> bool {
+    line.split(['"', '\'']).step_by(2).any(|unquoted| unquoted.contains(['|', '&', ';', '<', '>', '`']))
+}
+
 /// What a program is called, wherever it lies.
 pub fn program_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()

@@ -1,18 +1,36 @@
 //! A package file in the making, with what was not carried over and why.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use serde::Serialize;
 use toml::Value;
 
+use super::command::is_active;
+use super::secrets::masked;
 use crate::package::file::suggest::nearest;
 use crate::package::name::NAME_MAX_BYTES;
 use crate::package::parse;
-use crate::package::secret::mask_line;
 
 /// No package has this key, so it makes `init` refuse the file.
 const MISSING: &str = "missing_resource";
-const ADD_IT: &str = "add a resource for it and delete this line, or leave this service in Pacemaker";
+const ADD_IT: &str = "supply a replacement or verify that the package works without it, then delete this line";
+/// Begins the option file of a node's further fence devices.
+const LEVEL_COMMENT: &str = "# level ";
+/// The subject and the text of the note for a cluster of two.
+pub(super) const TWO_MACHINES: (&str, &str) = (
+    "two machines",
+    "a two-node cluster loses quorum when either node fails: add a third machine, which can be a small witness (run `pkgctl \
+     cluster join TOKEN --witness` on it)",
+);
+
+/// Instructions for a notification target that mails these recipients.
+pub(super) fn mail_target(recipients: &[&str]) -> String {
+    let command: Value = [&["/usr/bin/mail", "-s", "pkgctl", "--"], recipients].concat().into();
+    format!(
+        "append a [[notify]] table with `command = {command}` to agent.toml on every node; it uses the local mail system"
+    )
+}
 
 /// Everything that came of the files.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -52,6 +70,12 @@ pub struct Note {
     pub why: String,
 }
 
+impl Note {
+    pub(super) fn new(at: (&str, usize), outcome: ImportOutcome, what: &str, why: impl Into<String>) -> Self {
+        Self { file: at.0.to_owned(), line: at.1, outcome, what: masked(what), why: why.into() }
+    }
+}
+
 /// A package file.
 #[derive(Clone, Debug, Serialize)]
 pub struct Draft {
@@ -71,8 +95,8 @@ pub(super) struct Made {
     /// What it wishes of its place: keys of the package.
     pub wishes: Vec<(&'static str, Value)>,
     pub resources: Vec<Part>,
-    /// A resource that it cannot run without, and that was not imported.
-    pub lacks: Option<String>,
+    /// Names of things that it needs, and that were not imported.
+    pub lacks: Vec<String>,
 }
 
 /// A resource in the making.
@@ -100,20 +124,32 @@ impl Part {
         self
     }
 
-    pub fn remedy(mut self, key: &'static str, remedy: &'static str) -> Self {
-        self.remedies.push((key, remedy));
-        self
+    /// An address. Without an interface, each node uses its own on that subnet.
+    pub fn ip(name: &str, address: impl Into<Value>, device: Option<String>) -> Self {
+        Self::new("ip", name).with("address", address).with_some("device", device.filter(|device| !device.is_empty()))
     }
 
-    /// An address on an interface; the file that it comes of may name none.
-    pub fn ip(name: &str, address: impl Into<Value>, device: Option<String>) -> Self {
-        let part = Self::new("ip", name).with("address", address);
-        match device.filter(|device| !device.is_empty()) {
-            Some(device) => part.with("device", device),
-            None => {
-                part.with("device", "").remedy("device", "set the interface here, or import again with --device IF")
-            }
+    /// A placeholder on every node, whose health check decides where the package can run.
+    pub fn placeholder(name: &str, user: Option<String>, check: toml::Table) -> Self {
+        let idle = vec!["/usr/bin/sleep", "infinity"];
+        Self {
+            every_node: true,
+            remark: "This resource exists only for its health check: the address runs on a node where the check passes.",
+            ..Self::new("program", name).with("command", idle).with_some("user", user).with("check", check)
         }
+    }
+
+    /// A placeholder for a unit that runs on every node, outside the package.
+    pub fn checks_unit(unit: &str) -> Self {
+        Self::placeholder(unit, None, [("command".to_owned(), is_active(unit).into())].into_iter().collect())
+    }
+
+    pub fn has_processes(&self) -> bool {
+        matches!(self.kind, "program" | "script" | "ocf" | "systemd")
+    }
+
+    pub fn text(&self, key: &str) -> Option<&str> {
+        self.keys.iter().find(|(known, _)| *known == key)?.1.as_str()
     }
 
     pub fn with_some(self, key: &'static str, value: Option<impl Into<Value>>) -> Self {
@@ -131,8 +167,21 @@ pub struct FenceDraft {
     pub node: String,
     /// The fence agent's name.
     pub agent: String,
-    /// Its options, each `NAME=VALUE`: a file that only its owner may read.
+    /// The lines of its option file, each `NAME=VALUE`. For a node's further devices, which `pkgctl fence add` takes, the first
+    /// line is the comment `# level N`.
     pub options: Vec<String>,
+}
+
+impl FenceDraft {
+    pub(super) fn on_level(mut self, level: usize) -> Self {
+        self.options.insert(0, format!("{LEVEL_COMMENT}{level}"));
+        self
+    }
+
+    /// None for a node's first device.
+    pub(crate) fn level(&self) -> Option<&str> {
+        self.options.first()?.strip_prefix(LEVEL_COMMENT)
+    }
 }
 
 impl Draft {
@@ -142,13 +191,12 @@ impl Draft {
 
     /// Whether its file appears to contain a password.
     pub(crate) fn has_secret(&self) -> bool {
-        self.text.lines().any(|line| mask_line(line) != line)
+        self.text.lines().any(|line| masked(line) != line)
     }
 
     /// Whether it runs that unit of systemd's.
     pub(super) fn has_unit(&self, unit: &str) -> bool {
-        let keys = self.made_of.resources.iter().flat_map(|resource| &resource.keys);
-        keys.into_iter().any(|(key, value)| *key == "unit" && value.as_str() == Some(unit))
+        self.made_of.resources.iter().any(|resource| resource.text("unit") == Some(unit))
     }
 
     fn write(&mut self) {
@@ -160,9 +208,9 @@ impl Draft {
         }
         line(&mut text, "nodes", nodes.clone());
         wishes.iter().for_each(|(key, value)| line(&mut text, key, value.clone()));
-        if let Some(lacks) = lacks {
+        if !lacks.is_empty() {
             let _ = writeln!(text, "# `pkgctl init` refuses this file until the next line is deleted.");
-            line(&mut text, MISSING, lacks.as_str());
+            line(&mut text, MISSING, lacks.join(", "));
         }
         for resource in resources {
             text.push('\n');
@@ -187,10 +235,11 @@ impl Draft {
         let Err(problems) = parse(&format!("{}.toml", self.name), &self.text) else { return Vec::new() };
         let is_marker =
             |line: usize| self.text.lines().nth(line.saturating_sub(1)).is_some_and(|it| it.starts_with(MISSING));
+        let lacks = self.made_of.lacks.join(", ");
         let notes = problems.problems.into_iter().map(|problem| {
-            let (what, why) = match self.made_of.lacks.as_ref().filter(|_| is_marker(problem.line)) {
-                Some(lacks) => (format!("{} needs {lacks}, which is not imported", self.name), ADD_IT.to_owned()),
-                None => (problem.what, self.remedy(problem.line).map_or(problem.remedy, str::to_owned)),
+            let (what, why) = match is_marker(problem.line) {
+                true => (format!("{} needs {lacks}, which is not imported", self.name), ADD_IT.to_owned()),
+                false => (problem.what, self.remedy(problem.line).map_or(problem.remedy, str::to_owned)),
             };
             Note { file: problems.file.clone(), line: problem.line, outcome: ImportOutcome::ToFillIn, what, why }
         });
@@ -215,31 +264,33 @@ fn line(out: &mut String, key: &str, value: impl Into<Value>) {
 impl Imported {
     /// Writes the files, and says what each still lacks.
     pub(super) fn finished(mut self) -> Self {
-        for index in 0..self.packages.len() {
-            let taken: Vec<String> = self.packages[..index].iter().map(|other| other.name.clone()).collect();
-            let draft = &mut self.packages[index];
-            draft.name = unlike(&draft.name, &taken);
+        let mut taken = BTreeSet::new();
+        for draft in &mut self.packages {
+            let name = unlike(&draft.name, &taken);
+            if name != draft.name {
+                let why = format!("an earlier package has this name, so references to it do not mean {name}");
+                self.notes.push(Note::new((&format!("{name}.toml"), 1), ImportOutcome::Differs, &draft.name, why));
+            }
+            taken.insert(name.clone());
+            draft.name = name;
+            draft.made_of.lacks.sort();
+            draft.made_of.lacks.dedup();
             name_apart(&mut draft.made_of.resources);
             draft.write();
-            let problems = draft.problems();
-            self.notes.extend(problems);
+            self.notes.extend(draft.problems());
         }
+        let mut seen = BTreeSet::new();
+        self.notes.retain(|note| seen.insert((note.file.clone(), note.line, note.what.clone(), note.why.clone())));
         self
     }
 
     pub(super) fn note(&mut self, at: (&str, usize), outcome: ImportOutcome, what: &str, why: impl Into<String>) {
-        let (file, line) = (at.0.to_owned(), at.1);
-        let note = Note { file, line, outcome, what: what.to_owned(), why: why.into() };
-        if !self.notes.contains(&note) {
-            self.notes.push(note);
-        }
+        self.notes.push(Note::new(at, outcome, what, why));
     }
 
     /// Two machines keep no majority when one of them is lost, whatever they ran before.
     pub(super) fn two_machines(&mut self, at: (&str, usize)) {
-        let why = "a two-node cluster loses quorum when either node fails: add a third machine, which can be a small \
-             witness (run `pkgctl cluster join TOKEN --witness` on it)";
-        self.note(at, ImportOutcome::Differs, "two machines", why);
+        self.note(at, ImportOutcome::Differs, TWO_MACHINES.0, TWO_MACHINES.1);
     }
 
     /// Notes a line that begins with a word that is not understood.
@@ -254,15 +305,15 @@ impl Imported {
 
 /// No two resources of a package are called the same.
 fn name_apart(resources: &mut [Part]) {
-    let mut taken: Vec<String> = Vec::new();
+    let mut taken = BTreeSet::new();
     for resource in resources {
         resource.name = unlike(&resource.name, &taken);
-        taken.push(resource.name.clone());
+        taken.insert(resource.name.clone());
     }
 }
 
 /// The name, or the first of `name-2`, `name-3` … that is free.
-pub(super) fn unlike(name: &str, taken: &[String]) -> String {
+pub(super) fn unlike(name: &str, taken: &BTreeSet<String>) -> String {
     let mut free = name.to_owned();
     let mut number = 2;
     while taken.contains(&free) {

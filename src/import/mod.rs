@@ -7,10 +7,25 @@ mod command;
 mod draft;
 mod keepalived;
 mod pacemaker;
+mod route;
+mod secrets;
 mod serviceguard;
 
 pub use self::draft::{Draft, FenceDraft, ImportOutcome, Imported, Note};
 use crate::package::NodeName;
+
+/// How deeply blocks, elements and variables may nest.
+const NESTING_MAX: usize = 32;
+/// How many resources, addresses, nodes or packages a file may have.
+const ITEMS_MAX: usize = 1000;
+
+/// Refuses a file that has more than `most` of something.
+fn limit(at: (&str, usize), count: usize, most: usize, of: &str) -> Result<(), Unread> {
+    if count <= most {
+        return Ok(());
+    }
+    Err(Unread::Broken { file: at.0.to_owned(), line: at.1, what: format!("there are more than {most} {of}") })
+}
 
 /// A file as it was given.
 #[derive(Clone, Debug)]
@@ -69,7 +84,13 @@ pub enum Unread {
 pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
     let mut first: Option<(&Source, Format)> = None;
     for source in sources {
-        let format = format_of(&source.text).ok_or_else(|| Unread::Unknown(source.name.clone()))?;
+        let format = format_of(&source.text);
+        if let Some((line, what)) =
+            (1..).zip(source.text.lines()).find_map(|(at, line)| Some((at, unreadable(line, format)?)))
+        {
+            return Err(Unread::Broken { file: source.name.clone(), line, what: what.to_owned() });
+        }
+        let format = format.ok_or_else(|| Unread::Unknown(source.name.clone()))?;
         match first {
             Some((other, known)) if known != format => {
                 return Err(Unread::Mixed(other.name.clone(), source.name.clone()));
@@ -81,9 +102,32 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
         None => Imported::default(),
         Some((_, Format::Keepalived)) => keepalived::import(sources, wishes)?,
         Some((_, Format::Pacemaker)) => pacemaker::import(sources, wishes)?,
-        Some((_, Format::Serviceguard)) => serviceguard::import(sources, wishes),
+        Some((_, Format::Serviceguard)) => serviceguard::import(sources, wishes)?,
     };
     Ok(imported.finished())
+}
+
+/// Why a line shows that the file has to be converted first.
+fn unreadable(line: &str, format: Option<Format>) -> Option<&'static str> {
+    let code = if format == Some(Format::Keepalived) { keepalived::uncommented(line) } else { line }.trim_start();
+    let is_template =
+        || ["{{ ", "{% ", "{%-", "<%"].iter().any(|mark| code.split('"').step_by(2).any(|part| part.contains(mark)));
+    match format {
+        _ if code.starts_with('#') => None,
+        None if code.starts_with("primitive ") => {
+            Some("this is crm shell syntax: pass the output of `cibadmin --query`")
+        }
+        None if code.starts_with("Cluster Name:") || code.starts_with("pcs ") => {
+            Some("this is pcs syntax: pass the output of `pcs cluster cib`")
+        }
+        Some(Format::Keepalived | Format::Serviceguard) if is_template() => {
+            Some("this is a template: pass the file that it generates")
+        }
+        Some(_) if code.contains(char::REPLACEMENT_CHARACTER) => {
+            Some("this line is not UTF-8: convert the file with iconv")
+        }
+        None | Some(_) => None,
+    }
 }
 
 /// By what only its files have.

@@ -49,6 +49,14 @@ impl Pair {
     }
 
     pub fn with(profile: &str, settings: &str, adjust: fn(LabSpec) -> LabSpec) -> Option<Self> {
+        Self::defined_by(profile, adjust, |_, database| database.definition("testpkg1", &NODES[..2], settings))
+    }
+
+    pub fn defined_by(
+        profile: &str,
+        adjust: fn(LabSpec) -> LabSpec,
+        definition: impl Fn(&Bench, &Database) -> String,
+    ) -> Option<Self> {
         let database = installed()?;
         let wrapper = database.clone();
         let lab =
@@ -56,7 +64,7 @@ impl Pair {
         let bench = Bench::founded_in(lab, &NODES, profile)?;
         NODES[1..].iter().for_each(|node| bench.join(node));
         bench.until("the cluster supports replication", || bench.cluster()["cluster"]["level"].as_u64() >= Some(3));
-        bench.run_definition(&database.definition("testpkg1", &NODES[..2], settings));
+        bench.run_definition(&definition(&bench, &database));
         until_copy(&bench, "n2", "replica", "in_sync");
         for node in &NODES[..2] {
             Database::trust_client(&bench.lab, &Database::directory(bench.lab.place(node))).unwrap();
@@ -76,7 +84,7 @@ impl Pair {
     }
 
     /// Waits until `primary` acknowledges writes, and checks that it has all earlier ones.
-    fn is_served_by(&self, primary: &str) {
+    pub fn is_served_by(&self, primary: &str) {
         until_copy(&self.bench, primary, "primary", "in_sync");
         let since = Moment::now();
         self.bench.until("writes are acknowledged", || self.writer.has_written(since, 5));

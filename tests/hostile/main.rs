@@ -81,6 +81,9 @@ inputs! {
     any_damage_of_a_store_is_refused_or_changes_nothing: "store",
     any_word_of_the_kernel_is_borne: "netlink",
     any_frame_of_a_neighbour_is_borne: "neighbour",
+    any_keepalived_file_is_imported_or_refused: "keepalived",
+    any_pacemaker_file_is_imported_or_refused: "pacemaker",
+    any_serviceguard_file_is_imported_or_refused: "serviceguard",
 }
 
 #[test]

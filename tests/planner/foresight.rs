@@ -3,6 +3,7 @@
 //!
 //! A failing seed prints the command that replays it with every entry. `PKGCTL_FORESIGHT_SEEDS=3000` runs that many.
 
+mod pacemaker;
 mod switchovers;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,10 @@
-//! A line of `virtual_ipaddress`.
+//! A line of `virtual_ipaddress` or `virtual_routes`.
 
 use std::net::IpAddr;
 
 use super::syntax::Directive;
 use crate::import::draft::{ImportOutcome, Imported};
+use crate::import::route::Route;
 
 /// An address as keepalived sets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,12 +15,13 @@ pub struct Virtual {
     pub text: String,
     /// Its interface, its own or its instance's.
     pub device: Option<String>,
+    pub label: Option<String>,
 }
 
 impl Virtual {
     /// Reads `10.0.0.100/24 dev eth0 label eth0:1` of an instance with that interface.
-    pub fn read(words: &[String], interface: Option<&str>) -> Self {
-        let given = words.first().map_or("", String::as_str);
+    pub fn read(file: &str, line: &Directive, interface: Option<&str>, imported: &mut Imported) -> Self {
+        let given = line.consume(usize::MAX).keyword();
         let (ip, prefix) = given.split_once('/').map_or((given, None), |(ip, prefix)| (ip, Some(prefix)));
         let ip: Option<IpAddr> = ip.parse().ok();
         let text = match (ip, prefix) {
@@ -27,8 +29,20 @@ impl Virtual {
             (Some(ip), None) => format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 }),
             _ => given.to_owned(),
         };
-        let own = words.iter().position(|word| word == "dev").and_then(|at| words.get(at + 1)).map(String::as_str);
-        Self { ip, text, device: own.or(interface).map(str::to_owned) }
+        let mut address = Self { ip, text, device: interface.map(str::to_owned), label: None };
+        let (mut words, mut others) = (line.words.iter().skip(1), Vec::new());
+        while let Some(word) = words.next() {
+            match word.as_str() {
+                "dev" => address.device = words.next().cloned(),
+                "label" => address.label = words.next().cloned(),
+                other => others.push(other),
+            }
+        }
+        if !others.is_empty() {
+            let why = "pkgctl sets only the prefix, interface and label of an address";
+            imported.note((file, line.line), ImportOutcome::LeftOut, &format!("{given} {}", others.join(" ")), why);
+        }
+        address
     }
 
     /// Whether two machines mean the same, whatever prefix each gives it.
@@ -37,29 +51,21 @@ impl Virtual {
     }
 }
 
-/// Tells what an instance's addresses have beside prefix and interface, in one note.
-pub fn tell_options(file: &str, addresses: &[&Directive], imported: &mut Imported) {
-    let mut told: Vec<String> = Vec::new();
-    let mut first = None;
-    for line in addresses {
-        let mut words = line.words.iter().skip(1).map(String::as_str);
-        let mut options: Vec<&str> = Vec::new();
-        while let Some(word) = words.next() {
-            match word {
-                // An address is announced, and looked after, without them.
-                "dev" | "brd" | "broadcast" | "track_group" => drop(words.next()),
-                "nodad" | "-nodad" | "no_track" => {}
-                _ => options.push(word),
-            }
-        }
-        if !options.is_empty() {
-            first.get_or_insert(line.line);
-            told.push(format!("{} {}", line.keyword(), options.join(" ")));
+/// Reads `[src ADDRESS] [to] NETWORK [via GATEWAY] [dev INTERFACE]`. None if the line has anything else.
+pub fn route(line: &Directive) -> Option<Route> {
+    let [mut to, mut via, mut source, mut device] = [None; 4];
+    let mut words = line.consume(usize::MAX).words.iter().map(String::as_str);
+    while let Some(word) = words.next() {
+        let (field, value) = match word {
+            "to" => (&mut to, words.next()?),
+            "via" | "gw" => (&mut via, words.next()?),
+            "src" => (&mut source, words.next()?),
+            "dev" => (&mut device, words.next()?),
+            network => (&mut to, network),
+        };
+        if field.replace(value).is_some() {
+            return None;
         }
     }
-    if let Some(line) = first {
-        let why = "pkgctl sets only the prefix and interface of an address, and no label: change anything that looks for \
-             `eth0:1` to look for the address";
-        imported.note((file, line), ImportOutcome::LeftOut, &told.join(", "), why);
-    }
+    Route::new(to?, via, source, device)
 }

@@ -16,12 +16,17 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
                 imported.note(at, ImportOutcome::ToFillIn, &format!("virtual_ipaddress {}", address.text), why);
             }
             Some((_, known)) => {
+                if (&address.text, &address.label) != (&known.text, &known.label) {
+                    let why =
+                        format!("its prefix or label differs in {}, from which {package} was generated", made_of.file);
+                    imported.note(at, ImportOutcome::Differs, &address.text, why);
+                }
                 if let (Some(device), Some(known)) = (&address.device, &known.device)
                     && device != known
                 {
                     let why = format!(
-                        "the interface is {known} in {}, but a package needs the same interface name on all its \
-                         nodes. Use one name and correct {package}",
+                        "the interface is {known} in {}, but `device` must be the same on all nodes: remove it from \
+                         {package}, so that each node uses its interface on that subnet",
                         made_of.file
                     );
                     imported.note(at, ImportOutcome::ToFillIn, &format!("interface {device}"), why);
@@ -39,6 +44,16 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
                 &format!("{} as defined in this file", tracked.name),
                 other.as_str(),
             );
+        }
+    }
+    for (line, text, route) in group.instances.iter().flat_map(|instance| &instance.routes) {
+        if !first
+            .instances
+            .iter()
+            .flat_map(|instance| &instance.routes)
+            .any(|(_, known, its)| known == text || (route.is_some() && its == route))
+        {
+            imported.note((file, *line), ImportOutcome::LeftOut, &format!("virtual_routes {text}"), other.as_str());
         }
     }
     for (line, script) in &group.on_master {

@@ -4,7 +4,14 @@ use super::address::{self, Virtual};
 use super::syntax::Directive;
 use super::tracked::{self, Tracked};
 use super::vocabulary;
-use crate::import::draft::{ImportOutcome, Imported};
+use crate::import::command::{ServiceAction, stops, takes_over};
+use crate::import::draft::{ImportOutcome, Imported, mail_target};
+use crate::import::route::Route;
+use crate::import::{ITEMS_MAX, Unread, limit};
+use crate::package::Millis;
+
+pub const UNWATCHED: &str = "pkgctl monitors only the interface that carries the address: add a health check that probes a host behind this interface";
+const ENTRIES_MAX: usize = 2 * ITEMS_MAX;
 
 /// One machine's file.
 #[derive(Debug, Default)]
@@ -36,12 +43,15 @@ pub struct Instance {
     pub line: usize,
     pub name: String,
     pub priority: i64,
+    pub interface: Option<String>,
     pub addresses: Vec<Virtual>,
     pub tracked: Vec<Tracked>,
     /// Scripts of its start, with their lines.
     pub on_master: Vec<(usize, String)>,
-    /// Whether the address stays where it is when a better machine comes back.
-    pub stays: bool,
+    /// The lines of `virtual_routes`, each with its number and its translation.
+    pub routes: Vec<(usize, String, Option<Route>)>,
+    /// The delay after which it takes the address from a machine with a lower priority. None if it never does.
+    pub preempts: Option<Millis>,
     /// The other machines that it speaks to, where it names them.
     pub peers: Vec<String>,
 }
@@ -63,20 +73,43 @@ impl Group<'_> {
 }
 
 impl Machine {
-    pub fn read(file: &str, called: Option<String>, directives: &[Directive], imported: &mut Imported) -> Self {
+    pub fn read(
+        file: &str,
+        called: Option<String>,
+        directives: &[Directive],
+        imported: &mut Imported,
+    ) -> Result<Self, Unread> {
         let mut machine = Self { file: file.to_owned(), called, ..Self::default() };
-        let protocol = vocabulary::tell(file, directives, imported);
-        machine.protocol = protocol.iter().map(|line| (line.line, line.keyword().to_owned())).collect();
+        let mut entries = 0;
+        for directive in directives.iter().filter(|directive| directive.keyword().starts_with("vrrp_")) {
+            let own = directive.all("notify_master").count();
+            entries += 1 + own + directive.block.iter().map(|list| list.block.len()).sum::<usize>();
+            limit((file, directive.line), entries, ENTRIES_MAX, "VRRP blocks and entries in their lists")?;
+        }
         for directive in directives {
             match directive.keyword() {
-                "global_defs" => machine.id = directive.word("router_id").map(str::to_owned),
-                "vrrp_instance" => machine.instances.push(Instance::read(file, directive, directives, imported)),
+                "global_defs" => {
+                    machine.id = directive.consume(1).word("router_id").map(str::to_owned).or(machine.id);
+                    mail(file, directive, directives, imported);
+                }
+                "vrrp_instance" => {
+                    machine.instances.push(Instance::read(file, directive.consume(2), directives, imported))
+                }
                 "vrrp_sync_group" => {
-                    let all = directives.iter().filter_map(|other| other.word("interface")).collect::<Vec<_>>();
-                    interfaces(file, directive, &all, imported);
+                    let members = directive.listed("group").flat_map(|line| line.consume(usize::MAX).words.clone());
+                    let members: Vec<String> = members.collect();
+                    let instance = |name: &String| {
+                        directives.iter().find(|other| other.keyword() == "vrrp_instance" && other.value() == name)
+                    };
+                    for unknown in members.iter().filter(|name| instance(name).is_none()) {
+                        let why = "the file has no vrrp_instance with that name";
+                        imported.note((file, directive.line), ImportOutcome::LeftOut, unknown, why);
+                    }
+                    let own: Vec<&str> = members.iter().filter_map(|name| instance(name)?.word("interface")).collect();
+                    interfaces(file, directive, &own, imported);
                     machine.together.push(Together {
-                        name: directive.value(),
-                        members: directive.listed("group").flat_map(|line| line.words.clone()).collect(),
+                        name: directive.consume(2).value().to_owned(),
+                        members,
                         tracked: tracked::read(file, directive, directives, imported),
                         on_master: on_master(directive),
                     });
@@ -84,7 +117,9 @@ impl Machine {
                 _ => {}
             }
         }
-        machine
+        let protocol = vocabulary::tell(file, directives, imported);
+        machine.protocol = protocol.iter().map(|line| (line.line, line.keyword().to_owned())).collect();
+        Ok(machine)
     }
 
     /// Its sync groups, then what stands alone.
@@ -111,40 +146,63 @@ impl Machine {
 impl Instance {
     fn read(file: &str, directive: &Directive, all: &[Directive], imported: &mut Imported) -> Self {
         let addresses = directive.listed("virtual_ipaddress").chain(directive.listed("virtual_ipaddress_excluded"));
-        let addresses: Vec<&Directive> = addresses.collect();
+        let interface = directive.word("interface");
         // Some list themselves too.
-        let own = directive.word("unicast_src_ip");
-        let peers = directive.listed("unicast_peer").filter(|line| Some(line.keyword()) != own);
-        interfaces(file, directive, directive.word("interface").as_slice(), imported);
-        address::tell_options(file, &addresses, imported);
+        let own = directive.last("unicast_src_ip").map(Directive::value);
+        let peers =
+            directive.listed("unicast_peer").map(|line| line.consume(1).keyword()).filter(|peer| Some(*peer) != own);
+        interfaces(file, directive, interface.as_slice(), imported);
+        directive.flag("preempt");
+        // keepalived ignores `nopreempt` in the initial state MASTER.
+        let stays =
+            directive.flag("nopreempt") && directive.last("state").is_none_or(|state| state.value() != "MASTER");
+        let delay = || directive.read("preempt_delay", tracked::seconds).unwrap_or_default();
+        let routes =
+            directive.listed("virtual_routes").map(|line| (line.line, line.words.join(" "), address::route(line)));
         Self {
             line: directive.line,
-            name: directive.value(),
-            priority: directive.word("priority").and_then(|word| word.parse().ok()).unwrap_or(100),
-            addresses: addresses.iter().map(|line| Virtual::read(&line.words, directive.word("interface"))).collect(),
+            name: directive.value().to_owned(),
+            priority: directive.read("priority", |word| word.parse::<u8>().ok()).map_or(100, i64::from),
+            addresses: addresses.map(|line| Virtual::read(file, line, interface, imported)).collect(),
             tracked: tracked::read(file, directive, all, imported),
             on_master: on_master(directive),
-            stays: directive.last("nopreempt").is_some(),
-            peers: peers.map(|line| line.keyword().to_owned()).collect(),
+            interface: interface.map(str::to_owned),
+            routes: routes.collect(),
+            preempts: (!stays).then(delay),
+            peers: peers.map(str::to_owned).collect(),
         }
     }
 }
 
+/// Reports the notification target for the recipients, if any block sends mail.
+fn mail(file: &str, global: &Directive, all: &[Directive], imported: &mut Imported) {
+    let alerts = || all.iter().flat_map(|block| block.all("smtp_alert").chain(block.all("smtp_alert_vrrp")));
+    let is_on = |alert: &Directive| matches!(alert.value(), "" | "on" | "true" | "yes");
+    let Some(first) =
+        global.all("notification_email").find(|list| !list.block.is_empty()).filter(|_| alerts().any(is_on))
+    else {
+        return;
+    };
+    alerts().filter(|alert| is_on(alert)).for_each(|alert| _ = alert.consume(2));
+    let recipients: Vec<&str> = global.listed("notification_email").map(|line| line.consume(1).keyword()).collect();
+    imported.note((file, first.line), ImportOutcome::ToFillIn, "notification_email", mail_target(&recipients));
+}
+
 /// Tells of interfaces that are watched beside those of the addresses.
 fn interfaces(file: &str, directive: &Directive, own: &[&str], imported: &mut Imported) {
-    for other in directive.listed("track_interface").filter(|line| !own.contains(&line.keyword())) {
+    for other in directive.listed("track_interface").filter(|line| !own.contains(&line.consume(1).keyword())) {
         let what = format!("track_interface {}", other.keyword());
-        let why = "pkgctl monitors only the interface that carries the address: add a health check that probes a host \
-             behind this interface";
-        imported.note((file, other.line), ImportOutcome::LeftOut, &what, why);
+        imported.note((file, other.line), ImportOutcome::LeftOut, &what, UNWATCHED);
     }
 }
 
+/// The scripts of `notify_master`. Also consumes scripts that only stop what those start, because a package does that too.
 fn on_master(directive: &Directive) -> Vec<(usize, String)> {
-    directive
-        .block
-        .iter()
-        .filter(|line| line.keyword() == "notify_master")
-        .map(|line| (line.line, line.value()))
-        .collect()
+    let scripts: Vec<_> =
+        directive.all("notify_master").map(|line| (line.line, line.consume(2).value().to_owned())).collect();
+    let is_started = |unit| scripts.iter().any(|(_, script)| takes_over(script) == Some(ServiceAction::Starts(unit)));
+    for line in directive.block.iter().filter(|line| line.keyword().starts_with("notify_")) {
+        line.consume(if stops(line.value()).is_some_and(is_started) { 2 } else { 0 });
+    }
+    scripts
 }

@@ -1,12 +1,13 @@
 //! keepalived.conf of each machine: an instance or a sync group becomes a package.
 //!
-//! - `syntax`: how the file is written.
+//! - `expand`, `syntax`: the preprocessor and the parser. A parsed line records which of its words were consumed.
 //! - `machine`: what one machine's file says.
 //! - `address`: a line of `virtual_ipaddress`; `tracked`: scripts and processes that it waits for.
 //! - `apart`: where the files of two machines differ; `vocabulary`: the words, and which of them have no like here.
 
 mod address;
 mod apart;
+mod expand;
 mod machine;
 mod syntax;
 mod tracked;
@@ -14,12 +15,14 @@ mod vocabulary;
 
 use std::collections::BTreeSet;
 
-use self::machine::{Group, Machine};
+pub use self::expand::uncommented;
+use self::machine::{Group, Instance, Machine};
 use self::tracked::Tracked;
 use super::command::{ServiceAction, takes_over};
 use super::draft::{Draft, ImportOutcome, Imported, Made, Part, name_of, unlike};
-use super::{ImportOptions, Source, Unread};
-use crate::package::NodeName;
+use super::route::Route;
+use super::{ImportOptions, Source, Unread, limit};
+use crate::package::{Millis, NodeName};
 
 /// What only keepalived's files begin lines with.
 pub const BLOCKS: &[&str] = &[
@@ -40,14 +43,23 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
     let mut machines = Vec::new();
     for (index, source) in sources.iter().enumerate() {
         let hosts = syntax::hosts(&source.text);
+        limit(
+            (&source.name, hosts.last().map_or(1, |(line, _)| *line)),
+            hosts.len(),
+            syntax::HOSTS_MAX,
+            "@HOST names",
+        )?;
         for host in read_for(&hosts, index, sources, wishes) {
             let directives = syntax::read(&source.name, &source.text, &host)?;
             let called = hosts.iter().any(|(_, known)| *known == host).then_some(host);
-            machines.push(Machine::read(&source.name, called, &directives, &mut imported));
+            machines.push(Machine::read(&source.name, called, &directives, &mut imported)?);
         }
     }
     vocabulary::tell_protocol(&machines, &mut imported);
     strangers(sources, &machines, &mut imported);
+    if machines.iter().all(|machine| machine.instances.is_empty()) {
+        return Ok(imported);
+    }
     let names = names(&machines, wishes, &mut imported);
     // Every machine has them all; what one of them alone has is its own package.
     let mut done: Vec<(&Machine, Group<'_>)> = Vec::new();
@@ -60,8 +72,13 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
                 apart::note((first, known), (machine, &group), &mut imported);
                 continue;
             }
-            let nodes = order(&machines, &names, &group, wishes);
-            package(machine, &group, nodes, wishes, &mut imported);
+            let ranked = ranked(&machines, &names, &group);
+            let made = Made {
+                nodes: order(&ranked, &names, wishes),
+                wishes: failback(&ranked, &mut imported),
+                ..Made::default()
+            };
+            package(machine, &group, made, wishes, &mut imported);
             done.push((machine, group));
         }
     }
@@ -107,11 +124,12 @@ fn names(machines: &[Machine], wishes: &ImportOptions, imported: &mut Imported) 
         let is_one = |id: &&str| ids.iter().filter(|other| **other == Some(*id)).count() == 1;
         let id = ids[index].filter(|id| *id != SAMPLE_ID && NodeName::new(*id).is_ok()).filter(is_one);
         let wished = wishes.nodes.get(index).map(ToString::to_string);
+        let taken = names.iter().cloned().collect();
         names.push(match (&machine.called, wished, id) {
-            (Some(name), _, _) => unlike(&name_of(name), &names),
+            (Some(name), _, _) => unlike(&name_of(name), &taken),
             (None, Some(name), _) => name,
             (None, None, Some(id)) => id.to_owned(),
-            (None, None, None) => unlike(&name_of(of_file(&machine.file)), &names),
+            (None, None, None) => unlike(&name_of(of_file(&machine.file)), &taken),
         });
     }
     let is_wished = |name: &str| wishes.nodes.iter().any(|node| node.to_string() == name);
@@ -152,23 +170,78 @@ fn of_file(path: &str) -> &str {
     parts.find(|part| !matches!(*part, "" | "keepalived")).unwrap_or("node")
 }
 
-/// The nodes of those addresses: the highest priority first, as keepalived has it.
-fn order(machines: &[Machine], names: &[String], group: &Group<'_>, wishes: &ImportOptions) -> Vec<String> {
-    let mut having: Vec<(i64, &String)> = Vec::new();
-    for (machine, name) in machines.iter().zip(names) {
-        let same = machine
-            .instances
-            .iter()
-            .filter(|instance| instance.addresses.iter().any(|a| group.addresses().any(|(_, b)| a.is_same(b))));
-        having.extend(same.map(|instance| (-instance.priority, name)).min());
-    }
-    having.sort_by_key(|(priority, _)| *priority);
-    if having.is_empty() {
-        // What it has instead of an address is told by itself.
-        having = names.iter().map(|name| (0, name)).collect();
-    }
+/// A node, its machine, and that machine's instance for a group's addresses.
+type Ranked<'m> = (&'m String, &'m Machine, &'m Instance);
+
+/// The machines that have a group's addresses, the highest priority first.
+fn ranked<'m>(machines: &'m [Machine], names: &'m [String], group: &Group<'_>) -> Vec<Ranked<'m>> {
+    let is_same =
+        |instance: &&Instance| instance.addresses.iter().any(|a| group.addresses().any(|(_, b)| a.is_same(b)));
+    let best = |(machine, name): (&'m Machine, &'m String)| {
+        Some((name, machine, machine.instances.iter().filter(is_same).max_by_key(|instance| instance.priority)?))
+    };
+    let mut ranked: Vec<Ranked<'m>> = machines.iter().zip(names).filter_map(best).collect();
+    ranked.sort_by_key(|(.., instance)| -instance.priority);
+    ranked
+}
+
+fn order(ranked: &[Ranked<'_>], names: &[String], wishes: &ImportOptions) -> Vec<String> {
+    // An instance without an address is reported elsewhere.
+    let having =
+        if ranked.is_empty() { names.to_vec() } else { ranked.iter().map(|(name, ..)| (*name).clone()).collect() };
     let further = wishes.nodes.iter().map(ToString::to_string).filter(|node| !names.contains(node));
-    having.into_iter().map(|(_, name)| name.clone()).chain(further).collect()
+    having.into_iter().chain(further).collect()
+}
+
+/// Preemption becomes failback. Only a machine with a higher priority than another can preempt.
+fn failback(ranked: &[Ranked<'_>], imported: &mut Imported) -> Vec<(&'static str, toml::Value)> {
+    let lowest = ranked.last().map(|(.., instance)| instance.priority).filter(|_| ranked.len() > 1);
+    let mut higher = ranked.iter().filter(|(.., instance)| Some(instance.priority) != lowest);
+    let Some((best, _, Instance { preempts, .. })) = higher.next() else { return Vec::new() };
+    for (_, machine, instance) in higher.filter(|(.., instance)| instance.preempts != *preempts) {
+        let why = format!("a package has one failback setting, which was taken from {best}");
+        imported.note(
+            (&machine.file, instance.line),
+            ImportOutcome::Differs,
+            &format!("preemption of {}", instance.name),
+            why,
+        );
+    }
+    let keys = |delay: Millis| {
+        vec![("failback", "automatic".into()), ("failback_after", delay.max(Millis(1000)).to_string().into())]
+    };
+    preempts.map(keys).unwrap_or_default()
+}
+
+/// Adds the addresses of the instances, with their routes.
+fn add_addresses(
+    file: &str,
+    instances: &[&Instance],
+    wishes: &ImportOptions,
+    resources: &mut Vec<Part>,
+    imported: &mut Imported,
+) {
+    for address in instances.iter().flat_map(|instance| &instance.addresses) {
+        let device = address.device.as_ref().or(wishes.device.as_ref()).cloned();
+        resources.push(Part::ip("ip", address.text.as_str(), device).with_some("label", address.label.clone()));
+    }
+    for Instance { line, name, interface, preempts, .. } in instances {
+        if *preempts != instances[0].preempts {
+            let why = "the instances of the group differ in this, and a package has one setting: check `failback`";
+            imported.note((file, *line), ImportOutcome::Differs, &format!("preemption of {name}"), why);
+        }
+        let is_unused = |name: &&String| resources.iter().all(|part| part.text("device") != Some(name));
+        if let Some(name) = interface.as_ref().filter(is_unused) {
+            imported.note((file, *line), ImportOutcome::Differs, &format!("interface {name}"), machine::UNWATCHED);
+        }
+    }
+    for (line, text, route) in instances.iter().flat_map(|instance| &instance.routes) {
+        let (outcome, why) = match route.as_ref().is_some_and(|route| route.add_to(resources)) {
+            true => (ImportOutcome::Differs, Route::DIFFERS),
+            false => (ImportOutcome::LeftOut, Route::UNSUPPORTED),
+        };
+        imported.note((file, *line), outcome, &format!("virtual_routes {text}"), why);
+    }
 }
 
 /// What becomes of the scripts and processes that a package waits for.
@@ -205,7 +278,7 @@ fn asked<'t>(file: &str, all: &[&'t Tracked], started: &[&'t str], imported: &mu
     asked
 }
 
-fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &ImportOptions, imported: &mut Imported) {
+fn package(machine: &Machine, group: &Group<'_>, made: Made, wishes: &ImportOptions, imported: &mut Imported) {
     let Group { name, instances, tracked, on_master } = group;
     let takeovers: Vec<_> = on_master.iter().map(|(line, script)| (*line, script, takes_over(script))).collect();
     let started = takeovers.iter().filter_map(|(.., does)| match does {
@@ -217,7 +290,7 @@ fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &Im
     for (line, script, does) in &takeovers {
         if let Some(ServiceAction::Restarts(service)) = does {
             if !asked.contains(service) {
-                resources.push(tracked::runs_everywhere(service));
+                resources.push(Part::checks_unit(service));
                 asked.push(*service);
             }
             let why = "the service already runs on every node and is not restarted or notified when the address moves. \
@@ -225,18 +298,7 @@ fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &Im
             imported.note((&machine.file, *line), ImportOutcome::Differs, &format!("notify_master {script}"), why);
         }
     }
-    for instance in instances {
-        for address in &instance.addresses {
-            let device = address.device.as_ref().or(wishes.device.as_ref()).cloned();
-            resources.push(Part::ip("ip", address.text.as_str(), device));
-        }
-        if !instance.stays {
-            let what = format!("vrrp_instance {} uses preemption", instance.name);
-            let why = "the imported package does not fail back: set `failback = \"automatic\"` to return it to its preferred node \
-                 automatically, or use `pkgctl move`";
-            imported.note((&machine.file, instance.line), ImportOutcome::Differs, &what, why);
-        }
-    }
+    add_addresses(&machine.file, instances, wishes, &mut resources, imported);
     for (line, script, does) in takeovers {
         let (at, what) = ((machine.file.as_str(), line), format!("notify_master {script}"));
         match does {
@@ -268,6 +330,5 @@ fn package(machine: &Machine, group: &Group<'_>, nodes: Vec<String>, wishes: &Im
             }
         }
     }
-    let made = Made { nodes, resources, ..Made::default() };
-    imported.packages.push(Draft::new(name, made));
+    imported.packages.push(Draft::new(name, Made { resources, ..made }));
 }

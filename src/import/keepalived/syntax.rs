@@ -1,17 +1,20 @@
 //! keepalived's own format: words in lines, and blocks in braces.
 
-use crate::import::Unread;
+use std::cell::Cell;
 
-const NESTING_MAX: usize = 32;
-/// How much text all variables of a file may insert together.
-const EXPANSION_MAX_BYTES: usize = 1 << 20;
+use super::expand::expand;
+use crate::import::{NESTING_MAX, Unread};
 
-/// A line, with the block that belongs to it.
+/// How many machines a file may have lines for.
+pub const HOSTS_MAX: usize = 64;
+
+/// A line, with the block that belongs to it. It records how many of its words the translation has consumed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directive {
     pub line: usize,
     pub words: Vec<String>,
     pub block: Vec<Directive>,
+    consumed: Cell<usize>,
 }
 
 impl Directive {
@@ -20,24 +23,51 @@ impl Directive {
         self.words.first().map_or("", String::as_str)
     }
 
-    /// What follows the first word.
-    pub fn value(&self) -> String {
-        self.words[1.min(self.words.len())..].join(" ")
+    /// Its second word.
+    pub fn value(&self) -> &str {
+        self.words.get(1).map_or("", String::as_str)
+    }
+
+    /// Marks its first words as consumed.
+    pub fn consume(&self, words: usize) -> &Self {
+        self.consumed.set(self.consumed.get().max(words.min(self.words.len())));
+        self
+    }
+
+    /// The words that are not consumed.
+    pub fn rest(&self) -> &[String] {
+        &self.words[self.consumed.get()..]
+    }
+
+    pub fn all<'e>(&'e self, keyword: &str) -> impl DoubleEndedIterator<Item = &'e Directive> {
+        self.block.iter().filter(move |directive| directive.keyword() == keyword)
     }
 
     /// The last line of that keyword in its block: a later one overrides.
     pub fn last(&self, keyword: &str) -> Option<&Directive> {
-        self.block.iter().rev().find(|directive| directive.keyword() == keyword)
+        self.all(keyword).next_back()
     }
 
-    /// The word behind that keyword.
+    /// Parses the word behind that keyword, and consumes both if it is valid.
+    pub fn read<'e, T>(&'e self, keyword: &str, parse: impl Fn(&'e str) -> Option<T>) -> Option<T> {
+        let line = self.last(keyword)?;
+        let value = parse(line.words.get(1)?)?;
+        line.consume(2);
+        Some(value)
+    }
+
     pub fn word(&self, keyword: &str) -> Option<&str> {
-        self.last(keyword)?.words.get(1).map(String::as_str)
+        self.read(keyword, Some)
     }
 
-    /// Everything that stands in blocks of that keyword.
+    /// Consumes a keyword that has no value, and returns whether it is there.
+    pub fn flag(&self, keyword: &str) -> bool {
+        self.last(keyword).map(|line| line.consume(1)).is_some()
+    }
+
+    /// The lines in blocks of that keyword. The caller consumes them.
     pub fn listed<'e>(&'e self, keyword: &'e str) -> impl Iterator<Item = &'e Directive> {
-        self.block.iter().filter(move |directive| directive.keyword() == keyword).flat_map(|directive| &directive.block)
+        self.all(keyword).flat_map(|directive| &directive.consume(1).block)
     }
 }
 
@@ -45,9 +75,9 @@ impl Directive {
 pub fn read(file: &str, text: &str, host: &str) -> Result<Vec<Directive>, Unread> {
     let broken = |line, what: &str| Unread::Broken { file: file.to_owned(), line, what: what.to_owned() };
     let mut open: Vec<Vec<Directive>> = vec![Vec::new()];
-    for (line, tokens) in lines(text, host) {
+    for (line, text) in expand(text, host).map_err(|(line, what)| broken(line, &what))? {
         let mut is_new = true;
-        for token in tokens {
+        for token in tokens(&text) {
             let inner = open.last_mut().ok_or_else(|| broken(line, "unmatched closing brace"))?;
             match token {
                 Token::Open => {
@@ -67,7 +97,7 @@ pub fn read(file: &str, text: &str, host: &str) -> Result<Vec<Directive>, Unread
                     is_new = true;
                 }
                 Token::Word(word) if is_new => {
-                    inner.push(Directive { line, words: vec![word], block: Vec::new() });
+                    inner.push(Directive { line, words: vec![word], ..Directive::default() });
                     is_new = false;
                 }
                 Token::Word(word) => {
@@ -80,8 +110,7 @@ pub fn read(file: &str, text: &str, host: &str) -> Result<Vec<Directive>, Unread
         let last = open[open.len() - 2].last().map_or(1, |directive| directive.line);
         return Err(broken(last, "the block that begins here is never closed"));
     }
-    defined(open.pop().unwrap_or_default())
-        .map_err(|line| broken(line, &format!("variables expand to more than {EXPANSION_MAX_BYTES} bytes")))
+    Ok(open.pop().unwrap_or_default())
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,111 +129,52 @@ pub fn hosts(text: &str) -> Vec<(usize, &str)> {
         if let Some(host) = host.filter(|host| found.iter().all(|(_, known)| known != host)) {
             found.push((index + 1, host));
         }
+        if found.len() > HOSTS_MAX {
+            break;
+        }
     }
     found
 }
 
-/// Whether a line counts there, by its first word.
-fn is_for(host: &str, first: Option<&Token>) -> bool {
-    let Some(Token::Word(word)) = first else { return true };
-    match (word.strip_prefix("@^"), word.strip_prefix('@')) {
-        (Some(other), _) => other != host,
-        (None, Some(one)) => one == host,
-        (None, None) => true,
-    }
-}
-
-/// Every line's words. A comment begins with `#` or `!`, and a line that ends in a backslash goes on in the next.
-fn lines(text: &str, host: &str) -> Vec<(usize, Vec<Token>)> {
-    let mut found: Vec<(usize, Vec<Token>)> = Vec::new();
-    let mut goes_on = false;
-    for (index, line) in text.lines().enumerate() {
-        let line = line.trim_end();
-        let (line, continued) = line.strip_suffix('\\').map_or((line, false), |line| (line, true));
-        let mut tokens = tokens(line);
-        if !is_for(host, tokens.first()) {
-            tokens.clear();
-        }
-        if matches!(tokens.first(), Some(Token::Word(word)) if word.starts_with('@')) {
-            tokens.remove(0);
-        }
-        match found.last_mut().filter(|_| goes_on) {
-            Some((_, before)) => before.extend(tokens),
-            None => found.push((index + 1, tokens)),
-        }
-        goes_on = continued;
-    }
-    found
-}
-
+/// The words and braces of a line. Quotes can begin within a word, and a backslash within them escapes a character.
 fn tokens(line: &str) -> Vec<Token> {
-    let mut found = Vec::new();
-    let mut rest = line.trim_start();
-    while let Some(first) = rest.chars().next() {
-        let end = match first {
-            '#' | '!' => break,
-            '{' | '}' => {
-                found.push(if first == '{' { Token::Open } else { Token::Close });
-                1
+    let (mut found, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let finish = |word: &mut Option<String>| {
+        word.take().map(|word| Token::Word(word.replace("${_HASH}", "#").replace("${_BANG}", "!")))
+    };
+    let mut characters = line.chars();
+    while let Some(c) = characters.next() {
+        match (quote, c) {
+            (Some(open), _) if open == c => quote = None,
+            (Some(_), '\\') => word.get_or_insert_default().extend(characters.next().map(unescaped)),
+            (None, '"' | '\'') => {
+                quote = Some(c);
+                word.get_or_insert_default();
             }
-            '"' | '\'' => {
-                let inner = &rest[1..];
-                let length = inner.find(first).unwrap_or(inner.len());
-                found.push(Token::Word(inner[..length].to_owned()));
-                (length + 2).min(rest.len())
+            // `VI_1{` and `chk}` are written so, but an undefined `${NAME}` stays in its word.
+            (None, '{') if word.as_ref().is_some_and(|word| word.ends_with('$')) => {
+                let name = characters.by_ref().take_while(|c| *c != '}');
+                word.get_or_insert_default().extend(['{'].into_iter().chain(name).chain(['}']));
             }
-            _ => {
-                let length = rest.find(char::is_whitespace).unwrap_or(rest.len());
-                let word = &rest[..length];
-                // `VI_1{` and `chk}` are written so; `${NAME}` is a word.
-                let length = match word.find(['{', '}']) {
-                    Some(brace) if !word.contains("${") => brace,
-                    _ => length,
-                };
-                found.push(Token::Word(rest[..length].to_owned()));
-                length
+            (None, '{' | '}') => {
+                found.extend(finish(&mut word));
+                found.push(if c == '{' { Token::Open } else { Token::Close });
             }
-        };
-        rest = rest[end..].trim_start();
+            (None, _) if c.is_whitespace() => found.extend(finish(&mut word)),
+            _ => word.get_or_insert_default().push(c),
+        }
     }
+    found.extend(finish(&mut word));
     found
 }
 
-/// Puts in what `$NAME=value` lines define. The error is the line at which the limit is exceeded.
-fn defined(directives: Vec<Directive>) -> Result<Vec<Directive>, usize> {
-    let mut budget = EXPANSION_MAX_BYTES;
-    let mut names: Vec<(String, String)> = Vec::new();
-    let mut rest = Vec::new();
-    for mut directive in directives {
-        match directive.keyword().strip_prefix('$').and_then(|word| word.split_once('=')) {
-            Some((name, value)) => {
-                let value = [value.to_owned(), directive.value()].join(" ");
-                names.push((name.to_owned(), value.trim().to_owned()));
-            }
-            None => {
-                put_in(&mut directive, &names, &mut budget)?;
-                rest.push(directive);
-            }
-        }
+fn unescaped(c: char) -> char {
+    match c {
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        other => other,
     }
-    Ok(rest)
-}
-
-fn put_in(directive: &mut Directive, names: &[(String, String)], budget: &mut usize) -> Result<(), usize> {
-    for word in directive.words.iter_mut().filter(|word| word.contains('$')) {
-        for (name, value) in names.iter().rev() {
-            let (braced, bare) = (format!("${{{name}}}"), format!("${name}"));
-            let uses = word.matches(&braced).count() + usize::from(word.contains(&bare));
-            *budget = budget.checked_sub(uses.saturating_mul(value.len())).ok_or(directive.line)?;
-            *word = word.replace(&braced, value);
-            // `$VIP/24`, but not `$VIP2`.
-            let ends = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
-            if let Some((before, rest)) = word.split_once(&bare).filter(|(_, rest)| ends(rest)) {
-                *word = format!("{before}{value}{rest}");
-            }
-        }
-    }
-    directive.block.iter_mut().try_for_each(|inner| put_in(inner, names, budget))
 }
 
 #[cfg(test)]
@@ -218,11 +188,25 @@ mod tests {
         let read = read("k", text, "k").unwrap();
         assert_eq!(read.len(), 2);
         assert_eq!(read[0].words, ["vrrp_script", "chk"]);
-        assert_eq!(read[0].last("script").map(Directive::value).as_deref(), Some("ss -ltn | grep '# 80'"));
+        assert_eq!(read[0].last("script").map(Directive::value), Some("ss -ltn | grep '# 80'"));
         assert_eq!(read[1].listed("track_script").map(Directive::keyword).collect::<Vec<_>>(), ["chk"]);
         let addresses: Vec<_> =
             read[1].listed("virtual_ipaddress").map(|directive| (directive.line, directive.words.join(" "))).collect();
         assert_eq!(addresses, [(10, "10.0.0.1/24 dev eth0".to_owned()), (11, "10.0.0.2/24".to_owned())]);
+    }
+
+    #[test]
+    fn parameters_sequences_and_quotes_follow_keepaliveds_manual() {
+        for (text, expected) in [
+            ("$A=1.${B}\n$B=0\nx ${A}\n$B=7 # seven\nx $A", &["x|1.0", "x|1.7"][..]),
+            ("$M= \\\n a $N \\\n @k b \\\n @other c\n$N=1\n$M", &["a|1", "b"]),
+            ("~SEQ(i, 2) ~SEQx(j, 0x0b, -1, 0x0a) ${i}:${j}", &["1:b", "1:a", "2:b", "2:a"]),
+            ("~LST({A, B}, {1,2},{3,4}) $A $B\n~LST(C, x, y) $C", &["1|2", "3|4", "x", "y"]),
+            (r#"s "sh -c \"a # b\"" a" b "c ${_HASH}${NONE}!comment"#, &[r#"s|sh -c "a # b"|a b c|#${NONE}"#]),
+        ] {
+            let lines: Vec<String> = read("k", text, "k").unwrap().iter().map(|line| line.words.join("|")).collect();
+            assert_eq!(lines, expected, "{text}");
+        }
     }
 
     #[test]
@@ -241,7 +225,12 @@ mod tests {
     #[test]
     fn deep_nesting_and_exponential_variables_are_refused_with_their_line() {
         let doubling: String = (0..32).map(|at| format!("$V{}=${{V{at}}}${{V{at}}}\n", at + 1)).collect();
-        for (text, line) in [("a {\n".repeat(200_000), 33), (format!("$V0=x\n{doubling}a ${{V32}}\n"), 34)] {
+        for (text, line) in [
+            ("a {\n".repeat(200_000), 33),
+            (format!("$V0=x\n{doubling}a ${{V32}}\n"), 34),
+            ("$A=$A\n$A".to_owned(), 2),
+            ("~SEQ(i, 9999999999)".to_owned(), 1),
+        ] {
             let Err(Unread::Broken { line: told, .. }) = read("k", &text, "k") else { panic!("line {line}") };
             assert_eq!(told, line);
         }

@@ -2,13 +2,16 @@
 
 use super::syntax::Directive;
 use crate::import::command::{
-    asks_machine, is_active, lists_processes, looks_for_process, looks_for_some_process, program_of, words,
+    asks_machine, has_operators, is_active, lists_processes, looks_for_process, looks_for_some_process, program_of,
+    words,
 };
 use crate::import::draft::{ImportOutcome, Imported, Part};
 use crate::package::Millis;
 
-/// Seconds between two runs of a script, where none are given.
-const EVERY: f64 = 1.0;
+/// The default interval of a script.
+const EVERY: Millis = Millis::from_secs(1);
+/// The range of a health check's interval and timeout.
+const CHECK_LIMITS: (Millis, Millis) = (Millis(100), Millis::from_secs(3600));
 
 /// One that an instance waits for.
 #[derive(Clone, Debug, PartialEq)]
@@ -19,7 +22,7 @@ pub struct Tracked {
     process: Option<String>,
     user: Option<String>,
     /// How far it moves the priority; none where a failure takes the address away at once.
-    weight: Option<String>,
+    weight: Option<i64>,
     /// Whether it is well when the script fails.
     is_reversed: bool,
     every: Millis,
@@ -34,7 +37,7 @@ pub fn read(file: &str, tracking: &Directive, all: &[Directive], imported: &mut 
     let wanted = |list: &'static str, block: &'static str| tracking.listed(list).map(move |line| (line, block));
     let mut found = Vec::new();
     for (line, block) in wanted("track_script", "vrrp_script").chain(wanted("track_process", "vrrp_track_process")) {
-        let name = line.keyword();
+        let name = line.consume(1).keyword();
         let Some(directive) = all
             .iter()
             .find(|directive| directive.keyword() == block && directive.words.get(1).is_some_and(|word| word == name))
@@ -47,27 +50,50 @@ pub fn read(file: &str, tracking: &Directive, all: &[Directive], imported: &mut 
             );
             continue;
         };
-        let seconds = |keyword| directive.word(keyword).and_then(|word| word.parse::<f64>().ok());
-        let every = seconds("interval").unwrap_or(EVERY);
-        // The instance may say it anew: `balancer weight -5 reverse`.
-        let at = line.words.iter().position(|word| word == "weight");
-        let weight =
-            at.map(|at| &line.words[at..]).or_else(|| directive.last("weight").map(|weight| &weight.words[..]));
-        let weight = weight.unwrap_or_default();
+        directive.consume(2);
+        // The instance can override the definition: `balancer weight -5 reverse`.
+        let (weight, is_reversed) = [directive.last("weight").and_then(|line| weight(line, 0)), weight(line, 1)]
+            .into_iter()
+            .flatten()
+            .last()
+            .unwrap_or_default();
+        let time = |keyword| directive.read(keyword, seconds).map(|time| time.clamp(CHECK_LIMITS.0, CHECK_LIMITS.1));
+        let every = time("interval").unwrap_or(EVERY);
+        let script = directive.word("script").unwrap_or_default().to_owned();
+        if has_operators(&script) {
+            let why = "it is run by a shell, as in keepalived 1; keepalived 2 passes `|`, `&&` and `>` to the program as arguments";
+            imported.note((file, directive.line), ImportOutcome::Differs, name, why);
+        }
+        if script.contains("${_") {
+            let why = "replace keepalived's predefined parameter in the check's command";
+            imported.note((file, directive.line), ImportOutcome::ToFillIn, name, why);
+        }
+        directive.read("rise", |count| (count == "1").then_some(()));
         found.push(Tracked {
             line: directive.line,
             name: name.to_owned(),
-            script: directive.last("script").map(Directive::value).unwrap_or_default(),
+            script,
             process: directive.word("process").map(|path| program_of(path).to_owned()),
             user: directive.word("user").or(default_user).filter(|user| *user != "root").map(str::to_owned),
-            weight: weight.get(1).filter(|number| number.parse::<i64>().is_ok_and(|number| number != 0)).cloned(),
-            is_reversed: weight.iter().any(|word| word == "reverse"),
-            every: millis(every),
-            timeout: millis(seconds("timeout").unwrap_or(every)),
-            failures: directive.word("fall").and_then(|word| word.parse().ok()).unwrap_or(1).clamp(1, 100),
+            weight: (weight != 0).then_some(weight),
+            is_reversed,
+            every,
+            timeout: time("timeout").unwrap_or(every),
+            failures: directive
+                .read("fall", |word| word.parse().ok().filter(|count| (1..=100).contains(count)))
+                .unwrap_or(1),
         });
     }
     found
+}
+
+/// Consumes `weight N [reverse|noreverse]` from that word of a line on.
+fn weight(line: &Directive, start: usize) -> Option<(i64, bool)> {
+    let [keyword, number, rest @ ..] = line.words.get(start..)? else { return None };
+    let weight = number.parse().ok().filter(|_| keyword == "weight")?;
+    let direction = rest.first().filter(|word| matches!(word.as_str(), "reverse" | "noreverse"));
+    line.consume(start + 2 + usize::from(direction.is_some()));
+    Some((weight, direction.is_some_and(|word| word == "reverse")))
 }
 
 impl Tracked {
@@ -142,7 +168,7 @@ impl Tracked {
             (true, None) => words(&format!("! ( {} )", self.script)),
         };
         let user = self.user.clone().filter(|_| service.is_none());
-        standing(&self.name, user, self.check(command))
+        Part::placeholder(&self.name, user, self.check(command))
     }
 
     fn check(&self, command: Vec<String>) -> toml::Table {
@@ -164,31 +190,14 @@ impl Tracked {
 
     fn tell_weight(&self, file: &str, here: &str, imported: &mut Imported) {
         if let Some(weight) = &self.weight {
-            let why = format!("weight {weight} only changed a priority; in pkgctl {here} if you do not want that");
+            let why = format!("weight {weight} at most changed a priority; in pkgctl {here} if you do not want that");
             imported.note((file, self.line), ImportOutcome::Differs, &self.name, why);
         }
     }
 }
 
-/// A service that every machine runs already: only whether it is active counts.
-pub fn runs_everywhere(service: &str) -> Part {
-    let mut check = toml::Table::new();
-    check.insert("command".to_owned(), is_active(service).into());
-    standing(service, None, check)
-}
-
-fn standing(name: &str, user: Option<String>, check: toml::Table) -> Part {
-    let idle = ["/usr/bin/sleep", "infinity"].map(str::to_owned).to_vec();
-    let part = Part::new("program", name).with("command", idle).with_some("user", user).with("check", check);
-    Part {
-        every_node: true,
-        remark: "This resource exists only for its health check: the address runs on a node where the check passes.",
-        ..part
-    }
-}
-
-/// Within what a check may have.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped before")]
-fn millis(seconds: f64) -> Millis {
-    Millis((seconds * 1000.0).clamp(100.0, 3_600_000.0) as u64)
+/// A time in seconds, which can have a fraction.
+pub fn seconds(text: &str) -> Option<Millis> {
+    let time = std::time::Duration::try_from_secs_f64(text.parse().ok()?).ok()?;
+    Some(Millis(u64::try_from(time.as_millis()).ok()?))
 }

@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 
 use super::machine::Machine;
 use super::syntax::Directive;
-use crate::import::command::{ServiceAction, stops, takes_over};
 use crate::import::draft::{ImportOutcome, Imported};
 
 /// What to do where a mail was sent.
-const NO_MAIL: &str = "mail settings are not imported: add a [[notify]] target with a mail command to agent.toml";
+const NO_MAIL: &str =
+    "no mail is configured, or no block sends any: for notifications, add a [[notify]] target to agent.toml";
 const NO_NAMESPACE: &str = "addresses are set in the machine's own network namespace";
-const NO_BALANCER: &str = "pkgctl does not do load balancing: keep keepalived for that, or use a load balancer";
+const NO_BALANCER: &str = "IPVS load balancing is out of scope: keep keepalived for that, or use a load balancer";
 const AT_BOOT: &str = "this is removed when keepalived stops: configure it at boot on this machine";
 const NO_NOTICE: &str = "add what this starts or stops to the package as a resource. For notifications, add a [[notify]] target to \
      agent.toml";
 const OWN_MAC: &str = "pkgctl uses the interface's own MAC address and announces the IP address when it moves";
-const WOULD_STAY: &str = "a route would remain after the lease expires: configure it at boot on every node";
+const WOULD_STAY: &str = "routing rules are not imported: configure them at boot on every node";
 
 /// The words of one kind of block. One that ends in `*` stands for all that begin so.
 struct Vocabulary {
-    /// They are carried over, or told where they are read.
+    /// The translation consumes them, unless they are invalid, overridden or unused.
     read: &'static [&'static str],
     /// How machines find each other, announce an address and run keepalived itself: nobody misses them.
     protocol: &'static [&'static str],
@@ -106,6 +106,7 @@ const GLOBAL: Vocabulary = Vocabulary {
         ("notification_email", NO_MAIL),
         ("notify_fifo", NO_NOTICE),
         ("notify_fifo_script", NO_NOTICE),
+        ("smtp_alert", NO_MAIL),
         ("startup_script", "run it from a systemd unit at boot"),
         ("shutdown_script", "run it from a systemd unit at shutdown"),
         ("vrrp_notify_fifo", NO_NOTICE),
@@ -127,6 +128,7 @@ const INSTANCE: Vocabulary = Vocabulary {
         "unicast_peer",
         "virtual_ipaddress",
         "virtual_ipaddress_excluded",
+        "virtual_routes",
     ],
     protocol: &[
         "accept",
@@ -175,7 +177,6 @@ const INSTANCE: Vocabulary = Vocabulary {
         ("use_ipvlan", OWN_MAC),
         ("use_vmac", OWN_MAC),
         ("use_vmac_addr", OWN_MAC),
-        ("virtual_routes", WOULD_STAY),
         ("virtual_rules", WOULD_STAY),
         ("vmac_xmit_base", OWN_MAC),
     ],
@@ -189,27 +190,24 @@ const SYNC_GROUP: Vocabulary = Vocabulary {
 
 /// `vrrp_script` and `vrrp_track_process`.
 const TRACKED: Vocabulary = Vocabulary {
-    read: &[
-        "delay",
-        "fall",
-        "fork_delay",
-        "full_command",
-        "init_fail",
-        "interval",
-        "param_match",
-        "process",
-        "quorum",
-        "quorum_max",
-        "rise",
-        "script",
-        "terminate_delay",
-        "timeout",
-        "user",
-        "weight",
-    ],
+    read: &["fall", "interval", "process", "script", "timeout", "user", "weight"],
     protocol: &[],
-    missed: &[],
+    missed: &[
+        ("delay", ONLY_ACTIVE),
+        ("fork_delay", ONLY_ACTIVE),
+        ("full_command", ONLY_ACTIVE),
+        ("init_fail", "a resource is never healthy before its check has passed once"),
+        ("param_match", ONLY_ACTIVE),
+        ("quorum", ONLY_ACTIVE),
+        ("quorum_max", ONLY_ACTIVE),
+        ("rise", "one passed check makes a resource healthy"),
+        ("terminate_delay", ONLY_ACTIVE),
+    ],
 };
+const ONLY_ACTIVE: &str = "the check tests only whether the unit is active: write a script to count or match processes";
+
+/// Lists, and blocks of lines that should have none.
+const NOTHING: Vocabulary = Vocabulary { read: &[], protocol: &[], missed: &[] };
 
 /// What becomes of a word.
 enum Meaning {
@@ -245,21 +243,10 @@ impl Vocabulary {
     }
 }
 
-/// Tells every word of a file that is missed when it is gone. Answers with the lines of the protocol.
+/// Reports every line and word that the translation has not consumed. Returns the lines of the protocol instead.
 pub fn tell<'d>(file: &str, directives: &'d [Directive], imported: &mut Imported) -> Vec<&'d Directive> {
     let mut protocol: Vec<&Directive> = Vec::new();
-    for directive in directives {
-        look(file, directive, &FILE, &mut protocol, imported);
-        let within = match directive.keyword() {
-            "global_defs" => &GLOBAL,
-            "vrrp_instance" => &INSTANCE,
-            "vrrp_sync_group" => &SYNC_GROUP,
-            "vrrp_script" | "vrrp_track_process" => &TRACKED,
-            _ => continue,
-        };
-        let told = directive.block.iter().filter(|line| !is_stopped(directive, line));
-        told.for_each(|line| look(file, line, within, &mut protocol, imported));
-    }
+    directives.iter().for_each(|directive| look(file, directive, &FILE, &mut protocol, imported));
     protocol
 }
 
@@ -275,14 +262,6 @@ pub fn tell_protocol(machines: &[Machine], imported: &mut Imported) {
     }
 }
 
-/// Whether a script only stops what the block's `notify_master` starts: a package stops it too.
-fn is_stopped(block: &Directive, line: &Directive) -> bool {
-    let script = line.value();
-    let Some(unit) = stops(&script).filter(|_| line.keyword().starts_with("notify_")) else { return false };
-    let mut starts = block.block.iter().filter(|line| line.keyword() == "notify_master").map(Directive::value);
-    starts.any(|script| takes_over(&script) == Some(ServiceAction::Starts(unit)))
-}
-
 fn look<'d>(
     file: &str,
     line: &'d Directive,
@@ -291,12 +270,30 @@ fn look<'d>(
     imported: &mut Imported,
 ) {
     let (at, what) = ((file, line.line), line.words.join(" "));
-    if line.keyword() == "include" {
+    if line.rest().len() < line.words.len() {
+        if !line.rest().is_empty() {
+            imported.note(at, ImportOutcome::LeftOut, &what, format!("imported without '{}'", line.rest().join(" ")));
+        }
+        let within = match line.keyword() {
+            "global_defs" => &GLOBAL,
+            "vrrp_instance" => &INSTANCE,
+            "vrrp_sync_group" => &SYNC_GROUP,
+            "vrrp_script" | "vrrp_track_process" => &TRACKED,
+            _ => &NOTHING,
+        };
+        return line.block.iter().for_each(|inner| look(file, inner, within, protocol, imported));
+    }
+    if matches!(line.keyword(), "include" | "includer" | "includem" | "includew" | "includeb" | "includea") {
         let why = "included files are not read: replace this line with their contents and import again";
         return imported.note(at, ImportOutcome::ToFillIn, &what, why);
     }
     match known.meaning(line.keyword()) {
-        Meaning::Read => {}
+        Meaning::Read => imported.note(
+            at,
+            ImportOutcome::LeftOut,
+            &what,
+            "it is invalid, overridden, or used by nothing that is imported",
+        ),
         Meaning::Protocol => protocol.push(line),
         Meaning::Missed(why) => imported.note(at, ImportOutcome::LeftOut, &what, why),
         Meaning::Unknown => imported.unknown(at, &line.words, &known.words()),

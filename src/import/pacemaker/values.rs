@@ -1,8 +1,6 @@
-//! Pacemaker's rules for booleans, scores and sets of attributes.
+//! Pacemaker's rules for booleans, scores, durations and roles. Each parser returns `None` for an invalid value.
 
-use std::cmp::Reverse;
-
-use roxmltree::Node;
+use crate::package::Millis;
 
 /// The score that means "must"; its negative means "must not".
 pub const INFINITY: i64 = 1_000_000;
@@ -15,11 +13,15 @@ pub fn truth(text: &str) -> Option<bool> {
     }
 }
 
-pub fn score(text: &str) -> i64 {
-    match text.trim() {
-        "INFINITY" | "+INFINITY" => INFINITY,
-        "-INFINITY" => -INFINITY,
-        other => other.parse().unwrap_or(0).clamp(-INFINITY, INFINITY),
+pub fn number(text: &str) -> Option<u32> {
+    text.trim().parse().ok()
+}
+
+pub fn score(text: &str) -> Option<i64> {
+    match text.trim().to_ascii_uppercase().as_str() {
+        "INFINITY" | "+INFINITY" => Some(INFINITY),
+        "-INFINITY" => Some(-INFINITY),
+        other => other.parse().ok().map(|score: i64| score.clamp(-INFINITY, INFINITY)),
     }
 }
 
@@ -32,27 +34,34 @@ pub fn add_scores(one: i64, other: i64) -> i64 {
     }
 }
 
-/// The effective names and values in an element's own `instance_attributes` or `meta_attributes`. The set with the highest score
-/// wins, and among equals the first. Conditional sets are ignored.
-pub fn pairs<'d>(node: Node<'d, 'd>, tag: &'static str) -> impl Iterator<Item = (&'d str, &'d str)> {
-    let sets = node.children().filter(|child| child.has_tag_name(tag)).filter_map(resolve);
-    let mut sets: Vec<_> = sets.filter(|set| !is_conditional(*set)).collect();
-    sets.sort_by_key(|set| Reverse(set.attribute("score").map_or(0, score)));
-    let mut found: Vec<(&str, &str)> = Vec::new();
-    for pair in sets.iter().flat_map(Node::descendants).filter_map(resolve) {
-        let pair = pair.attribute("name").zip(pair.attribute("value"));
-        found.extend(pair.filter(|(name, _)| found.iter().all(|(known, _)| known != name)));
+/// `20`, `20s`, `500ms`, `2min`.
+pub fn duration(text: &str) -> Option<Millis> {
+    let text = text.trim();
+    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "s" | "sec" => 1000,
+        "ms" | "msec" => 1,
+        "m" | "min" => 60_000,
+        "h" | "hr" => 3_600_000,
+        _ => return None,
+    };
+    Some(Millis(digits.parse::<u64>().ok()?.saturating_mul(unit)))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Stopped,
+    Started,
+    Promoted,
+    Unpromoted,
+}
+
+pub fn role(text: &str) -> Option<Role> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "stopped" => Some(Role::Stopped),
+        "started" => Some(Role::Started),
+        "promoted" | "master" => Some(Role::Promoted),
+        "unpromoted" | "slave" => Some(Role::Unpromoted),
+        _ => None,
     }
-    found.into_iter()
-}
-
-/// Whether a set of attributes applies only where its rule holds.
-pub fn is_conditional(set: Node<'_, '_>) -> bool {
-    set.children().any(|child| child.has_tag_name("rule"))
-}
-
-/// The element itself, or the one that its `id-ref` names.
-fn resolve<'d>(node: Node<'d, 'd>) -> Option<Node<'d, 'd>> {
-    let Some(name) = node.attribute("id-ref") else { return Some(node) };
-    node.document().descendants().find(|other| other.attribute("id") == Some(name))
 }

@@ -171,7 +171,7 @@ fn every_word_of_keepalived_s_is_known_and_only_what_is_missed_has_a_line_of_its
     let left_out: Vec<&str> = notes(&imported, ImportOutcome::LeftOut).into_iter().map(|(_, what)| what).collect();
     let together = "advert_int, garp_group, garp_master_delay, max_auto_priority, mcast_dst_ip, native_ipv6, track_src_ip, \
                     unicast_ttl, vrrp_version";
-    assert_eq!(left_out, ["static_routes", "track_bfd", "virtual_routs", together]);
+    assert_eq!(left_out, ["bfd_instance far", "static_routes", "track_bfd", "virtual_routs", together]);
     let guesses: Vec<&str> =
         imported.notes.iter().filter(|note| note.why.contains("did you mean")).map(|note| note.what.as_str()).collect();
     assert_eq!(guesses, ["virtual_routs"]);
@@ -184,7 +184,7 @@ fn labels_peers_and_what_a_group_waits_for_are_not_lost() {
         "virtual_ipaddress {\n 192.0.2.9/24 dev eth0 label eth0:9\n }\nunicast_peer {\n 192.0.2.2\n 192.0.2.3\n }",
     );
     let imported = read(&[("a.conf", &text)], &["a", "b"]);
-    told(&imported, ImportOutcome::LeftOut, "192.0.2.9/24 label eth0:9", "");
+    assert!(package(&imported, "v").contains("label = \"eth0:9\""));
     told(&imported, ImportOutcome::ToFillIn, "3 machines", "--nodes");
     assert!(imported.notes.iter().all(|note| note.what != "two machines"), "{:#?}", imported.notes);
     let group = "vrrp_script up {\n script \"/bin/ping -c1 192.0.2.1\"\n}\n\
@@ -197,6 +197,34 @@ fn a_name_or_an_interface_that_is_taken_or_lacks_is_told_with_what_to_type() {
     let text = file("", VIP);
     let imported = read(&[("one.conf", &text), ("two.conf", &text)], &["first"]);
     told(&imported, ImportOutcome::Differs, "two", "--nodes first,two");
-    let imported = read(&[("one.conf", &text.replace("interface eth0", ""))], &["a", "b"]);
-    told(&imported, ImportOutcome::ToFillIn, "", "--device");
+    let imported = read(&[("one.conf", &text.replace("interface eth0", "").replace("/24", ""))], &["a", "b"]);
+    told(&imported, ImportOutcome::ToFillIn, "", "device");
+}
+
+#[test]
+fn preemption_becomes_failback_if_a_higher_priority_preempts() {
+    let automatic = |after: &str| format!("failback = \"automatic\"\nfailback_after = \"{after}\"\n");
+    for (first, second, expected) in [
+        ("priority 150\npreempt_delay 30", "nopreempt", automatic("30s")),
+        ("priority 150\nnopreempt\nstate MASTER", "", automatic("1s")),
+        ("priority 150\nnopreempt", "", String::new()),
+        ("priority 100", "", String::new()),
+    ] {
+        let [a, b] = [first, second].map(|lines| format!("vrrp_instance v {{\n{VIP}\n{lines}\n}}"));
+        let imported = read(&[("a.conf", &a), ("b.conf", &b)], &["a", "b"]);
+        assert!(package(&imported, "v").contains(&format!("nodes = [\"a\", \"b\"]\n{expected}\n")), "{first}");
+    }
+}
+
+#[test]
+fn routes_mail_and_escaped_quotes_are_translated() {
+    let before = "global_defs {\n notification_email {\n ops@example.org\n }\n}\nvrrp_script up {\n script \"/bin/sh -c \\\"test -e /x\\\"\"\n}";
+    let routes = "virtual_routes {\n 10.8.0.0/16 via 192.0.2.1 dev eth0\n 10.9.0.0/16 via 192.0.2.1 table 7\n 10.7.0.0/16 dev eth1\n}";
+    let imported = one(before, &format!("smtp_alert\ntrack_script {{\n up\n}}\n{routes}"));
+    let package = parse("v", package(&imported, "v")).map(|package| crate::package::to_toml(&package)).unwrap();
+    assert!(package.contains("routes = [{ to = \"10.8.0.0/16\", via = \"192.0.2.1\" }]"), "{package}");
+    assert!(package.contains(r#"'/bin/sh -c "test -e /x"'"#), "{package}");
+    told(&imported, ImportOutcome::ToFillIn, "notification_email", "\"ops@example.org\"]");
+    let left_out: Vec<&str> = notes(&imported, ImportOutcome::LeftOut).into_iter().map(|(_, what)| what).collect();
+    assert_eq!(left_out, ["virtual_routes 10.9.0.0/16 via 192.0.2.1 table 7", "virtual_routes 10.7.0.0/16 dev eth1"]);
 }

@@ -1,7 +1,9 @@
 //! Whole configurations, written after what people have published, and what has to come of each.
 
+mod consumption;
 mod keepalived;
 mod pacemaker;
+mod patterns;
 mod serviceguard;
 
 use super::*;
@@ -32,6 +34,10 @@ fn notes(imported: &Imported, outcome: ImportOutcome) -> Vec<(usize, &str)> {
     imported.notes.iter().filter(|note| note.outcome == outcome).map(|note| (note.line, note.what.as_str())).collect()
 }
 
+fn fences(imported: &Imported) -> Vec<String> {
+    imported.fences.iter().map(|fence| format!("{} {} {}", fence.node, fence.agent, fence.options.join(" "))).collect()
+}
+
 /// A note of that outcome about that, with these words in what it says to do.
 fn told(imported: &Imported, outcome: ImportOutcome, what: &str, why: &str) {
     let is_told =
@@ -46,6 +52,8 @@ fn two_balancers_become_an_address_that_is_where_the_balancer_runs() {
     assert_eq!(imported.packages.len(), 1);
     let expected = r#"name = "front"
 nodes = ["lb1", "lb2"]
+failback = "automatic"
+failback_after = "1s"
 
 # This resource exists only for its health check: the address runs on a node where the check passes.
 [[resource]]
@@ -70,7 +78,13 @@ device = "ens18"
     let protocol = (4, "advert_int, authentication, enable_script_security, state, virtual_router_id");
     assert_eq!(
         notes(&imported, ImportOutcome::LeftOut),
-        [(38, "virtual_server 192.0.2.80 53"), (31, "notify /usr/local/bin/tell"), protocol]
+        [
+            (12, "rise 2"),
+            (38, "virtual_server 192.0.2.80 53"),
+            (12, "rise 2"),
+            (31, "notify /usr/local/bin/tell"),
+            protocol
+        ]
     );
 }
 
@@ -100,7 +114,7 @@ fn addresses_that_move_together_are_one_package_with_what_a_takeover_started() {
 fn what_pacemaker_runs_together_is_one_package_in_the_order_of_its_starts() {
     let imported = read(&[("cib.xml", include_str!("cib.xml"))], &[]);
     let names: Vec<&str> = imported.packages.iter().map(|package| package.name.as_str()).collect();
-    assert_eq!(names, ["db", "web"]);
+    assert_eq!(names, ["db", "web", "replica-clone"]);
     let db = package(&imported, "db");
     assert!(db.contains("nodes = [\"alpha\", \"beta\"]"), "{db}");
     let at = |word: &str| db.find(word).unwrap_or_else(|| panic!("no {word} in\n{db}"));
@@ -123,8 +137,7 @@ fn what_pacemaker_runs_together_is_one_package_in_the_order_of_its_starts() {
         options: vec!["ip=192.0.2.201".to_owned(), "username=admin".to_owned(), "password=secret".to_owned()],
     };
     assert_eq!(imported.fences, [fence]);
-    let left_out = notes(&imported, ImportOutcome::LeftOut);
-    assert!(left_out.iter().any(|(_, what)| what.contains("replica")), "{left_out:?}");
+    assert!(lacks(&imported, "replica-clone"), "its DRBD resource has no name");
 }
 
 #[test]
@@ -139,7 +152,7 @@ fn what_pacemaker_s_whole_cluster_says_counts_for_each_and_nothing_is_lost_in_si
         )
     };
     let cib = format!(
-        "<cib><configuration><crm_config><s>{}</s></crm_config><nodes>{nodes}</nodes>\n<resources>{}{}{}{}{}</resources>\n<constraints>\n\
+        "<cib><configuration><crm_config><cluster_property_set>{}</cluster_property_set></crm_config><nodes>{nodes}</nodes>\n<resources>{}{}{}{}{}</resources>\n<constraints>\n\
          <rsc_order id=\"db-first\" first=\"db\" then=\"web\"/><rsc_location id=\"a\" rsc=\"db\" node=\"alpha\" score=\"9\"/>\
          <rsc_location id=\"b\" rsc=\"web\" node=\"beta\" score=\"9\"/></constraints>\n<rsc_defaults><meta_attributes>{}</meta_attributes>\
          </rsc_defaults><op_defaults><meta_attributes>{}</meta_attributes></op_defaults></configuration></cib>",
@@ -156,13 +169,11 @@ fn what_pacemaker_s_whole_cluster_says_counts_for_each_and_nothing_is_lost_in_si
     let db = package(&imported, "db");
     assert!(db.contains("nodes = [\"alpha\"]\n"), "nobody else has asked for it\n{db}");
     assert!(db.contains("restarts = 1") && db.contains("start_timeout = \"77s\""), "{db}");
-    let fences: Vec<_> = imported.fences.iter().map(|fence| (fence.node.as_str(), fence.options.concat())).collect();
-    assert_eq!(fences, [("alpha", "port=alpha".to_owned()), ("beta", "port=beta".to_owned())]);
+    let of = |node: &str| [format!("{node} fence_apc port={node}"), format!("{node} fence_apc # level 2 port={node}")];
+    assert_eq!(fences(&imported), [of("alpha"), of("beta")].concat());
     let left_out = notes(&imported, ImportOutcome::LeftOut);
     assert!(package(&imported, "web").contains("after = [\"db\"]"), "{}", package(&imported, "web"));
-    for what in ["fence_apc second for alpha", "fence_scsi keys"] {
-        assert!(left_out.iter().any(|(_, said)| said.contains(what)), "{what}: {left_out:?}");
-    }
+    assert!(left_out.iter().any(|(_, said)| *said == "fence_scsi keys"), "{left_out:?}");
 }
 
 #[test]
@@ -216,4 +227,23 @@ fn what_nobody_wrote_and_what_is_broken_is_refused_with_its_place() {
     let two = [("a", "vrrp_instance a {\n}\n"), ("b", "package_name x\n")]
         .map(|(name, text)| Source { name: name.to_owned(), text: text.to_owned() });
     assert_eq!(import(&two, &ImportOptions::default()).unwrap_err(), Unread::Mixed("a".to_owned(), "b".to_owned()));
+}
+
+#[test]
+fn input_that_must_be_converted_or_exceeds_a_limit_is_refused_with_the_cause() {
+    let cib =
+        |resources: String| format!("<cib><configuration><resources>{resources}</resources></configuration></cib>");
+    for (text, cause) in [
+        ("primitive vip IPaddr2".to_owned(), "crm shell"),
+        ("vrrp_instance v {\n {{ address }}\n}".to_owned(), "template"),
+        ("vrrp_instance v { # \u{fffd}\n interface \u{fffd}\n}".to_owned(), "f:2: this line is not UTF-8"),
+        (cib("<a b='/>'>".repeat(200_000)), "nested more than 32"),
+        (cib("<primitive/>".repeat(1001)), "more than 1000 resources"),
+        ("vrrp_instance v {\n}\n".repeat(2001), "more than 2000 VRRP blocks"),
+        (format!("package_name p\n{}", "vg x\n".repeat(5000)), "more than 5000 parameters"),
+    ] {
+        let refusal =
+            import(&[Source { name: "f".to_owned(), text }], &ImportOptions::default()).unwrap_err().to_string();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
 }

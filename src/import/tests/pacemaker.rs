@@ -39,29 +39,8 @@ fn what_pacemaker_does_about_a_resource_and_pkgctl_does_not_is_told() {
     ] {
         told(&imported, ImportOutcome::Differs, what, why);
     }
-    told(&imported, ImportOutcome::LeftOut, "front clusterip_hash=sourceip iflabel=shop", "");
-    told(&imported, ImportOutcome::ToFillIn, "", "--device");
-}
-
-#[test]
-fn data_on_drbd_is_reported_with_a_remedy() {
-    let files =
-        pairs("instance_attributes", &[("device", "/dev/drbd4"), ("directory", "/srv/shop"), ("fstype", "xfs")]);
-    let promoted = format!(
-        "<clone id=\"mirror-clone\">{}{}</clone>",
-        pairs("meta_attributes", &[("promotable", "true")]),
-        primitive("mirror", "linbit:drbd", "")
-    );
-    let tied = "<rsc_colocation id=\"c\" rsc=\"files\" with-rsc=\"mirror-clone\" with-rsc-role=\"Promoted\" score=\"INFINITY\"/>";
-    let volumes = pairs("instance_attributes", &[("vgname", "vgshop")]);
-    for resource in
-        [primitive("files", "heartbeat:Filesystem", &files), primitive("files", "heartbeat:LVM-activate", &volumes)]
-    {
-        let imported = cib(&format!("{promoted}{resource}"), tied);
-        told(&imported, ImportOutcome::LeftOut, "mirror-clone", "in Pacemaker");
-        let advice: Vec<&str> =
-            imported.notes.iter().filter(|note| note.file == "files.toml").map(|note| note.why.as_str()).collect();
-        assert!(!advice.is_empty() && advice.iter().all(|why| why.contains("in Pacemaker")), "{advice:?}");
+    for what in ["front clusterip_hash=sourceip", "front iflabel=shop"] {
+        told(&imported, ImportOutcome::LeftOut, what, "");
     }
 }
 
@@ -74,8 +53,10 @@ fn packages_that_wait_for_one_another_or_stay_apart_do_so_here() {
          <rsc_order id=\"b\" first=\"one\" then=\"three\"/>\
          <rsc_order id=\"c\" first=\"two\" then=\"three\" kind=\"Optional\"/>",
     );
-    let wishes = |name: &str| package(&imported, name).lines().nth(2).unwrap_or_default().to_owned();
-    assert_eq!([wishes("one"), wishes("three")], ["apart_from = [\"two\"]", "after = [\"one\"]"]);
+    let wishes = |name: &str| {
+        package(&imported, name).lines().skip(3).take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("; ")
+    };
+    assert_eq!([wishes("one"), wishes("three")], ["priority = -1; apart_from = [\"two\"]", "after = [\"one\"]"]);
     told(&imported, ImportOutcome::LeftOut, "c", "optional ordering is not supported");
 }
 
@@ -86,6 +67,22 @@ fn dummy(id: &str, meta: &[(&str, &str)]) -> String {
 fn device(id: &str, agent: &str, options: &[(&str, &str)]) -> String {
     let options = pairs("instance_attributes", options);
     format!("<primitive id=\"{id}\" class=\"stonith\" type=\"{agent}\">{options}</primitive>")
+}
+
+#[test]
+fn fencing_levels_keep_their_order_and_a_level_that_lacks_a_device_is_dropped() {
+    let devices = [("dump", "fence_kdump"), ("bmc", "fence_ipmilan"), ("a", "fence_apc"), ("b", "fence_wti")];
+    let devices = devices.map(|(id, agent)| device(id, agent, &[("pcmk_host_list", "east")])).concat();
+    let levels = [(9, "a, b"), (1, "dump,a"), (2, "bmc")].map(|(index, devices)| {
+        format!("<fencing-level id=\"l{index}\" index=\"{index}\" target-pattern=\"^e\" devices=\"{devices}\"/>")
+    });
+    let imported =
+        cib(&devices, &format!("</constraints><fencing-topology>{}</fencing-topology><constraints>", levels.concat()));
+    assert_eq!(
+        fences(&imported),
+        ["east fence_ipmilan ", "east fence_apc # level 2 port=east", "east fence_wti # level 2 port=east"]
+    );
+    told(&imported, ImportOutcome::LeftOut, "l1 for east", "may not power it off");
 }
 
 #[test]
@@ -103,10 +100,11 @@ fn a_fence_device_is_imported_only_where_it_switches_the_node_off() {
         ),
     ];
     let imported = cib(&devices.concat(), "");
-    let fence =
-        FenceDraft { node: "west".to_owned(), agent: "fence_virsh".to_owned(), options: vec!["port=b".to_owned()] };
-    assert_eq!(imported.fences, [fence]);
-    for (what, why) in [("dump", "crashed"), ("pdu for east", "several outlets"), ("hv for gone", "new name")] {
+    assert_eq!(
+        fences(&imported),
+        ["east fence_apc port=1", "east fence_apc # level 1 port=2", "west fence_virsh port=b"]
+    );
+    for (what, why) in [("dump", "crashed"), ("hv for gone", "new name")] {
         told(&imported, ImportOutcome::LeftOut, what, why);
     }
     told(&imported, ImportOutcome::Differs, "action=reboot", "leaves it off");
@@ -125,7 +123,7 @@ fn a_node_that_pacemaker_forbids_is_not_listed() {
     }
     let imported =
         cib(&group, &(at("cli-ban-shop", "shop", "east", "-INFINITY") + &at("old", "shop", "gone", "-INFINITY")));
-    told(&imported, ImportOutcome::LeftOut, "cli-ban-shop", "move or ban");
+    told(&imported, ImportOutcome::Differs, "cli-ban-shop", "move or ban");
     told(&imported, ImportOutcome::LeftOut, "old", "no imported node");
 }
 
@@ -150,7 +148,7 @@ fn a_package_without_its_database_is_refused_by_init() {
     let clone = format!(
         "<clone id=\"dbs\">{}{}</clone>",
         pairs("meta_attributes", &[("promotable", "True")]),
-        dummy("db", &[])
+        primitive("db", "heartbeat:mysql", "")
     );
     let tied = "<rsc_colocation id=\"c\" rsc=\"writer\" with-rsc=\"dbs\" score=\"INFINITY\"/>";
     let imported = cib(&(clone + &dummy("writer", &[])), tied);
@@ -179,4 +177,111 @@ fn sets_of_resources_and_of_attributes_follow_pacemakers_rules() {
     assert!(package(&imported, "c").contains("after = [\"a\", \"b\"]") && !package(&imported, "b").contains("after"));
     told(&imported, ImportOutcome::LeftOut, "ruled", "depend on a rule");
     told(&imported, ImportOutcome::LeftOut, "s", "serialization");
+}
+
+fn address(id: &str, last: u8) -> String {
+    let ip = format!("192.0.2.{last}");
+    primitive(id, "heartbeat:IPaddr2", &pairs("instance_attributes", &[("ip", &ip), ("cidr_netmask", "24")]))
+}
+
+fn with(dependent: &str, base: &str) -> String {
+    format!("<rsc_colocation id=\"{dependent}-{base}\" rsc=\"{dependent}\" with-rsc=\"{base}\" score=\"INFINITY\"/>")
+}
+
+#[test]
+fn separate_services_stay_separate_packages() {
+    let clone = "<clone id=\"proxies\"><primitive id=\"proxy\" class=\"systemd\" type=\"proxy\"/></clone>";
+    let resources = [clone, &address("a", 1), &address("b", 2), &dummy("db", &[]), &dummy("exporter", &[])].concat();
+    let imported = cib(&resources, &[with("a", "proxies"), with("b", "proxies"), with("exporter", "db")].concat());
+    assert!(package(&imported, "a").contains("unit = \"proxy\"") && package(&imported, "b").contains("is-active"));
+    assert!(package(&imported, "exporter").contains("with = [\"db\"]") && imported.packages.len() == 4);
+}
+
+#[test]
+fn a_circle_between_packages_is_broken_and_reported() {
+    let resources = format!("<group id=\"g\">{}{}</group>{}", dummy("a", &[]), dummy("c", &[]), dummy("b", &[]));
+    let imported =
+        cib(&resources, "<rsc_order id=\"ab\" first=\"a\" then=\"b\"/><rsc_order id=\"bc\" first=\"b\" then=\"c\"/>");
+    assert!(package(&imported, "b").contains("after = [\"g\"]") && !package(&imported, "g").contains("after"));
+    told(&imported, ImportOutcome::LeftOut, "bc", "circle");
+}
+
+#[test]
+fn ping_rules_routes_mounts_and_monitors_are_translated() {
+    let agent =
+        |id, agent, parameters: &[(&str, &str)]| primitive(id, agent, &pairs("instance_attributes", parameters));
+    let ping =
+        format!("<clone id=\"pings\">{}</clone>", agent("ping", "pacemaker:ping", &[("host_list", "192.0.2.1")]));
+    let route = agent("route", "heartbeat:Route", &[("destination", "10.8.0.0/16"), ("gateway", "192.0.2.1")]);
+    let share = [("device", "nas:/x"), ("directory", "/srv/x"), ("fstype", "nfs"), ("options", "ro")];
+    let monitors = "<operations><op id=\"deep\" name=\"monitor\" interval=\"1h\"/><op name=\"monitor\" interval=\"7\"/></operations>";
+    let group =
+        format!("<group id=\"g\">{}{route}{}</group>", address("ip", 9), primitive("app", "heartbeat:Dummy", monitors));
+    let rule = "<rsc_location id=\"connected\" rsc=\"g\"><rule score=\"-INFINITY\" boolean-op=\"or\"><expression attribute=\"pingd\" \
+        operation=\"not_defined\"/><expression attribute=\"pingd\" operation=\"lte\" value=\"0\"/></rule></rsc_location>";
+    let imported =
+        cib(&[ping, group, agent("share", "heartbeat:Filesystem", &share)].concat(), &(with("g", "share") + rule));
+    let text = package(&imported, "g");
+    for part in
+        ["ping = [\"192.0.2.1\"]\n\n[[resource]]\nkind = \"network_mount\"", "to = \"10.8.0.0/16\"", "every = \"7s\""]
+    {
+        assert!(text.contains(part), "{part}\n{text}");
+    }
+    assert_eq!(notes(&imported, ImportOutcome::LeftOut), [(2, "app monitor deep")]);
+}
+
+#[test]
+fn preferences_and_capacities_follow_renamed_nodes() {
+    let memory = |count| pairs("utilization", &[("memory", count)]);
+    let text = |stickiness| {
+        format!(
+            "<cib><configuration><crm_config>{}</crm_config><nodes><node uname=\"east\">{}</node><node uname=\"west\"/></nodes><resources>{}\
+             </resources><constraints><rsc_location id=\"l\" rsc=\"db\" node=\"west\" score=\"100\"/></constraints></configuration></cib>",
+            pairs("cluster_property_set", &[("placement-strategy", "utilization")]),
+            memory("16"),
+            primitive(
+                "db",
+                "heartbeat:Dummy",
+                &(memory("8") + &pairs("meta_attributes", &[("priority", "10"), ("resource-stickiness", stickiness)]))
+            ),
+        )
+    };
+    let imported = read(&[("cib.xml", &text("99"))], &["a", "b"]);
+    let keys = "nodes = [\"b\", \"a\"]\nfailback = \"automatic\"\nfailback_after = \"1s\"\npriority = 10\nneeds = { memory = 8 }\n";
+    assert!(package(&imported, "db").contains(keys), "{}", package(&imported, "db"));
+    told(&imported, ImportOutcome::Differs, "east", "renamed to a");
+    for command in ["node set a memory=16", "node set b memory=0"] {
+        told(&imported, ImportOutcome::ToFillIn, "capacity", command);
+    }
+    assert!(!package(&read(&[("cib.xml", &text("100"))], &[]), "db").contains("failback"));
+}
+
+#[test]
+fn a_note_does_not_show_a_password() {
+    let imported = cib(&dummy("app", &[("db_password", "hunter2")]), "");
+    told(&imported, ImportOutcome::LeftOut, "app db_password=*******", "");
+}
+
+#[test]
+fn a_device_that_might_fence_the_wrong_machine_is_not_imported() {
+    let with_options = |agent, options: &[(&str, &str)]| cib(&device("d", agent, options), "");
+    let escaped = with_options("fence_virsh", &[("pcmk_host_map", r"east:VM\ one"), ("port", "dynamic")]);
+    assert_eq!(fences(&escaped), ["east fence_virsh port=VM one"]);
+    for (imported, why) in [
+        (with_options("fence_ipmilan", &[("pcmk_host_list", "east west")]), "same machine"),
+        (with_options("fence_apc", &[("pcmk_host_map", "east:1;west:2"), ("port", "1")]), "same machine"),
+        (with_options("fence_apc", &[("pcmk_host_map", "east:1;east:2")]), "names a node twice"),
+    ] {
+        told(&imported, ImportOutcome::LeftOut, " d", why);
+        assert_eq!(imported.fences, []);
+    }
+}
+
+#[test]
+fn a_copy_that_may_not_be_promoted_is_reported_as_lost() {
+    let clone = format!("<master id=\"dbs\">{}</master>", primitive("db", "heartbeat:redis", ""));
+    let imported =
+        cib(&clone, "<rsc_location id=\"l\" rsc=\"dbs\" role=\"Master\" node=\"west\" score=\"-INFINITY\"/>");
+    assert!(package(&imported, "dbs").contains("nodes = [\"east\"]"));
+    told(&imported, ImportOutcome::Differs, "db", "also run it on west");
 }

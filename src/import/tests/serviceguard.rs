@@ -38,9 +38,10 @@ fn what_serviceguard_did_to_a_node_or_left_to_an_operator_is_told() {
     let imported = one(
         "auto_run no\nnode_fail_fast_enabled yes\nservice_name till\nservice_cmd /opt/till\nservice_fail_fast_enabled YES\nmonitored_subnet 192.0.2.0\nfs_fsck_opt \"\"\n",
     );
-    for what in ["auto_run no", "node_fail_fast_enabled yes", "service_fail_fast_enabled YES", "monitored_subnet"] {
+    for what in ["node_fail_fast_enabled yes", "service_fail_fast_enabled YES", "monitored_subnet"] {
         told(&imported, ImportOutcome::LeftOut, what, "");
     }
+    told(&imported, ImportOutcome::Differs, "auto_run no", "fails over");
     told(&imported, ImportOutcome::Differs, "two machines", "third");
     let usual = one(
         "auto_run yes\nnode_fail_fast_enabled no\nservice_name till\nservice_cmd /opt/till\nservice_fail_fast_enabled no\nmonitored_subnet 192.0.2.0\nip_subnet 192.0.2.0\n",
@@ -72,9 +73,37 @@ fn where_packages_go_and_what_they_depend_on_is_carried_over() {
     let sources = [Source { name: "shop.conf".to_owned(), text: text.to_owned() }];
     let imported = import(&sources, &ImportOptions::default()).unwrap();
     let text = package(&imported, "shop");
-    for line in ["nodes = [\"*\"]", "placement = \"fewest\"", "after = [\"DB\"]", "apart_from = [\"test\"]"] {
+    for line in
+        ["nodes = [\"*\"]", "placement = \"fewest\"", "after = [\"DB\", \"far\"]", "apart_from = [\"test\", \"far\"]"]
+    {
         assert!(text.contains(line), "{line}: {text}");
     }
     told(&imported, ImportOutcome::LeftOut, "failback_policy automatic", "no preferred node");
-    told(&imported, ImportOutcome::LeftOut, "dependency_condition far = up", "`after`");
+}
+
+#[test]
+fn priorities_weights_and_mounts_are_translated() {
+    let imported = one(
+        "priority 10\nweight_name memory\nweight_value 8\nfs_name /export\nfs_server nas\nfs_directory /srv/x\nfs_type nfs\n\
+         fs_mount_opt \"-r -o noatime -o nodev\"",
+    );
+    let text = package(&imported, "shop");
+    for line in [
+        "priority = 991",
+        "needs = { memory = 8 }",
+        "source = \"nas:/export\"",
+        "options = [\"ro\", \"noatime\", \"nodev\"]",
+    ] {
+        assert!(text.contains(line), "{line}: {text}");
+    }
+    assert!(!lacks(&imported, "shop"));
+}
+
+#[test]
+fn init_refuses_a_command_with_a_variable_of_serviceguard_and_a_multi_node_package() {
+    for (lines, cause) in
+        [("service_cmd $SGCONF/watch.sh", "$SGCONF"), ("service_cmd /x\npackage_type multi_node", "multi_node")]
+    {
+        told(&one(&format!("service_name app\n{lines}")), ImportOutcome::ToFillIn, cause, "delete this line");
+    }
 }

@@ -7,6 +7,7 @@ mod commands;
 mod datagrams;
 mod files;
 mod http;
+mod imports;
 mod introduction;
 mod joining;
 mod keeper;
@@ -44,6 +45,9 @@ pub const ALL: &[Input] = &[
     Input { name: "store", run: store::run, seeds: store::seeds },
     Input { name: "netlink", run: addresses::netlink, seeds: addresses::netlink_seeds },
     Input { name: "neighbour", run: addresses::neighbour, seeds: addresses::neighbour_seeds },
+    Input { name: "keepalived", run: imports::run, seeds: imports::keepalived },
+    Input { name: "pacemaker", run: imports::run, seeds: imports::pacemaker },
+    Input { name: "serviceguard", run: imports::run, seeds: imports::serviceguard },
 ];
 
 /// The input of that name.

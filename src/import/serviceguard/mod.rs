@@ -1,13 +1,19 @@
 //! Serviceguard's package files, modular and of before, as `cmgetconf -p` writes them.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod placement;
+
+use std::collections::BTreeSet;
 
 use super::command::words;
-use super::draft::{Draft, ImportOutcome, Imported, Made, Part, name_of};
-use super::{ImportOptions, Source};
+use super::draft::{Draft, ImportOutcome, Imported, Made, Part};
+use super::{ITEMS_MAX, ImportOptions, Source, Unread, limit};
 use crate::package::Millis;
 use crate::package::kind::program::RESTARTS_MAX;
 use crate::package::parse::ALL_NODES;
+use crate::package::secret::is_secret_name;
+
+/// Parameters of one package.
+const LINES_MAX: usize = 5000;
 
 /// Whether a line that begins so is in a package file.
 pub fn names_package(word: &str) -> bool {
@@ -19,6 +25,13 @@ struct Line {
     number: usize,
     name: String,
     value: String,
+}
+
+impl Line {
+    /// The line for a note.
+    fn text(&self) -> String {
+        if is_secret_name(&self.name) { self.name.clone() } else { format!("{} {}", self.name, self.value) }
+    }
 }
 
 /// What pkgctl does by itself, or what every package of its has.
@@ -44,7 +57,7 @@ const OURS: &[&str] = &[
     "vgchange_cmd",
 ];
 
-pub fn import(sources: &[Source], wishes: &ImportOptions) -> Imported {
+pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
     let mut imported = Imported::default();
     for source in sources {
         let mut package: Vec<Line> = Vec::new();
@@ -53,6 +66,8 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Imported {
                 read(&source.name, &package, wishes, &mut imported);
                 package.clear();
             }
+            limit((&source.name, line.number), imported.packages.len() + 1, ITEMS_MAX, "packages")?;
+            limit((&source.name, line.number), package.len() + 1, LINES_MAX, "parameters in one package")?;
             package.push(line);
         }
         read(&source.name, &package, wishes, &mut imported);
@@ -61,7 +76,7 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Imported {
     if let (2, Some(source)) = (nodes.len(), sources.first()) {
         imported.two_machines((&source.name, 1));
     }
-    imported
+    Ok(imported)
 }
 
 fn lines(text: &str) -> Vec<Line> {
@@ -87,71 +102,77 @@ fn read(file: &str, lines: &[Line], wishes: &ImportOptions, imported: &mut Impor
     let mut made = Made { description: first("package_description").unwrap_or_default().to_owned(), ..Made::default() };
     made.nodes = nodes(lines, wishes);
     let is_addressed = |subnet: &str| lines.iter().any(|line| line.name == "ip_subnet" && line.value == subnet);
-    let is_spread = first("failover_policy").is_some_and(|policy| policy.eq_ignore_ascii_case("min_package_node"));
+    let consumed = placement::read(file, lines, &mut made, imported);
     let mut subnet = "";
-    let mut others: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
     // In the order of their starts there.
-    let [mut groups, mut filesystems, mut addresses, mut scripts, mut services] = <[Records; 5]>::default();
-    for line in lines {
+    let [mut first_scripts, mut groups, mut filesystems, mut addresses, mut scripts, mut services] =
+        <[Records; 6]>::default();
+    for line in lines.iter().filter(|line| !consumed.contains(&line.number)) {
         let (at, value) = ((file, line.number), line.value.as_str());
         let lower = value.to_ascii_lowercase();
         match (line.name.as_str(), lower.as_str()) {
             // Written out by cmgetconf, and never set.
-            (_, "") | ("priority", "no_priority") | ("successor_halt_timeout", "no_timeout" | "0") => {}
+            (_, "") | ("successor_halt_timeout", "no_timeout" | "0") => {}
             ("vg", _) => {
                 groups.begin(line, Part::new("volume_group", value).with("group", value.trim_start_matches("/dev/")));
             }
             ("fs_name", _) => filesystems.begin(line, Part::new("filesystem", "filesystem").with("device", value)),
             ("fs_directory", _) => filesystems.set(line, "mount", value),
             ("fs_type", _) => filesystems.set(line, "type", value.trim_matches('"')),
-            ("fs_mount_opt", _) => {
-                let options = options(value);
+            ("fs_server", _) => filesystems.set(line, "server", value),
+            ("fs_mount_opt", _) if let Some(options) = options(value) => {
                 if !options.is_empty() {
                     filesystems.set(line, "options", options);
                 }
             }
-            ("fs_fsck_opt", _) => filesystems.set(line, "fsck", true),
+            ("fs_fsck_opt", _) => {
+                imported.note(
+                    at,
+                    ImportOutcome::Differs,
+                    &line.text(),
+                    "pkgctl runs fsck with -p instead of these options",
+                );
+                filesystems.set(line, "fsck", true);
+            }
             ("ip_subnet" | "subnet", _) => subnet = value,
             ("ip_address", _) => {
                 addresses.begin(line, address(file, line, subnet, wishes, imported));
             }
-            ("external_script", _) => {
+            ("external_script" | "external_pre_script", _) => {
                 let why = "unlike Serviceguard, pkgctl also calls the script with `status`: make it exit with 0 for up and \
                      3 for down";
-                imported.note(at, ImportOutcome::ToFillIn, &format!("external_script {value}"), why);
-                scripts.begin(line, Part::new("script", "script").with("script", value));
+                imported.note(at, ImportOutcome::ToFillIn, &line.text(), why);
+                made.lacks.extend(variable(value));
+                if line.name == "external_script" { &mut scripts } else { &mut first_scripts }
+                    .begin(line, Part::new("script", "script").with("script", value));
             }
             ("run_script", _) => {
+                made.lacks.push(format!("control script {value}"));
                 imported.note(at, ImportOutcome::ToFillIn, &format!("run_script {value}"), CONTROL_SCRIPT)
             }
             ("halt_script", _) if first("run_script") == Some(value) => {}
             ("service_name", _) => services.begin(line, Part::new("program", value)),
-            ("service_cmd", _) => services.set(line, "command", words(value)),
-            ("service_restart", _) => {
-                if let Some(restarts) = restarts(&lower) {
-                    services.set(line, "restarts", i64::from(restarts));
-                }
+            ("service_cmd", _) => {
+                made.lacks.extend(variable(value));
+                services.set(line, "command", words(value));
             }
-            ("service_halt_timeout", _) => {
-                if let Some(time) = seconds(value) {
-                    services.set(line, "stop_timeout", time);
-                }
+            ("service_restart", _) if let Some(count) = restarts(&lower) => {
+                services.set(line, "restarts", i64::from(count))
             }
+            ("service_halt_timeout", _) if let Some(time) = seconds(value) => services.set(line, "stop_timeout", time),
             // Of the whole package, wherever they stand.
-            ("run_script_timeout" | "halt_script_timeout", _) => {}
+            ("run_script_timeout" | "halt_script_timeout", _)
+                if matches!(lower.as_str(), "no_timeout" | "0") || seconds(value).is_some() => {}
             ("package_name" | "package_description" | "node_name", _) => {}
-            ("package_type", "failover") | ("failover_policy", "configured_node") | ("failback_policy", "manual") => {}
-            ("failover_policy", "min_package_node") => made.wishes.push(("placement", "fewest".into())),
-            ("failback_policy", "automatic") if !is_spread => made.wishes.push(("failback", "automatic".into())),
-            ("dependency_name" | "dependency_location", _) => {}
-            ("dependency_condition", _) => match dependency(lines, line) {
-                Some((key, other)) => others.entry(key).or_default().push(other),
-                None => imported.note(at, ImportOutcome::LeftOut, &format!("{} {value}", line.name), why(&line.name)),
-            },
-            ("auto_run", "yes") | ("service_fail_fast_enabled" | "node_fail_fast_enabled", "no") => {}
+            ("service_fail_fast_enabled" | "node_fail_fast_enabled", "no") => {}
             ("monitored_subnet", _) if is_addressed(value) => {}
             (name, _) if OURS.contains(&name) => {}
-            (name, _) => imported.note(at, ImportOutcome::LeftOut, &format!("{name} {value}"), why(name)),
+            (name, _) => {
+                // Disk groups, and the parameters of a toolkit such as ecmt/oracle/oracle/SID_NAME.
+                let resource = name.rsplit_once('/').map(|(toolkit, _)| toolkit.to_owned());
+                made.lacks.extend(resource.or_else(|| matches!(name, "vxvm_dg" | "cvm_dg").then(|| line.text())));
+                imported.note(at, ImportOutcome::LeftOut, &line.text(), why(name));
+            }
         }
     }
     for (name, key) in [("run_script_timeout", "start_timeout"), ("halt_script_timeout", "stop_timeout")] {
@@ -159,28 +180,28 @@ fn read(file: &str, lines: &[Line], wishes: &ImportOptions, imported: &mut Impor
             whole_package(file, line, key, &mut scripts.parts, imported);
         }
     }
-    made.wishes.extend(others.into_iter().map(|(key, names)| (key, names.into())));
+    filesystems.parts.iter_mut().for_each(|(_, part)| mount_from_server(part));
     services.parts.retain(|(line, part)| has_command(file, line, part, imported));
-    let all = [groups, filesystems, addresses, scripts, services];
+    let all = [first_scripts, groups, filesystems, addresses, scripts, services];
     made.resources = all.into_iter().flat_map(|records| records.finished(file, imported)).collect();
     imported.packages.push(Draft::new(first("package_name").unwrap_or_default(), made));
 }
 
-/// What a dependency comes to: the key, and the package that it is about.
-fn dependency(lines: &[Line], condition: &Line) -> Option<(&'static str, String)> {
-    let (package, is) = condition.value.split_once('=')?;
-    // Its location stands below it, before the next one.
-    let below = lines.iter().skip_while(|line| line.number <= condition.number);
-    let location =
-        below.take_while(|line| line.name != "dependency_name").find(|line| line.name == "dependency_location");
-    let location = location.map_or_else(|| "same_node".to_owned(), |line| line.value.to_ascii_lowercase());
-    let key = match (is.trim().to_ascii_lowercase().as_str(), location.as_str()) {
-        ("up", "same_node") => "with",
-        ("up", "any_node") => "after",
-        ("down", "same_node") => "apart_from",
-        _ => return None,
+/// The first variable in a command, such as `$SGCONF`. Only Serviceguard sets it.
+fn variable(command: &str) -> Option<String> {
+    let name = command.split_once('$')?.1.trim_start_matches('{');
+    Some(format!("the value of ${}", name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()?))
+}
+
+/// With `fs_server`, `fs_name` is an exported directory.
+fn mount_from_server(part: &mut Part) {
+    let Some(source) = part.text("server").zip(part.text("device")).map(|(server, path)| format!("{server}:{path}"))
+    else {
+        return;
     };
-    Some((key, name_of(package.trim())))
+    part.keys.retain(|(key, _)| !matches!(*key, "server" | "device"));
+    part.keys.insert(0, ("source", source.into()));
+    (part.kind, part.name) = ("network_mount", "network_mount".to_owned());
 }
 
 fn nodes(lines: &[Line], wishes: &ImportOptions) -> Vec<String> {
@@ -283,9 +304,6 @@ fn why(name: &str) -> &'static str {
             "a package failure does not reset the node: pkgctl restarts the resource, then fails the package over \
              and kills its remaining processes"
         }
-        "auto_run" => {
-            "a running package fails over automatically and starts with the cluster: `pkgctl halt` keeps it down"
-        }
         "monitored_subnet" => {
             "pkgctl monitors only the interface that carries the address: add a health check that probes a host on \
              this subnet"
@@ -293,7 +311,6 @@ fn why(name: &str) -> &'static str {
         "ip_subnet_node" => {
             "an address can run on any node of the package: remove nodes without this subnet from `nodes`"
         }
-        "fs_server" => "network mounts are not imported: add a resource with kind = \"network_mount\"",
         "failback_policy" => {
             "with placement = \"fewest\" there is no preferred node to fail back to; use `pkgctl move`"
         }
@@ -301,21 +318,22 @@ fn why(name: &str) -> &'static str {
         "package_type" => {
             "replace a multi-node package by a resource with on = \"every-node\", or by a service enabled at boot"
         }
-        "external_pre_script" => "add it as a script resource above the resources that need it",
         "halt_script" => "a script resource uses one script to start and stop: make the start script handle `stop`",
         "dependency_condition" => "use the placement constraints `after`, `with` and `apart_from`",
-        "priority" => "in Serviceguard the lower number wins, in pkgctl the higher: set `priority` (-1000 to 1000)",
         name if name.starts_with("vxvm") || name.starts_with("cvm") => {
             "VxVM disk groups are not supported: import them in a script resource"
         }
         name if name.starts_with("pev_") => "set these variables with environment = { … } in a program resource",
-        _ => "pkgctl has no equivalent",
+        _ => "pkgctl has no equivalent, or the value is invalid",
     }
 }
 
-fn options(given: &str) -> Vec<String> {
-    let options = given.trim_start_matches("-o").split([',', ' ']);
-    options.filter(|option| !matches!(*option, "" | "defaults" | "rw")).map(str::to_owned).collect()
+/// The mount options in arguments such as `-r -o noatime -o nodev`. None if there is another flag.
+fn options(given: &str) -> Option<Vec<String>> {
+    let words =
+        given.split_whitespace().map(|word| if word == "-r" { "ro" } else { word.strip_prefix("-o").unwrap_or(word) });
+    let options = words.flat_map(|word| word.split(',')).filter(|option| !matches!(*option, "" | "defaults" | "rw"));
+    options.map(|option| (!option.starts_with('-')).then(|| option.to_owned())).collect()
 }
 
 fn restarts(given: &str) -> Option<u32> {

@@ -1,0 +1,180 @@
+//! Gives each package its name, its nodes, and its resources in start order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Model;
+use super::cib::id;
+use super::grouping::Group;
+use super::resources::{Outcome, Shape};
+use crate::import::draft::{Draft, Made, Part, name_of, unlike};
+use crate::import::route::Route;
+
+/// Without a constraint, kinds start in this order, and before all others.
+const STORAGE: [&str; 5] = ["drbd", "volume_group", "filesystem", "network_mount", "bind_mount"];
+
+pub fn drafts(model: &Model<'_>, groups: &[Group]) -> Vec<Draft> {
+    let mut names = BTreeSet::new();
+    let mut drafts = Vec::new();
+    for (index, group) in groups.iter().enumerate() {
+        let mut made = Made { lacks: group.lacks.clone(), ..Made::default() };
+        add_clones(model, group, index, &drafts, &mut made);
+        add_members(model, group, &mut made);
+        let name = unlike(&name_of(name(model, group)), &names);
+        names.insert(name.clone());
+        drafts.push(Draft::new(&name, made));
+    }
+    protect_storage(model, groups, &mut drafts);
+    drafts
+}
+
+/// The id of the first group, or else of the first primitive.
+fn name<'d>(model: &Model<'d>, group: &Group) -> &'d str {
+    let elements = || group.units.iter().map(|unit| model.resources.units[*unit].element);
+    let tagged =
+        ["group", "primitive"].into_iter().find_map(|tag| elements().find(|element| element.has_tag_name(tag)));
+    tagged.or(elements().next()).map_or("", id)
+}
+
+fn add_clones(model: &Model<'_>, group: &Group, index: usize, earlier: &[Draft], made: &mut Made) {
+    for member in start_order(model, &group.clones.iter().map(|(clone, _)| *clone).collect::<Vec<_>>()) {
+        let member = &model.resources.members[member];
+        let runner = group.clones.iter().find(|(clone, runner)| *clone == member.unit && *runner != index);
+        match (&member.outcome, runner.map(|(_, runner)| &earlier[*runner].name)) {
+            (Outcome::Part(part), None) if part.has_processes() => {
+                made.resources.push(Part { every_node: true, ..part.clone() })
+            }
+            (Outcome::Part(part), Some(runner)) if part.has_processes() => {
+                let unit = part.text("unit");
+                let check = if unit.is_some() { "only checks it" } else { "does not check it; add a health check" };
+                let why = format!("package {runner} runs this clone, and {} {check}", name(model, group));
+                model.cib.differs(member.element, id(member.element), why);
+                made.resources.extend(unit.map(Part::checks_unit));
+            }
+            (Outcome::Part(_) | Outcome::Route(_), _) => {
+                model.cib.omit(
+                    member.element,
+                    id(member.element),
+                    "pkgctl cannot run this kind of resource on every node",
+                );
+                made.lacks.push(id(member.element).to_owned());
+            }
+            _ => made.lacks.push(id(model.resources.units[member.unit].element).to_owned()),
+        }
+    }
+}
+
+fn add_members(model: &Model<'_>, group: &Group, made: &mut Made) {
+    let members: Vec<_> =
+        start_order(model, &group.units).into_iter().map(|member| &model.resources.members[member]).collect();
+    for member in &members {
+        let unit = &model.resources.units[member.unit];
+        match &member.outcome {
+            Outcome::Part(part) => made.resources.push(part.clone()),
+            Outcome::Missing if unit.shape == Shape::Promotable => made.lacks.push(id(unit.element).to_owned()),
+            Outcome::Missing => made.lacks.push(id(member.element).to_owned()),
+            Outcome::Route(_) | Outcome::Ping(_) | Outcome::Needless | Outcome::Stopped => {}
+        }
+    }
+    for member in &members {
+        if matches!(&member.outcome, Outcome::Route(route) if !route.add_to(&mut made.resources)) {
+            model.cib.omit(member.element, id(member.element), Route::UNSUPPORTED);
+            made.lacks.push(id(member.element).to_owned());
+        }
+        if member.kind() == Some("drbd") && !name_drbd_device(&mut made.resources) {
+            let why = "the CIB does not name its device, so /dev/drbd0 is assumed: set `device` to the output of `drbdadm sh-dev`";
+            model.cib.differs(member.element, id(member.element), why);
+        }
+    }
+}
+
+/// Copies the device from the filesystem to the `drbd` resource. False if no filesystem names one.
+fn name_drbd_device(parts: &mut [Part]) -> bool {
+    const BY_NUMBER: &str =
+        "write /dev/drbdN, as `drbdadm sh-dev` shows it, here and in the drbd or filesystem resource";
+    let is_on_drbd = |part: &&mut Part| {
+        part.kind == "filesystem" && part.text("device").is_some_and(|path| path.starts_with("/dev/drbd"))
+    };
+    let Some(filesystem) = parts.iter_mut().find(is_on_drbd) else { return false };
+    filesystem.remedies.push(("device", BY_NUMBER));
+    let device = filesystem.text("device").unwrap_or_default().to_owned();
+    if let Some(drbd) = parts.iter_mut().find(|part| part.kind == "drbd" && part.text("device").is_none()) {
+        drbd.keys.insert(1, ("device", device.into()));
+        drbd.remedies.push(("device", BY_NUMBER));
+    }
+    true
+}
+
+/// The active members of some units, ordered by groups and constraints, then storage first, then as in the file.
+fn start_order(model: &Model<'_>, units: &[usize]) -> Vec<usize> {
+    let Model { resources, relations, .. } = model;
+    let spans = || units.iter().map(|unit| resources.units[*unit].members.clone());
+    let mut waits: BTreeMap<usize, BTreeSet<usize>> = spans()
+        .flat_map(|span| span.clone().map(move |member| (member, (span.start..member).last().into_iter().collect())))
+        .collect();
+    for relation in relations.after.iter().chain(&relations.optional_after) {
+        let first = relation.base.end - 1;
+        if waits.contains_key(&first) && !relation.base.contains(&relation.dependent.start) {
+            waits.entry(relation.dependent.start).and_modify(|earlier| _ = earlier.insert(first));
+        }
+    }
+    let rank = |member: usize| {
+        STORAGE.iter().position(|kind| resources.members[member].kind() == Some(kind)).unwrap_or(STORAGE.len())
+    };
+    let mut sorted = Vec::new();
+    while let Some((&next, earlier)) =
+        waits.iter().min_by_key(|(member, earlier)| (!earlier.is_empty(), rank(**member)))
+    {
+        if !earlier.is_empty() {
+            let element = resources.members[next].element;
+            model.cib.differs(
+                element,
+                id(element),
+                "its ordering constraints form a circle: check the order of the resources",
+            );
+        }
+        waits.remove(&next);
+        waits.values_mut().for_each(|earlier| _ = earlier.remove(&next));
+        sorted.push(next);
+    }
+    sorted.retain(|member| resources.members[*member].is_active());
+    sorted
+}
+
+/// Protects shared storage as Pacemaker did, by reservations or by fence devices. Otherwise `init` refuses the package.
+fn protect_storage(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
+    let has = |draft: &Draft, kinds: &[&str]| draft.made_of.resources.iter().any(|part| kinds.contains(&part.kind));
+    let is_on_san = |draft: &Draft| has(draft, &["volume_group", "filesystem"]) && !has(draft, &["drbd"]);
+    if let Some((device, luns)) = &model.fencing.luns {
+        if let [only] = &mut drafts.iter_mut().filter(|draft| is_on_san(draft)).collect::<Vec<_>>()[..] {
+            only.made_of.resources.splice(..0, luns.iter().map(|lun| Part::new("lun", "lun").with("device", *lun)));
+            let why = "imported as `lun` resources. Once Pacemaker has stopped, clear its reservation keys with `sg_persist --out \
+                 --clear --param-rk=KEY DEVICE`";
+            model.cib.differs(*device, id(*device), why);
+            model.cib.cover(*device);
+        } else {
+            model.cib.omit(*device, id(*device), "add a `lun` resource to each package that uses one of its devices");
+        }
+    }
+    for (group, draft) in groups.iter().zip(drafts) {
+        let is_fenced = super::placement::allowed(model, group).iter().all(|node| model.fencing.fenced.contains(node));
+        let (is_protected, has_group) = (has(draft, &["lun", "drbd"]), has(draft, &["volume_group"]));
+        let lacks_resources = !draft.made_of.lacks.is_empty();
+        let needs_fencing = |part: &&mut Part| match part.kind {
+            "network_mount" => !part.keys.iter().any(|(key, value)| {
+                *key == "options" && value.as_array().is_some_and(|all| all.contains(&"ro".into()))
+            }),
+            "volume_group" => !is_protected,
+            "filesystem" => {
+                !is_protected && !has_group && !part.text("device").is_some_and(|path| path.starts_with("/dev/drbd"))
+            }
+            _ => false,
+        };
+        for part in draft.made_of.resources.iter_mut().filter(needs_fencing).filter(|_| is_fenced && !lacks_resources) {
+            part.keys.push(("unfenced", true.into()));
+            part.remark = "Only the fence devices protect this storage: configure them before running the package.";
+            let why = "as in Pacemaker, only fencing protects it: run the `fence` commands before `pkgctl run`. On a SAN, a `lun` \
+                 resource is safer";
+            model.cib.differs(model.resources.units[group.units[0]].element, &part.name, why);
+        }
+    }
+}

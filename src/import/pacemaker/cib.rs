@@ -1,0 +1,205 @@
+//! The CIB document, with a record of the elements and attributes that the translation has consumed.
+//!
+//! A value counts as consumed only if it was read through this module and was valid.
+
+use std::cell::RefCell;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use roxmltree::{Document, Node};
+
+use super::values::score;
+use crate::import::Unread;
+use crate::import::draft::{ImportOutcome, Note};
+
+pub type Element<'d> = Node<'d, 'd>;
+
+pub struct Cib<'d> {
+    file: &'d str,
+    pub root: Element<'d>,
+    line_ends: Vec<usize>,
+    by_id: BTreeMap<&'d str, Element<'d>>,
+    /// The consumed attributes of each element.
+    consumed: RefCell<BTreeMap<u32, BTreeSet<&'static str>>>,
+    /// Elements that are accounted for with all their content.
+    covered: RefCell<BTreeSet<u32>>,
+    notes: RefCell<Vec<Note>>,
+}
+
+/// An element's `id`.
+pub fn id(element: Element<'_>) -> &str {
+    element.attribute("id").unwrap_or_default()
+}
+
+pub fn children<'d>(parent: Element<'d>, tag: &'static str) -> impl Iterator<Item = Element<'d>> {
+    parent.children().filter(move |child| child.has_tag_name(tag))
+}
+
+/// Whether a set of settings applies only where its rule holds.
+pub fn is_conditional(set: Element<'_>) -> bool {
+    children(set, "rule").next().is_some()
+}
+
+impl<'d> Cib<'d> {
+    pub fn new(file: &'d str, document: &'d Document<'d>) -> Self {
+        let top = document.root_element();
+        // Pacemaker's status section repeats the ids of resources.
+        let root = top.descendants().find(|element| element.has_tag_name("configuration")).unwrap_or(top);
+        Self {
+            file,
+            root,
+            line_ends: document.input_text().match_indices('\n').map(|(offset, _)| offset).collect(),
+            by_id: root.descendants().filter_map(|element| Some((element.attribute("id")?, element))).collect(),
+            consumed: RefCell::default(),
+            covered: RefCell::default(),
+            notes: RefCell::default(),
+        }
+    }
+
+    /// A section such as `resources`, which can also be the whole file.
+    pub fn section(&self, tag: &'static str) -> Option<Element<'d>> {
+        [self.root].into_iter().chain(self.root.children()).find(|element| element.has_tag_name(tag))
+    }
+
+    /// The elements with that tag in a section.
+    pub fn entries(&self, section: &'static str, tag: &'static str) -> impl Iterator<Item = Element<'d>> + use<'d> {
+        self.section(section).into_iter().flat_map(move |section| children(section, tag))
+    }
+
+    pub fn named(&self, id: &str) -> Option<Element<'d>> {
+        self.by_id.get(id).copied()
+    }
+
+    /// Parses an attribute, and consumes it if it is valid.
+    pub fn read<T>(&self, element: Element<'d>, name: &'static str, parse: impl Fn(&'d str) -> Option<T>) -> Option<T> {
+        let value = parse(element.attribute(name)?)?;
+        self.consumed.borrow_mut().entry(element.id().get()).or_default().insert(name);
+        Some(value)
+    }
+
+    pub fn text(&self, element: Element<'d>, name: &'static str) -> Option<&'d str> {
+        self.read(element, name, Some)
+    }
+
+    /// Marks an element as understood, without its attributes and children.
+    pub fn touch(&self, element: Element<'d>) {
+        self.consumed.borrow_mut().entry(element.id().get()).or_default();
+    }
+
+    /// Marks an element and its content as having no effect.
+    pub fn cover(&self, element: Element<'d>) {
+        self.covered.borrow_mut().insert(element.id().get());
+    }
+
+    pub fn is_covered(&self, element: Element<'d>) -> bool {
+        self.covered.borrow().contains(&element.id().get())
+    }
+
+    /// None if the translation never looked at the element.
+    pub fn consumed(&self, element: Element<'d>) -> Option<BTreeSet<&'static str>> {
+        self.consumed.borrow().get(&element.id().get()).cloned()
+    }
+
+    /// The element itself, or the one that its `id-ref` names.
+    pub fn resolve(&self, element: Element<'d>) -> Option<Element<'d>> {
+        match element.attribute("id-ref") {
+            None => Some(element),
+            Some(_) => self.read(element, "id-ref", |id| self.named(id)),
+        }
+    }
+
+    /// The unconditional settings in the `tag` sets of `owners`. Earlier owners win, then higher scores, then earlier sets.
+    pub fn settings(&'d self, owners: impl IntoIterator<Item = Element<'d>>, tag: &'static str) -> Settings<'d> {
+        let mut pairs = Vec::new();
+        for owner in owners {
+            let sets = children(owner, tag).filter_map(|set| self.resolve(set));
+            let sets = sets.filter(|set| !is_conditional(*set));
+            let mut sets: Vec<_> = sets.map(|set| (self.read(set, "score", score).unwrap_or(0), set)).collect();
+            sets.sort_by_key(|(score, _)| Reverse(*score));
+            let all = sets.iter().flat_map(|(_, set)| set.descendants()).filter(|pair| pair.has_tag_name("nvpair"));
+            pairs.extend(all.filter_map(|pair| {
+                let value = self.resolve(pair)?;
+                Some((self.text(pair, "name").or_else(|| self.text(value, "name"))?, value))
+            }));
+        }
+        Settings { cib: self, pairs }
+    }
+
+    fn line(&self, element: Element<'d>) -> usize {
+        self.line_ends.partition_point(|end| *end < element.range().start) + 1
+    }
+
+    pub fn note(&self, element: Element<'d>, outcome: ImportOutcome, what: &str, why: impl Into<String>) {
+        self.notes.borrow_mut().push(Note::new((self.file, self.line(element)), outcome, what, why));
+    }
+
+    pub fn differs(&self, element: Element<'d>, what: &str, why: impl Into<String>) {
+        self.note(element, ImportOutcome::Differs, what, why);
+    }
+
+    /// Reports an element as not imported, with all its content.
+    pub fn omit(&self, element: Element<'d>, what: &str, why: impl Into<String>) {
+        self.note(element, ImportOutcome::LeftOut, what, why);
+        self.cover(element);
+    }
+
+    /// Refuses the file at `element` if there are more than `limit` of something.
+    pub fn limit(&self, element: Element<'d>, count: usize, limit: usize, of: &str) -> Result<(), Unread> {
+        crate::import::limit((self.file, self.line(element)), count, limit, of)
+    }
+
+    pub fn into_notes(self) -> Vec<Note> {
+        let mut notes = self.notes.into_inner();
+        notes.sort_by_key(|note| note.line);
+        notes
+    }
+}
+
+/// Names and values (`nvpair`), in order of precedence.
+pub struct Settings<'d> {
+    cib: &'d Cib<'d>,
+    pairs: Vec<(&'d str, Element<'d>)>,
+}
+
+impl<'d> Settings<'d> {
+    /// Parses the effective value. If it is valid, consumes it and the values that it overrides.
+    pub fn read<T>(&self, name: &str, parse: impl Fn(&'d str) -> Option<T>) -> Option<T> {
+        let mut pairs = self.pairs.iter().filter(|(known, _)| *known == name).map(|(_, pair)| *pair);
+        let value = self.cib.read(pairs.next()?, "value", parse)?;
+        pairs.for_each(|overridden| self.cib.cover(overridden));
+        Some(value)
+    }
+
+    pub fn text(&self, name: &str) -> Option<&'d str> {
+        self.read(name, |value| Some(value.trim()))
+    }
+
+    /// The first of several names for one setting.
+    pub fn any(&self, names: &[&str]) -> Option<&'d str> {
+        names.iter().find_map(|name| self.text(name)).filter(|value| !value.is_empty())
+    }
+
+    /// Consumes a setting if it has one of the values that pkgctl implements anyway.
+    pub fn accept(&self, name: &str, values: &[&str]) {
+        self.read(name, |value| values.iter().find(|known| known.eq_ignore_ascii_case(value.trim())));
+    }
+
+    /// Consumes settings that have no effect in pkgctl, whatever their value.
+    pub fn ignore(&self, names: &[&str]) {
+        for name in names {
+            self.text(name);
+        }
+    }
+
+    /// Each name once, without consuming anything.
+    pub fn names(&self) -> Vec<&'d str> {
+        let mut seen = BTreeSet::new();
+        self.pairs.iter().map(|(name, _)| *name).filter(|name| seen.insert(*name)).collect()
+    }
+
+    /// Consumes the settings that are passed on to an agent. `lrm://` stands for a secret that is not in the CIB.
+    pub fn passed_on(&self, is_passed: impl Fn(&str) -> bool) -> Vec<(&'d str, &'d str)> {
+        let names = self.names().into_iter().filter(|name| is_passed(name));
+        names.filter_map(|name| Some((name, self.read(name, |value| (value != "lrm://").then_some(value))?))).collect()
+    }
+}

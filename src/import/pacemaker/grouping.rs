@@ -1,0 +1,242 @@
+//! Decides which units form one package, and how the packages depend on each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Model;
+use super::cib::id;
+use super::relations::Relation;
+use super::resources::{Outcome, Shape};
+
+/// A future package. Other packages are given by their index.
+#[derive(Default)]
+pub struct Group {
+    /// The units that run on its owner.
+    pub units: Vec<usize>,
+    /// The clones that must run on its node, each with the package that runs them.
+    pub clones: Vec<(usize, usize)>,
+    pub with: BTreeSet<usize>,
+    pub after: BTreeSet<usize>,
+    pub apart: BTreeSet<usize>,
+    /// The ids of resources and constraints that it needs, and that are not imported.
+    pub lacks: Vec<String>,
+}
+
+impl Group {
+    /// Its units and its clones.
+    pub fn all_units(&self) -> impl Iterator<Item = usize> {
+        self.units.iter().copied().chain(self.clones.iter().map(|(clone, _)| *clone))
+    }
+}
+
+/// Edges from dependents to bases.
+type Graph = BTreeMap<usize, BTreeSet<usize>>;
+
+fn reachable(graph: &Graph, from: usize) -> BTreeSet<usize> {
+    let (mut seen, mut pending) = (BTreeSet::from([from]), vec![from]);
+    while let Some(next) = pending.pop() {
+        pending.extend(graph.get(&next).into_iter().flatten().filter(|base| seen.insert(**base)));
+    }
+    seen
+}
+
+impl<'d> Model<'d> {
+    /// The members of units that belong in a package.
+    pub(super) fn active(&self, units: impl IntoIterator<Item = usize>) -> impl Iterator<Item = usize> {
+        let members = units.into_iter().flat_map(|unit| self.resources.units[unit].members.clone());
+        members.filter(|member| self.resources.members[*member].is_active())
+    }
+
+    /// The units of a relation's dependent and base, if it joins two units and both resources are active.
+    pub(super) fn ends(&self, relation: &Relation<'d>) -> Option<(usize, usize)> {
+        let spans = [&relation.dependent, &relation.base];
+        let [dependent, base] = spans.map(|span| self.resources.unit_of(span));
+        let is_active =
+            spans.iter().all(|span| (*span).clone().any(|member| self.resources.members[member].is_active()));
+        (is_active && dependent != base).then_some((dependent, base))
+    }
+
+    fn is_clone(&self, unit: usize) -> bool {
+        self.resources.units[unit].shape == Shape::EveryNode
+    }
+
+    /// Whether a colocated unit can be a package of its own, whose failure leaves the base running. That takes a service on both
+    /// sides. Storage must be in the package of its users, and a companion has no preferred node.
+    fn can_be_companion(&self, dependent: usize, base: usize) -> bool {
+        let kinds = |unit| self.active([unit]).map(|member| self.resources.members[member].kind());
+        let is_service = |kind| matches!(kind, Some("script" | "ocf" | "systemd" | "postgresql"));
+        let scores =
+            |member| (0..self.cluster.hosts.len()).flat_map(move |node| self.locations.preferences(member, node));
+        kinds(base).any(is_service)
+            && kinds(dependent).any(is_service)
+            && kinds(dependent).all(|kind| kind == Some("ip") || is_service(kind))
+            && self.resources.units[dependent].shape == Shape::Single
+            && self.active([dependent]).flat_map(scores).all(|score| score <= 0)
+    }
+}
+
+pub fn groups(model: &Model<'_>) -> Vec<Group> {
+    let leaders = merge(model);
+    let mut groups: Vec<Group> = Vec::new();
+    let mut by_leader = BTreeMap::new();
+    for unit in (0..leaders.len()).filter(|unit| !model.is_clone(*unit) && model.active([*unit]).next().is_some()) {
+        let index = *by_leader.entry(leaders[unit]).or_insert(groups.len());
+        groups.resize_with(groups.len().max(index + 1), Group::default);
+        groups[index].units.push(unit);
+    }
+    // A package needs at least one resource.
+    groups.retain(|group| {
+        model.active(group.units.clone()).any(|member| model.resources.members[member].kind().is_some())
+    });
+    let mut home: BTreeMap<usize, usize> =
+        groups.iter().zip(0..).flat_map(|(group, index)| group.units.iter().map(move |unit| (*unit, index))).collect();
+    attach_clones(model, &mut groups, &mut home);
+    for unit in (0..leaders.len()).filter(|unit| !home.contains_key(unit)) {
+        if model.active([unit]).any(|member| !matches!(model.resources.members[member].outcome, Outcome::Missing)) {
+            let element = model.resources.units[unit].element;
+            let why = "no imported resource has to run with it: enable it at boot on every node instead";
+            model.cib.omit(element, id(element), why);
+        }
+    }
+    relate(model, &mut groups, &home);
+    groups
+}
+
+/// Gives units that share a package the same number.
+fn merge(model: &Model<'_>) -> Vec<usize> {
+    let edges = |relations: &[Relation<'_>]| {
+        let ends = relations.iter().filter_map(|relation| model.ends(relation));
+        ends.filter(|(dependent, base)| !model.is_clone(*dependent) && !model.is_clone(*base)).collect::<Vec<_>>()
+    };
+    let (together, after) = (edges(&model.relations.together), edges(&model.relations.after));
+    let mut leaders: Vec<usize> = (0..model.resources.units.len()).collect();
+    loop {
+        let graph_of = |edges: &mut dyn Iterator<Item = &(usize, usize)>| {
+            let mut graph = Graph::new();
+            for (dependent, base) in edges.filter(|(dependent, base)| leaders[*dependent] != leaders[*base]) {
+                graph.entry(leaders[*dependent]).or_default().insert(leaders[*base]);
+            }
+            graph
+        };
+        let (with, all) = (graph_of(&mut together.iter()), graph_of(&mut together.iter().chain(&after)));
+        // `with` neither brings two bases together, nor lets a base wait for its companion.
+        let must_merge = |(dependent, base): &&(usize, usize)| {
+            leaders[*dependent] != leaders[*base]
+                && (!model.can_be_companion(*dependent, *base)
+                    || with[&leaders[*dependent]].len() > 1
+                    || reachable(&all, leaders[*base]).contains(&leaders[*dependent]))
+        };
+        let merges: Vec<&(usize, usize)> = together.iter().filter(must_merge).collect();
+        if merges.is_empty() {
+            return leaders;
+        }
+        for (dependent, base) in merges {
+            let (from, to) = (leaders[*dependent], leaders[*base]);
+            leaders.iter_mut().filter(|leader| **leader == from).for_each(|leader| *leader = to);
+        }
+    }
+}
+
+/// A clone belongs to the first package that is colocated with it.
+fn attach_clones(model: &Model<'_>, groups: &mut [Group], home: &mut BTreeMap<usize, usize>) {
+    let mut needs = Graph::new();
+    for (dependent, base) in model.relations.together.iter().filter_map(|relation| model.ends(relation)) {
+        needs.entry(dependent).or_default().extend(model.is_clone(base).then_some(base));
+    }
+    for (index, group) in groups.iter_mut().enumerate() {
+        let clones: BTreeSet<usize> = group.units.iter().flat_map(|unit| reachable(&needs, *unit)).collect();
+        let clones = clones.into_iter().filter(|unit| model.is_clone(*unit));
+        group.clones = clones.map(|clone| (clone, *home.entry(clone).or_insert(index))).collect();
+    }
+}
+
+/// Sets the dependencies between packages, and reports those that pkgctl cannot express.
+fn relate(model: &Model<'_>, groups: &mut [Group], home: &BTreeMap<usize, usize>) {
+    let Model { cib, relations, resources, .. } = model;
+    let name = |unit: usize| id(resources.units[unit].element);
+    let mut graph = Graph::new();
+    let needed = relations.together.iter().map(|one| (one, true)).chain(relations.after.iter().map(|one| (one, false)));
+    for (relation, is_with) in needed {
+        let Some((dependent, base)) = model.ends(relation) else { continue };
+        let Some(&from) = home.get(&dependent) else { continue };
+        let (constraint, to) = (relation.constraint, home.get(&base).copied());
+        let is_missing =
+            relation.base.clone().any(|member| matches!(resources.members[member].outcome, Outcome::Missing));
+        match to {
+            _ if to == Some(from) || groups[from].clones.iter().any(|(clone, _)| *clone == base) => {}
+            _ if (model.is_clone(base) && !is_missing) || model.is_clone(dependent) => {
+                let why = format!(
+                    "{} no longer waits for {}: clones are ordered only within a package",
+                    name(dependent),
+                    name(base)
+                );
+                cib.differs(constraint, id(constraint), why);
+            }
+            Some(to) if model.is_clone(base) || reachable(&graph, to).contains(&from) => {
+                let why = format!(
+                    "{} cannot wait for {}, because their packages would form a circle",
+                    name(dependent),
+                    name(base)
+                );
+                cib.omit(constraint, id(constraint), why);
+                groups[from].lacks.extend(is_missing.then(|| name(base).to_owned()));
+            }
+            Some(to) => {
+                graph.entry(from).or_default().insert(to);
+                report_wider_effect(model, &groups[from], relation);
+                let Group { with, after, .. } = &mut groups[from];
+                if is_with || with.contains(&to) { with } else { after }.insert(to);
+            }
+            None => groups[from].lacks.push(name(base).to_owned()),
+        }
+    }
+    for relation in &relations.optional_after {
+        if model.ends(relation).is_some_and(|(dependent, base)| home.get(&dependent) != home.get(&base)) {
+            let why = "optional ordering is not supported: `after` always makes a package wait for another";
+            cib.omit(relation.constraint, id(relation.constraint), why);
+        }
+    }
+    let mut unenforced = relations.unenforced.clone();
+    let colocated: Graph = groups.iter().zip(0..).map(|(group, index)| (index, group.with.clone())).collect();
+    for relation in &relations.apart {
+        let [from, to] = [&relation.dependent, &relation.base].map(|span| {
+            home.get(&resources.unit_of(span)).copied().filter(|_| resources.members[span.start].is_active())
+        });
+        let Some((from, to)) = from.zip(to) else { continue };
+        if reachable(&colocated, from).is_disjoint(&reachable(&colocated, to)) {
+            groups[from].apart.insert(to);
+            report_wider_effect(model, &groups[from], relation);
+        } else {
+            cib.omit(
+                relation.constraint,
+                id(relation.constraint),
+                "other constraints put these resources on the same node",
+            );
+            unenforced.push((relation.constraint, relation.dependent.clone()));
+        }
+    }
+    for (constraint, span) in unenforced.iter().filter(|(_, span)| resources.members[span.start].is_active()) {
+        if let Some(index) = home.get(&resources.unit_of(span)) {
+            groups[*index].lacks.push(format!("constraint {}", id(*constraint)));
+        }
+    }
+}
+
+/// A constraint between packages affects all their resources, but in Pacemaker only the dependent and those that need it.
+fn report_wider_effect(model: &Model<'_>, group: &Group, relation: &Relation<'_>) {
+    let unit = model.resources.unit_of(&relation.dependent);
+    let mut dependents = Graph::new();
+    let internal = model.relations.together.iter().chain(&model.relations.after).filter(|_| group.units.len() > 1);
+    for (dependent, base) in internal.filter_map(|relation| model.ends(relation)) {
+        dependents.entry(base).or_default().insert(dependent);
+    }
+    let affected = reachable(&dependents, unit);
+    let is_unaffected = |member: &usize| match model.resources.members[*member].unit {
+        own if own == unit => *member < relation.dependent.start,
+        other => !affected.contains(&other),
+    };
+    if let Some(member) = model.active(group.units.clone()).find(is_unaffected) {
+        let why =
+            format!("it now applies to the whole package, including {}", id(model.resources.members[member].element));
+        model.cib.differs(relation.constraint, id(relation.constraint), why);
+    }
+}
