@@ -114,9 +114,10 @@ fn levels<'a, 'd>(cib: &Cib<'d>, host: &Host<'d>, devices: &'a [Device<'d>]) -> 
         let value = cib.read(*level, "target-attribute", |name| host.attributes.text(name))?;
         cib.read(*level, "target-value", |wanted| (wanted == value).then_some(()))
     };
-    let targets: [&dyn Fn(&Element<'d>) -> Option<()>; 3] = [&by_name, &by_pattern, &by_attribute];
-    let mut matching =
-        targets.into_iter().map(|matches| all.iter().filter(|level| matches(level).is_some()).collect::<Vec<_>>());
+    let select = |matches: &dyn Fn(&Element<'d>) -> Option<()>| -> Vec<_> {
+        all.iter().filter(|level| matches(level).is_some()).collect()
+    };
+    let mut matching = [select(&by_name), select(&by_pattern), select(&by_attribute)].into_iter();
     let Some(mut levels) = matching.find(|levels| !levels.is_empty()) else {
         return devices.iter().filter(|device| device.lists(host)).map(|device| vec![device]).collect();
     };

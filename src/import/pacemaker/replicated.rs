@@ -66,7 +66,7 @@ fn postgresql<'d>(primitive: &Primitive<'d>) -> Part {
     };
     let (data, config) = match parameters.any(&["datadir"]) {
         Some(data) => (data.trim_end_matches('/'), Some(pgdata)),
-        None => (pgdata, ["config", "start_opt", "start_opts"].into_iter().filter_map(config_file).last()),
+        None => (pgdata, config_file("start_opts").or(config_file("start_opt")).or(config_file("config"))),
     };
     let debian = data.strip_prefix("/var/lib/postgresql/").filter(|cluster| {
         let version = cluster.split('/').next().unwrap_or_default();
