@@ -270,9 +270,11 @@ struct Records<'l> {
 }
 
 impl<'l> Records<'l> {
-    fn begin(&mut self, line: &'l Line, mut part: Part) {
-        part.keys.extend(self.early.drain(..).map(|(_, key, value)| (key, value)));
+    fn begin(&mut self, line: &'l Line, part: Part) {
         self.parts.push((line, part));
+        for (line, key, value) in std::mem::take(&mut self.early) {
+            self.set(line, key, value);
+        }
     }
 
     /// What the last one has already belongs to the next.
@@ -324,7 +326,7 @@ fn why(name: &str) -> &'static str {
             "VxVM disk groups are not supported: import them in a script resource"
         }
         name if name.starts_with("pev_") => "set these variables with environment = { … } in a program resource",
-        _ => "pkgctl has no equivalent, or the value is invalid",
+        _ => "pkgctl has no equivalent, or the value is invalid or repeated",
     }
 }
 

@@ -16,7 +16,12 @@ pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut I
         |name: &str, value: &str| lines.iter().any(|line| line.name == name && line.value.eq_ignore_ascii_case(value));
     let mut others: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
     let (mut consumed, mut needs) = (BTreeSet::new(), toml::Table::new());
+    let mut seen = BTreeSet::new();
     for (index, line) in lines.iter().enumerate() {
+        let can_repeat = line.name.starts_with("dependency_") || line.name.starts_with("weight_");
+        if !seen.insert(&line.name) && !can_repeat {
+            continue;
+        }
         let mut differs = |why| imported.note((file, line.number), ImportOutcome::Differs, &line.text(), why);
         // A further line of the same entry, which ends where the next one begins.
         let detail = |name: &str, next: &str| {

@@ -107,3 +107,10 @@ fn init_refuses_a_command_with_a_variable_of_serviceguard_and_a_multi_node_packa
         told(&one(&format!("service_name app\n{lines}")), ImportOutcome::ToFillIn, cause, "delete this line");
     }
 }
+
+#[test]
+fn a_repeated_parameter_is_reported_and_the_file_stays_valid() {
+    let imported = one("priority 1\npriority 2\nservice_restart 1\nservice_restart 2\nservice_name a\nservice_cmd /a");
+    assert_eq!(notes(&imported, ImportOutcome::LeftOut), [(5, "priority 2"), (7, "service_restart 2")]);
+    assert!(!lacks(&imported, "shop"));
+}
