@@ -45,9 +45,9 @@ Examples:
   pkgctl fence confirm n1   confirm that n1 is off; waiting packages start
   pkgctl fence on n1        power n1 on again
 
-A failover waits for fencing only if the failed node has a fence device and the
-package has a resource that lease expiry cannot stop (guarantee `none` in
-`pkgctl status PACKAGE`). See docs/guides/fencing.md.";
+Normally a failover waits for fencing only if the failed node has a fence device
+and the package has a resource that lease expiry cannot stop (guarantee `none`
+in `pkgctl status PACKAGE`). See docs/guides/fencing.md.";
 
 /// `pkgctl fence …`.
 #[derive(Debug, Subcommand)]
@@ -56,7 +56,7 @@ pub enum FenceArgs {
     Set(FenceSetArgs),
     /// Add a further power outlet or a fallback device to a node that has a fence device
     ///
-    /// An added device that differs only in its secrets or timeout is replaced.
+    /// To change an added device's secrets or timeout, repeat the command with the new values.
     Add(FenceAddArgs),
     /// List fence devices and pending fencing operations
     List,
@@ -95,7 +95,7 @@ pub struct FenceSetArgs {
     /// The action for automatic fencing
     #[arg(long, value_enum, default_value_t = FenceActionArg::Off)]
     pub action: FenceActionArg,
-    /// Timeout for the fence agent, 1s to 600s
+    /// Timeout for each call of the fence agent, 1s to 600s; at most 20s for `fence test` and 90s for `fence on`
     #[arg(long, value_name = "TIME", default_value_t = crate::engine::fence::TIMEOUT_DEFAULT)]
     pub timeout: Millis,
     /// Delay before the fencing action

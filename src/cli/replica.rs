@@ -38,6 +38,9 @@ pub enum ReplicaArgs {
     },
     /// Choose the node whose data is authoritative, and start the package
     ///
+    /// If the node's copy can already be promoted, this only starts the package, possibly on another current copy. To force
+    /// the choice, halt the package and add --accept-loss.
+    ///
     /// For PostgreSQL, this stops and disables the distribution's systemd service on that node, so the database
     /// restarts once.
     Seed {

@@ -147,7 +147,10 @@ impl Draft<'_> {
         // A permission to overwrite must be used up before the copy counts again (R11).
         let is_rebuilt = copy.rebuild.is_none_or(|rebuild| rebuild.index <= rebuilt);
         if copy.state != SyncState::Stale || following != primary.index || !is_rebuilt {
-            return Err(format!("the copy on {} cannot join the in-sync set now", self.name(node)));
+            return Err(format!(
+                "the copy on {} cannot join the in-sync set: its state or the primary has changed, or a rebuild is pending",
+                self.name(node)
+            ));
         }
         self.stored.copies.insert(node, Replica { state: SyncState::Joining, id: Some(id), ..Replica::default() });
         Ok(Some(("following", node, format!("the copy on {} follows {}", self.name(node), self.name(primary.node)))))
