@@ -167,9 +167,13 @@ impl<P: Platform> Fencer<P> {
             if !self.consensus.read(current) {
                 return FenceSaid::Failed { why: "the fencing attempt is no longer active".to_owned() };
             }
-            let said = self.end_through(level, &name, action).await;
-            match said.expect(action.word(), CODE_FENCED) {
-                Err(why) if level.len() < devices.len() => failures.push(format!("level {}: {why}", level[0].level)),
+            let (index, said) = self.end_through(level, &name, action).await;
+            let called = if level.len() > 1 { FenceAction::Off } else { action };
+            match said.expect(called.word(), CODE_FENCED) {
+                Err(why) if devices.len() > 1 => {
+                    let number = devices.partition_point(|one| one.level < level[0].level) + index + 1;
+                    failures.push(format!("level {}: device {number}: {why}", level[0].level));
+                }
                 Ok(()) | Err(_) => return said,
             }
             is_absent &= said == FenceSaid::Absent;
@@ -178,21 +182,23 @@ impl<P: Platform> Fencer<P> {
     }
 
     /// Fences through the devices of one level. Rebooting outlets in turn would never cut the power, so all go off first.
-    async fn end_through(&self, level: &[LeveledDevice], name: &NodeName, action: FenceAction) -> FenceSaid {
+    /// A failure comes with the index of its device.
+    async fn end_through(&self, level: &[LeveledDevice], name: &NodeName, action: FenceAction) -> (usize, FenceSaid) {
         if let ([only], FenceAction::Reboot) = (level, action) {
-            return self.run(&only.device, name, action.word(), only.device.timeout).await;
+            return (0, self.run(&only.device, name, action.word(), only.device.timeout).await);
         }
         let (off, status) = (FenceAction::Off.word(), FenceVerb::Status.word());
         let mut ended = FenceSaid::Absent;
-        for LeveledDevice { device, .. } in level {
+        for (index, LeveledDevice { device, .. }) in level.iter().enumerate() {
             ended = self.run(device, name, off, device.timeout).await;
             if ended.expect(off, CODE_FENCED).is_err() {
-                return ended;
+                return (index, ended);
             }
         }
-        for LeveledDevice { device, .. } in level {
+        for (index, LeveledDevice { device, .. }) in level.iter().enumerate() {
             if let Err(why) = self.run(device, name, status, device.timeout).await.expect(status, CODE_OFF) {
-                return FenceSaid::Failed { why: format!("the power-off succeeded but could not be verified: {why}") };
+                let why = format!("the power-off succeeded but could not be verified: {why}");
+                return (index, FenceSaid::Failed { why });
             }
         }
         for LeveledDevice { device, .. } in level.iter().filter(|_| action == FenceAction::Reboot) {
@@ -201,7 +207,7 @@ impl<P: Platform> Fencer<P> {
                 tracing::warn!("{name} is fenced, but a device did not power it on again: {why}");
             }
         }
-        ended
+        (0, ended)
     }
 
     /// Answers a question that ends no machine.

@@ -275,15 +275,27 @@ async fn devices(client: &Client, view: &FenceView) -> Result<Vec<LeveledDevice>
 
 async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
     let all = views(client).await?;
-    out.value(&all);
-    let rows: Vec<Vec<String>> = all.iter().map(row).collect();
+    let (mut values, mut rows) = (Vec::new(), Vec::new());
+    for view in &all {
+        let devices = devices(client, view).await?;
+        values.push(with_devices(view, &devices));
+        rows.push(row(view, devices.len()));
+    }
+    out.value(&values);
     out.table(&["NODE", "AGENT", "ACTION", "STATE", "WAITING"], &rows);
     Ok(())
 }
 
-fn row(view: &FenceView) -> Vec<String> {
+fn with_devices(view: &FenceView, devices: &[LeveledDevice]) -> serde_json::Value {
+    let mut value = serde_json::json!(view);
+    value["devices"] = serde_json::json!(devices);
+    value
+}
+
+fn row(view: &FenceView, devices: usize) -> Vec<String> {
+    let more = if devices > 1 { format!(" (+{})", devices - 1) } else { String::new() };
     let (agent, action) = match &view.device {
-        Some(device) => (device.agent.clone(), device.action.word().to_owned()),
+        Some(device) => (device.agent.clone() + &more, device.action.word().to_owned()),
         None => ("-".to_owned(), "-".to_owned()),
     };
     let waiting: Vec<&str> = view.waiting.iter().map(|package| package.as_str()).collect();
@@ -311,10 +323,8 @@ fn stands(view: &FenceView) -> String {
 async fn show(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
     let view = view_of(client, node).await?;
     let devices = devices(client, &view).await?;
-    let mut value = serde_json::json!(view);
-    value["devices"] = serde_json::json!(devices);
-    out.value(&value);
-    out.table(&["NODE", "AGENT", "ACTION", "STATE", "WAITING"], &[row(&view)]);
+    out.value(&with_devices(&view, &devices));
+    out.table(&["NODE", "AGENT", "ACTION", "STATE", "WAITING"], &[row(&view, devices.len())]);
     if let Some(failed) = view.fencing.as_ref().and_then(Fencing::failed) {
         out.say(&format!("\n{failed}"));
     }

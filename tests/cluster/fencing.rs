@@ -203,5 +203,8 @@ fn a_fallback_level_switches_every_outlet_off_before_any_is_switched_on() {
     assert_eq!((code, called.as_str()), (0, "left off; right off; left on; right on; "));
     std::fs::write(scratch.join("right.broken"), "").unwrap();
     let (code, _, said) = fence("off");
-    assert!(code == 1 && said.contains("level 1:") && said.contains("level 2:"), "one outlet is not enough: {said}");
+    assert!(
+        code == 1 && said.contains("level 1:") && said.contains("level 2: device 3:"),
+        "one outlet is not enough: {said}"
+    );
 }

@@ -78,7 +78,11 @@ pub(super) async fn devices<D: Backend>(State(backend): State<D>, Called(given):
     backend.linearize().await?;
     let (_, node) = named(&backend, &given)?;
     let devices = backend.read(|state| state.fence_topology(node));
-    Ok(Json(devices.into_iter().map(|one| LeveledDevice { device: one.device.masked(), ..one }).collect()))
+    let shown = |one: &LeveledDevice| LeveledDevice {
+        level: one.level,
+        device: FenceDevice { action: devices[0].device.action, ..one.device.masked() },
+    };
+    Ok(Json(devices.iter().map(shown).collect()))
 }
 
 /// Fails with `problems` or those that the agent's metadata reveals. Returns the members that cannot run the agent.

@@ -5,7 +5,7 @@ use super::step::{Line, Step, clip};
 use crate::engine::fence::levels::DEVICES_MAX;
 use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
 use crate::engine::state::Session;
-use crate::engine::{LogIndex, NodeId, Rejected, Reply, SessionId, wording};
+use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, SessionId, wording};
 use crate::package::{NodeName, PackageName};
 
 /// Stores or replaces a node's device. Whether its agent takes its options is the proposer's to know.
@@ -18,10 +18,25 @@ pub(super) fn set(step: &mut Step, node: &NodeName, device: &FenceDevice) -> Res
     if step.state.fence_devices.get(&id) == Some(device) {
         return Ok(Reply::Already);
     }
+    let first = LeveledDevice { level: 1, device: device.clone() };
+    if step.state.added_fence_devices.get(&id).is_some_and(|all| all.iter().any(|added| added.is_same_device(&first))) {
+        return Err(Rejected::Invalid(format!(
+            "{node} already has this device on level 1; change it with `pkgctl fence add`"
+        )));
+    }
     step.state.fence_devices.insert(id, device.clone());
+    forget_success(step, id);
     let why = wording::fence_device_set(step.state.level, node, &device.agent, device.action.word());
     step.record(Line::new("fence_set", why).node(Some(node.clone())));
     Ok(Reply::Done)
+}
+
+/// The earlier devices may have reported success without switching this machine off, so their result must not excuse the new
+/// ones from fencing it.
+fn forget_success(step: &mut Step, node: NodeId) {
+    if step.state.level >= Level::THIRD {
+        step.state.fenced.remove(&node);
+    }
 }
 
 /// Adds a device, or replaces an added one that differs only in its secrets or timeout.
@@ -49,6 +64,7 @@ pub(super) fn add(step: &mut Step, node: &NodeName, added: &LeveledDevice) -> Re
         Some(index) => devices[index] = added.clone(),
     }
     step.state.added_fence_devices.insert(id, devices.split_off(1));
+    forget_success(step, id);
     let why = format!("fence device {} added to level {} of {node}", added.device.agent, added.level);
     step.record(Line::new("fence_set", why).node(Some(node.clone())));
     Ok(Reply::Done)

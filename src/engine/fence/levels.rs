@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::FenceDevice;
 use super::call::{CODE_OFF, CODE_ON, FenceSaid, FenceVerb};
+use super::secret::is_secret;
 use crate::engine::{NodeId, State};
 use crate::package::Millis;
 
@@ -33,7 +34,11 @@ impl LeveledDevice {
 
     /// Whether the two differ only in secrets or the timeout.
     pub(crate) fn is_same_device(&self, other: &Self) -> bool {
-        let identity = |one: &Self| (one.level, one.device.agent.clone(), one.device.masked().options);
+        let identity = |one: &Self| {
+            let mut options = one.device.masked().options;
+            options.retain(|name, _| !is_secret(name));
+            (one.level, one.device.agent.clone(), options)
+        };
         identity(self) == identity(other)
     }
 }
@@ -58,16 +63,18 @@ pub(crate) fn attempt_limit(devices: &[LeveledDevice]) -> Millis {
     Millis(devices.first().map_or(0, |first| first.device.delay.0) + by_level(devices).map(of_level).sum::<u64>())
 }
 
-/// One result for a node from those of its devices, which are in the same order: the first failure, if any.
+/// One result for a node from those of its devices, which are in the same order: all failures, if there are any.
 pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: Vec<FenceSaid>) -> FenceSaid {
     let is_off = |said: &FenceSaid| verb == FenceVerb::Status && said.expect(verb.word(), CODE_OFF).is_ok();
     if results.len() <= 1 || results.iter().all(|said| *said == FenceSaid::Absent) {
         return results.pop().unwrap_or(FenceSaid::Absent);
     }
-    for (index, said) in results.iter().enumerate().filter(|(_, said)| !is_off(said)) {
-        if let Err(why) = said.expect(verb.word(), CODE_ON) {
-            return FenceSaid::Failed { why: format!("device {}: {why}", index + 1) };
-        }
+    let failure = |(number, said): (usize, &FenceSaid)| {
+        Some(format!("device {number}: {}", said.expect(verb.word(), CODE_ON).err()?))
+    };
+    let failures: Vec<String> = (1..).zip(&results).filter(|(_, said)| !is_off(said)).filter_map(failure).collect();
+    if !failures.is_empty() {
+        return FenceSaid::Failed { why: failures.join("; ") };
     }
     let all_off = |level: u8| devices.iter().zip(&results).all(|(one, said)| one.level != level || is_off(said));
     let code = if devices.iter().any(|one| all_off(one.level)) { CODE_OFF } else { CODE_ON };

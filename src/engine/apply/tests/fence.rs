@@ -311,7 +311,11 @@ fn added_devices_are_ordered_by_level_and_outlive_a_change_of_the_first() {
     let replies = [add(2, "c", "x"), add(1, "b", "old"), add(1, "b", "new"), add(1, "b", "new")].map(|it| log.say(it));
     assert_eq!(replies, [Reply::Done, Reply::Done, Reply::Done, Reply::Already]);
     assert!(matches!(log.refused(add(0, "d", "x")), Rejected::Invalid(_)));
+    let Command::AddFence { node, added } = add(1, "b", "other") else { unreachable!() };
+    assert!(matches!(log.refused(Command::SetFence { node, device: added.device }), Rejected::Invalid(_)));
+    log.state.fenced.insert(log.nodes[0], log.state.applied);
     log.say(Command::SetFence { node: node_name(0), device: FenceDevice { delay: Millis(1), ..device() } });
+    assert!(log.state.fenced.is_empty(), "the success of a replaced device proves nothing");
     let stored = log.state.fence_topology(log.nodes[0]);
     let stored: Vec<_> = stored.iter().map(|one| (one.level, one.device.options["passwd"].as_str())).collect();
     assert_eq!(stored, [(1, "hunter2"), (1, "new"), (2, "x")]);
