@@ -111,7 +111,8 @@ pub enum VerbArgs {
     /// Stop a package on its active node, so that a standby takes over
     ///
     /// The node stays disabled for the package until `pkgctl run`. If no standby is eligible, the package stays down.
-    /// To stop the package on all nodes, use --everywhere.
+    /// The node's replica and every-node resources stop too; `pkgctl move` keeps them running. To stop the package on all
+    /// nodes, use --everywhere.
     Stop(Stop),
     /// Stop a package on all nodes until `pkgctl run`
     Halt(Halt),

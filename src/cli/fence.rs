@@ -63,6 +63,8 @@ pub enum FenceArgs {
     /// Show a node's fence devices, with secrets masked
     Show(FenceNode),
     /// Delete all fence devices of a node
+    ///
+    /// Packages that already wait for its fencing keep waiting until the node returns or you run `fence confirm`.
     Delete(FenceNode),
     /// Test a node's fence devices by running `monitor` and `status` from every online member
     Test(FenceNode),

@@ -36,7 +36,7 @@ pub enum ReplicaArgs {
         /// The package [default: all]
         package: Option<PackageName>,
     },
-    /// Choose the node whose data is authoritative, and start the package
+    /// Choose the node whose data is authoritative, and start the package as `pkgctl run` does
     ///
     /// If the node's copy can already be promoted, this only starts the package, possibly on another current copy. To force
     /// the choice, halt the package and add --accept-loss.
@@ -56,7 +56,7 @@ pub enum ReplicaArgs {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary
+    /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary, which must be running on another node
     ///
     /// For PostgreSQL, this stops and disables the distribution's systemd service on that node, and keeps the old
     /// directory beside the new one. A DRBD device is overwritten.
