@@ -172,6 +172,7 @@ fn every_refusal_says_its_code_and_its_message_on_members_and_on_nodes_in_no_clu
         ("PUT /v1/fences/n9", runs_anything.as_bytes(), 404, "no_such_node"),
         ("PUT /v1/fences/n1", runs_anything.as_bytes(), 422, "invalid"),
         ("PUT /v1/fences/n1", b"{}", 400, "bad_request"),
+        ("POST /v1/fences/n1/devices", runs_anything.as_bytes(), 400, "bad_request"),
         ("POST /v1/fences/%ff/on", b"", 400, "bad_request"),
         ("POST /v1/fences/n1/test", b"", 409, "rejected"),
         ("GET /", b"", 404, "no_such_route"),

@@ -146,6 +146,7 @@ mod tests {
         ("get", "/v1/plan", Role::Viewer),
         ("get", "/v1/raft", Role::Viewer),
         ("get", "/v1/fences", Role::Viewer),
+        ("get", "/v1/fences/{name}/devices", Role::Viewer),
         ("get", "/v1/replicas", Role::Viewer),
         ("get", "/v1/maintenance", Role::Viewer),
         ("get", "/v1/maintenance/keep-running", Role::Viewer),
