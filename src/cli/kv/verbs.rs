@@ -143,10 +143,10 @@ pub struct Unset {
     /// Delete all keys under KEY, but not KEY itself
     #[arg(long, conflicts_with_all = ["from", "to"])]
     pub below: bool,
-    /// Delete a range that starts at this key (inclusive)
+    /// Delete a range that starts at this key (inclusive); without --to, delete all later keys
     #[arg(long, value_name = "KEY")]
     pub from: Option<Key>,
-    /// Delete a range that ends at this key (exclusive)
+    /// Delete a range that ends at this key (exclusive); without --from, delete all earlier keys
     #[arg(long, value_name = "KEY")]
     pub to: Option<Key>,
     /// Delete the key only if it has this revision

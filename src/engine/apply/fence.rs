@@ -21,7 +21,7 @@ pub(super) fn set(step: &mut Step, node: &NodeName, device: &FenceDevice) -> Res
     let first = LeveledDevice { level: 1, device: device.clone() };
     if step.state.added_fence_devices.get(&id).is_some_and(|all| all.iter().any(|added| added.is_same_device(&first))) {
         return Err(Rejected::Invalid(format!(
-            "{node} already has this device on level 1; change it with `pkgctl fence add`"
+            "this is already an added device of {node}; to change its secrets or timeout, repeat `pkgctl fence add`"
         )));
     }
     step.state.fence_devices.insert(id, device.clone());

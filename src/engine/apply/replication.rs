@@ -98,8 +98,8 @@ impl Draft<'_> {
         if has_served && !accept_loss {
             let current = listed(group.in_sync().map(|node| self.name(node)));
             return Err(format!(
-                "the current data of '{package}' is on {current}, and {name} may lack writes; add --accept-loss to \
-                 discard those writes"
+                "the current data of '{package}' is on {current}, and {name} may lack writes; to use its copy anyway, \
+                 halt the package and add --accept-loss, which discards those writes"
             ));
         }
         if let Some(owner) = &group.entry.owner {
