@@ -77,7 +77,7 @@ pub static FIELDS: &[Field] = &[
 
 /// Most names in `needs`, `after`, `with` and `apart_from`.
 const LISTED_MAX: usize = 64;
-const PRIORITY_MAX: i32 = 1000;
+pub(crate) const PRIORITY_MAX: i32 = 1000;
 const DAY_MIN: u16 = 24 * 60;
 const FAILBACK_AFTER: Millis = Millis::from_secs(300);
 

@@ -87,14 +87,15 @@ fn add_members(model: &Model<'_>, group: &Group, made: &mut Made) {
     }
 }
 
+fn is_on_drbd(part: &Part) -> bool {
+    part.kind == "filesystem" && part.text("device").is_some_and(|path| path.starts_with("/dev/drbd"))
+}
+
 /// Copies the device from the filesystem to the `drbd` resource. False if no filesystem names one.
 fn name_drbd_device(parts: &mut [Part]) -> bool {
     const BY_NUMBER: &str =
         "write /dev/drbdN, as `drbdadm sh-dev` shows it, here and in the drbd or filesystem resource";
-    let is_on_drbd = |part: &&mut Part| {
-        part.kind == "filesystem" && part.text("device").is_some_and(|path| path.starts_with("/dev/drbd"))
-    };
-    let Some(filesystem) = parts.iter_mut().find(is_on_drbd) else { return false };
+    let Some(filesystem) = parts.iter_mut().find(|part| is_on_drbd(part)) else { return false };
     filesystem.remedies.push(("device", BY_NUMBER));
     let device = filesystem.text("device").unwrap_or_default().to_owned();
     if let Some(drbd) = parts.iter_mut().find(|part| part.kind == "drbd" && part.text("device").is_none()) {
@@ -164,9 +165,7 @@ fn protect_storage(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
                 *key == "options" && value.as_array().is_some_and(|all| all.contains(&"ro".into()))
             }),
             "volume_group" => !is_protected,
-            "filesystem" => {
-                !is_protected && !has_group && !part.text("device").is_some_and(|path| path.starts_with("/dev/drbd"))
-            }
+            "filesystem" => !is_protected && !has_group && !is_on_drbd(part),
             _ => false,
         };
         for part in draft.made_of.resources.iter_mut().filter(needs_fencing).filter(|_| is_fenced && !lacks_resources) {

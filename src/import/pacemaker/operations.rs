@@ -50,7 +50,7 @@ pub fn apply(primitive: &Primitive<'_>, mut part: Part) -> Part {
             _ => {}
         }
     }
-    let has_processes = matches!(part.kind, "script" | "ocf" | "systemd");
+    let has_processes = part.has_processes();
     if has_processes || part.kind == "postgresql" {
         part = restarts(primitive, part);
     }

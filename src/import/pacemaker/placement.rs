@@ -8,7 +8,7 @@ use super::grouping::Group;
 use super::values::{add_scores, number, score};
 use crate::import::draft::{Draft, ImportOutcome};
 
-const PRIORITY_MAX: i64 = 1000;
+const PRIORITY_MAX: i64 = crate::package::constraints::PRIORITY_MAX as i64;
 
 pub fn add_keys(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
     let known = |name| ["default", "utilization", "balanced", "minimal"].into_iter().find(|known| *known == name);
@@ -135,6 +135,11 @@ fn preference_keys(
     vec![("failback", "automatic".into()), ("failback_after", "1s".into())]
 }
 
+/// The dependent and the base of each anti-colocation.
+fn apart_pairs(groups: &[Group]) -> impl Iterator<Item = (usize, usize)> {
+    groups.iter().enumerate().flat_map(|(index, group)| group.apart.iter().map(move |base| (index, *base)))
+}
+
 /// In an anti-colocation, Pacemaker always stops the dependent. pkgctl stops the package with the lower priority.
 fn priorities(model: &Model<'_>, groups: &[Group]) -> Vec<i64> {
     let in_range = |text| score(text).filter(|priority| priority.abs() <= PRIORITY_MAX);
@@ -147,9 +152,7 @@ fn priorities(model: &Model<'_>, groups: &[Group]) -> Vec<i64> {
     let mut priorities: Vec<i64> = groups.iter().map(|group| own(group).unwrap_or(0)).collect();
     // The rounds are limited because anti-colocations can form a circle.
     for _ in 0..groups.len() {
-        for (index, base) in
-            groups.iter().enumerate().flat_map(|(index, group)| group.apart.iter().map(move |base| (index, *base)))
-        {
+        for (index, base) in apart_pairs(groups) {
             if !groups[base].apart.contains(&index) {
                 priorities[index] = priorities[index].min(priorities[base] - 1).max(-PRIORITY_MAX);
             }
@@ -160,11 +163,7 @@ fn priorities(model: &Model<'_>, groups: &[Group]) -> Vec<i64> {
 
 /// Both managers place greedily, but in different orders, so they can disagree if not every package fits.
 fn report_anti_colocation(model: &Model<'_>, groups: &[Group], nodes: &[Vec<usize>], names: &[String]) {
-    let pairs: Vec<(usize, usize)> = groups
-        .iter()
-        .enumerate()
-        .flat_map(|(index, group)| group.apart.iter().map(move |base| (index, *base)))
-        .collect();
+    let pairs: Vec<(usize, usize)> = apart_pairs(groups).collect();
     let is_base = |index: usize| groups.iter().any(|group| group.with.contains(&index) || group.after.contains(&index));
     let mut degree: BTreeMap<usize, usize> = BTreeMap::new();
     pairs.iter().flat_map(|pair| [pair.0, pair.1]).for_each(|index| *degree.entry(index).or_default() += 1);

@@ -8,7 +8,7 @@ use super::Line;
 use crate::import::draft::{ImportOutcome, Imported, Made, name_of};
 
 /// Serviceguard's best priority is 1, and pkgctl's this.
-const PRIORITY_BEST: i64 = 1000;
+const PRIORITY_BEST: i64 = crate::package::constraints::PRIORITY_MAX as i64;
 
 /// Sets the placement keys. Returns the numbers of the lines that it has consumed.
 pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut Imported) -> BTreeSet<usize> {
