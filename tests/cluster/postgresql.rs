@@ -135,13 +135,13 @@ fn a_lost_or_frozen_primary_fails_over_without_loss_and_rejoins() {
     pair.is_whole_with("n2");
 
     // A commit that only the isolated primary has makes its copy diverge.
-    lab.cut("n2", Direction::Both).unwrap();
     let local = "SET synchronous_commit = local; CREATE TABLE diverged ()";
     let psql = [&pair.database.program("psql"), "-h", "127.0.0.1", "-U", pair.database.user(), "postgres", "-c", local];
     let rules = Database::directory(lab.place("n2")).join("pg_hba.conf");
     fs::write(&rules, "host all all 127.0.0.1/32 trust\n".to_owned() + &fs::read_to_string(&rules).unwrap()).unwrap();
     let postmaster = pair.postmaster("n2").unwrap();
     postmaster.send(Signal::SIGHUP).unwrap();
+    lab.cut("n2", Direction::Both).unwrap();
     bench.until("n2 commits alone", || lab.run_in("n2", &psql, PATIENCE).unwrap().success());
     pair.is_served_by("n1");
     lab.power_off("n2").unwrap();

@@ -1,10 +1,8 @@
-//! The settings, access rules and credentials that replication needs.
+//! The settings and credentials that replication needs.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::fs;
-use std::net::IpAddr;
-use std::path::Path;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -37,8 +35,6 @@ const LIMITS: [(&str, &str); 5] = [
     ("max_locks_per_transaction", "max_locks_per_xact"),
 ];
 const DEFAULT_PORT: u16 = 5432;
-const HBA_BEGIN: &str = "# BEGIN pkgctl: replication between the nodes. Changes within this block are overwritten.";
-const HBA_END: &str = "# END pkgctl";
 pub(super) const TOOL_LIMIT: Duration = Duration::from_secs(30);
 
 /// The settings that change while the server runs. They are kept in `postgresql.auto.conf`.
@@ -108,8 +104,8 @@ impl Postgresql {
             let [certificate, key] = ["server.crt", "server.key"].map(|name| self.directory.work.join(name));
             if !certificate.exists() || !key.exists() {
                 let made = rcgen::generate_simple_self_signed([self.node.clone()])?;
-                replace(&key, &made.signing_key.serialize_pem())?;
-                replace(&certificate, &made.cert.pem())?;
+                replace(&key, made.signing_key.serialize_pem())?;
+                replace(&certificate, made.cert.pem())?;
             }
             settings.push("ssl=on".to_owned());
             settings.push(format!("ssl_cert_file={}", certificate.display()));
@@ -141,11 +137,11 @@ impl Postgresql {
     /// Writes settings while no server runs. A clone or rewind has brought those of the primary.
     pub(super) fn write_settings(&self, settings: &Dynamic) -> Result<()> {
         let path = self.directory.data.join("postgresql.auto.conf");
-        let old = fs::read_to_string(&path).unwrap_or_default();
-        let is_ours = |line: &&str| settings.contains_key(line.split(['=', ' ']).next().unwrap_or_default());
-        let mut text: String = old.lines().filter(|line| !is_ours(line)).flat_map(|line| [line, "\n"]).collect();
-        settings.iter().try_for_each(|(name, value)| writeln!(text, "{name} = {}", literal(value)))?;
-        replace(&path, &text)
+        let old = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        replace(&path, with_settings(&old, settings))
     }
 
     /// Stores the password, and keeps the distribution from starting the cluster.
@@ -169,31 +165,16 @@ impl Postgresql {
     }
 }
 
-/// Admits the replication role from the nodes, over TLS only. Returns whether the file changed.
-pub(super) fn admit_peers(hba: &Path, peers: &[IpAddr]) -> Result<bool> {
-    let old = fs::read(hba).with_context(|| format!("cannot read {}", hba.display()))?;
-    let old = String::from_utf8_lossy(&old);
-    let new = with_rules(&old, peers);
-    if new != old {
-        replace(hba, &new)?;
-    }
-    Ok(new != old)
-}
-
-/// The first matching rule counts, so ours come first, and exclude the role from all later ones.
-fn with_rules(old: &str, peers: &[IpAddr]) -> String {
-    let mut lines = vec![HBA_BEGIN.to_owned()];
-    for peer in peers {
-        let length = if peer.is_ipv4() { 32 } else { 128 };
-        lines.push(format!("hostssl replication,postgres {ROLE} {peer}/{length} scram-sha-256"));
-    }
-    lines.push(format!("host replication,all {ROLE} all reject"));
-    lines.push(HBA_END.to_owned());
-    let block = old.split_once(HBA_BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(HBA_END)?.1)));
-    match block {
-        Some((before, after)) => format!("{before}{}{after}", lines.join("\n")),
-        None => format!("{}\n{old}", lines.join("\n")),
-    }
+/// Replaces our settings in the contents of `postgresql.auto.conf`. The other lines may have any encoding.
+fn with_settings(old: &[u8], settings: &Dynamic) -> Vec<u8> {
+    let is_ours = |line: &&[u8]| {
+        settings.contains_key(String::from_utf8_lossy(line).split(['=', ' ']).next().unwrap_or_default())
+    };
+    let mut lines: Vec<&[u8]> =
+        old.split(|byte| *byte == b'\n').filter(|line| !line.is_empty() && !is_ours(line)).collect();
+    let ours: String = settings.iter().map(|(name, value)| [name, " = ", &literal(value), "\n"].concat()).collect();
+    lines.push(ours.as_bytes());
+    lines.join(&b'\n')
 }
 
 #[cfg(test)]
@@ -213,12 +194,10 @@ mod tests {
     }
 
     #[test]
-    fn access_rules_are_replaced_and_the_rest_of_the_file_is_kept() {
-        let own = "local all postgres peer\r\nhost all all 0.0.0.0/0 md5";
-        let peers: Vec<IpAddr> = ["10.0.0.1", "fd00::2"].map(|address| address.parse().unwrap()).into();
-        let first = with_rules(own, &peers);
-        assert!(first.starts_with(HBA_BEGIN) && first.ends_with(own) && first.contains("fd00::2/128"), "{first}");
-        assert_eq!(with_rules(&first, &peers), first);
-        assert_eq!(with_rules(&first, &peers[..1]), with_rules(own, &peers[..1]));
+    fn other_settings_are_kept_in_any_encoding() {
+        let settings: Dynamic = [(STANDBY_NAMES, "n2".to_owned())].into();
+        let new = with_settings(b"synchronous_standby_names = 'n1'\ncluster_name = 'B\xfcro'", &settings);
+        assert_eq!(new, b"cluster_name = 'B\xfcro'\nsynchronous_standby_names = 'n2'\n");
+        assert_eq!(with_settings(&new, &settings), new);
     }
 }

@@ -79,7 +79,7 @@ impl Directory {
     /// Gives the data in `directory` a new id.
     pub(super) fn write_marker(directory: &Path, rebuilt: LogIndex) -> Result<()> {
         let random: [u8; 16] = ring::rand::generate(&SystemRandom::new()).ok().context("cannot create an ID")?.expose();
-        replace(&directory.join(MARKER), &format!("{} {rebuilt}\n", hex::encode(random)))
+        replace(&directory.join(MARKER), format!("{} {rebuilt}\n", hex::encode(random)))
     }
 
     pub(super) fn mark_as_standby(&self) -> Result<()> {
@@ -149,11 +149,12 @@ pub(in crate::replica) fn digest(bytes: &[u8]) -> CopyId {
 }
 
 /// Replaces a file atomically and durably, and keeps its mode.
-pub(super) fn replace(path: &Path, text: &str) -> Result<()> {
+pub(super) fn replace(path: &Path, contents: impl AsRef<[u8]>) -> Result<()> {
+    let contents = contents.as_ref();
     let write = || -> io::Result<()> {
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let mut file = tempfile::NamedTempFile::new_in(path.parent().ok_or(ErrorKind::InvalidInput)?)?;
-        file.write_all(text.as_bytes())?;
+        file.write_all(contents)?;
         if let Ok(old) = fs::metadata(&path) {
             file.as_file().set_permissions(old.permissions())?;
         }
@@ -161,7 +162,7 @@ pub(super) fn replace(path: &Path, text: &str) -> Result<()> {
         file.persist(&path)?;
         sync_parent(&path)
     };
-    if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
+    if fs::read(path).is_ok_and(|old| old == contents) {
         return Ok(());
     }
     write().with_context(|| format!("cannot write {}", path.display()))

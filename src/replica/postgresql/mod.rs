@@ -1,9 +1,10 @@
 //! The driver for PostgreSQL. It uses the server's own programs, and runs as the database's user.
 //!
-//! - `directory`: the data directory and its identity. `config`: settings, access rules and credentials.
+//! - `directory`: the data directory and its identity. `config`: settings and credentials. `access`: `pg_hba.conf`.
 //! - `process`: the postmaster. `sql`: sessions.
 //! - `standby`: the passes of a replica. `rebuild`: rewinding and cloning. `primary`: promotion and the wait set.
 
+mod access;
 mod config;
 mod directory;
 mod primary;

@@ -6,12 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use futures::FutureExt;
 use futures::future::RemoteHandle;
-use nix::sys::signal::Signal;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
 use super::Postgresql;
-use super::config::{ROLE, STANDBY_NAMES, admit_peers, application_name, literal, standby_names};
+use super::config::{ROLE, STANDBY_NAMES, application_name, literal, standby_names};
 use super::process::Start;
 use super::sql::QUICK;
 use crate::engine::BootTime;
@@ -113,10 +112,7 @@ impl Postgresql {
             self.leadership.barrier = Some(Barrier { revision: orders.revision, position });
             self.shared.observe(|seen| seen.barrier = self.leadership.barrier);
         }
-        let server = self.server()?;
-        if admit_peers(&server.hba, &orders.peers)? {
-            server.signal(Signal::SIGHUP)?;
-        }
+        self.server()?.admit_peers(orders)?;
         if !self.leadership.has_role {
             self.create_role(orders).await?;
         }

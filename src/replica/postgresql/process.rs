@@ -13,9 +13,11 @@ use tokio::process::{Child, Command};
 use tokio::time::error::Elapsed;
 
 use super::Postgresql;
-use super::config::{Dynamic, admit_peers, literal};
+use super::access::AccessRules;
+use super::config::{Dynamic, literal};
 use super::sql::{QUICK, Session, Slot, as_json, parse};
 use crate::engine::replication::{CopyId, Orders};
+use crate::host::clock::boot_now;
 use crate::replica::controller::Fatal;
 
 pub(super) struct Server {
@@ -25,7 +27,7 @@ pub(super) struct Server {
     socket: Option<String>,
     session: Option<Session>,
     port: String,
-    pub hba: PathBuf,
+    access: AccessRules,
     /// The copy that it was started on.
     pub id: Option<CopyId>,
     /// It runs with higher limits than are configured.
@@ -54,7 +56,7 @@ impl Postgresql {
         let upstream = orders.upstream.clone().filter(|_| start == Start::Replica);
         self.write_settings(&self.replica_settings(&Orders { upstream, ..orders.clone() }))?;
         self.shared.observe(|seen| seen.port = port.parse().ok());
-        admit_peers(&hba, &orders.peers)?;
+        let access = AccessRules::prepare(hba, &orders.peers)?;
         if start != Start::Primary {
             self.directory.mark_as_standby()?;
         }
@@ -70,7 +72,7 @@ impl Postgresql {
             socket: None,
             session: None,
             port,
-            hba,
+            access,
             id: self.directory.identity().map(|(id, _)| id),
             has_raised_limits: !raised.is_empty(),
             is_stopping: false,
@@ -101,6 +103,13 @@ impl Postgresql {
 }
 
 impl Server {
+    pub(super) fn admit_peers(&mut self, orders: &Orders) -> Result<()> {
+        if self.access.maintain(&orders.peers, boot_now())? {
+            self.signal(Signal::SIGHUP)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn is_ready(&self) -> bool {
         self.socket.is_some() && !self.is_stopping
     }

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use nix::sys::signal::Signal;
 use serde::Deserialize;
 
 use super::Postgresql;
-use super::config::{Dynamic, STANDBY_NAMES, TOOL_LIMIT, admit_peers};
+use super::config::{Dynamic, STANDBY_NAMES, TOOL_LIMIT};
 use super::directory::Directory;
 use super::process::Start;
 use super::sql::{FLAGS, Slot, as_json, parse};
@@ -189,10 +188,7 @@ impl Postgresql {
             ));
         }
         self.shared.observe(|seen| seen.role = Role::Replica);
-        let server = self.server()?;
-        if admit_peers(&server.hba, &orders.peers)? {
-            server.signal(Signal::SIGHUP)?;
-        }
+        self.server()?.admit_peers(orders)?;
         let actual: Dynamic =
             [("primary_conninfo", status.source.clone()), (STANDBY_NAMES, status.names.clone())].into();
         let wanted = self.replica_settings(orders);
