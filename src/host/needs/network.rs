@@ -56,11 +56,23 @@ fn paths(resource: &Resource) -> Vec<(&'static str, PathBuf)> {
             ("command", Value::Array(words)) => words.iter().skip(1).collect(),
             ("environment" | "parameters", Value::Table(table)) => table.values().collect(),
             ("working_directory", _) => vec![&value],
+            ("volumes", Value::Array(volumes)) => {
+                found.extend(
+                    volumes.iter().filter_map(Value::as_str).filter_map(writable_source).map(|path| (key, path.into())),
+                );
+                continue;
+            }
             _ => continue,
         };
         found.extend(values.into_iter().filter_map(Value::as_str).flat_map(paths_in).map(|path| (key, path.into())));
     }
     found
+}
+
+/// The host's path in a container's `SOURCE:TARGET[:OPTIONS]`, unless the volume is read-only.
+fn writable_source(volume: &str) -> Option<&str> {
+    let mut parts = volume.split(':');
+    parts.next().filter(|_| parts.nth(1).is_none_or(|options| options.split(',').all(|option| option != "ro")))
 }
 
 /// Finds `/x` in `--dir=/x`, `-D/x`, `/a:/x`, `file:///x` and shell commands, but not in `http://x`.
@@ -98,6 +110,8 @@ mod tests {
             ("program", "command = ['/x']\nworking_directory = '@/nfs'", "working_directory"),
             ("program", "command = ['/x']\nenvironment = { DB = 'sqlite://@/nfs/secret' }", "environment"),
             ("ocf", "agent = 'heartbeat:pgsql'\nparameters = { pgdata = '@/nfs/db' }", "parameters"),
+            ("container", "image = 'localhost/db:1'\nvolumes = ['@/nfs/db:/data']", "volumes"),
+            ("container", "image = 'localhost/db:1'\nvolumes = ['@/nfs/db:/data:z,ro', '/srv:@/nfs']", ""),
             ("program", "command = ['@/nfs/x', '@/ro/a', '@/nfs/local/a', '@/nfs2', 'http:/@/nfs']", ""),
         ] {
             let text = placed(&format!("name = 'p'\nnodes = ['n1']\n[[resource]]\nkind = '{kind}'\n{settings}"));
