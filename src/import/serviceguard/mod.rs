@@ -177,7 +177,8 @@ fn read(file: &str, lines: &[Line], wishes: &ImportOptions, imported: &mut Impor
     }
     for (name, key) in [("run_script_timeout", "start_timeout"), ("halt_script_timeout", "stop_timeout")] {
         if let Some(line) = lines.iter().rev().find(|line| line.name == name) {
-            whole_package(file, line, key, &mut scripts.parts, imported);
+            let all_scripts = first_scripts.parts.iter_mut().chain(&mut scripts.parts).map(|(_, script)| script);
+            whole_package(file, line, key, &mut all_scripts.collect::<Vec<_>>(), imported);
         }
     }
     filesystems.parts.iter_mut().for_each(|(_, part)| mount_from_server(part));
@@ -244,14 +245,14 @@ fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Imported) ->
 }
 
 /// Times that Serviceguard has for all of a package: they are its scripts'.
-fn whole_package(file: &str, line: &Line, key: &'static str, scripts: &mut [(&Line, Part)], imported: &mut Imported) {
+fn whole_package(file: &str, line: &Line, key: &'static str, scripts: &mut [&mut Part], imported: &mut Imported) {
     let (at, what) = ((file, line.number), format!("{} {}", line.name, line.value));
     match seconds(&line.value) {
         Some(_) if scripts.is_empty() => {
             let why = format!("pkgctl has a timeout per resource: set `{key}` on slow resources");
             imported.note(at, ImportOutcome::LeftOut, &what, why);
         }
-        Some(time) => scripts.iter_mut().for_each(|(_, script)| script.keys.push((key, time.as_str().into()))),
+        Some(time) => scripts.iter_mut().for_each(|script| script.keys.push((key, time.as_str().into()))),
         None if scripts.is_empty() => {}
         None => {
             let why = format!("pkgctl kills a script after 60 s: set a longer `{key}` if it needs more time");

@@ -11,7 +11,8 @@ fn one(lines: &str) -> Imported {
 fn a_time_counts_wherever_its_line_stands() {
     let times = "run_script_timeout 240\nhalt_script_timeout 360\n";
     let script = "external_script /etc/shop/cache.sh\n";
-    for lines in [format!("{times}{script}"), format!("{script}{times}")] {
+    let pre_script = "external_pre_script /etc/shop/first.sh\n";
+    for lines in [format!("{times}{script}"), format!("{script}{times}"), format!("{times}{pre_script}")] {
         let imported = one(&lines);
         let text = package(&imported, "shop");
         assert!(text.contains("start_timeout = \"240s\"\nstop_timeout = \"360s\""), "{text}");
