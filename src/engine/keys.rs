@@ -1,8 +1,7 @@
 //! How the key of the datagrams' MAC is replaced: added, then used, then alone, each step once whoever is there goes by the
 //! step before. Pure.
 //!
-//! No lease may lapse because of it (I5), so nobody seals with a key that somebody else may not accept: docs/reference/security.md
-//! has the argument.
+//! No lease may lapse because of it (I5), so a key is used only once every keeper accepts it; see docs/internals/datagrams.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 

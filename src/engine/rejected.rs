@@ -196,15 +196,13 @@ pub enum Rejected {
         by: String,
     },
     /// The session is not live.
-    #[error("the node's lease has expired (session {session})")]
+    #[error("the node's lease has expired")]
     SessionNotLive {
         /// Which one.
         session: SessionId,
     },
     /// The node has a live session of another keeper life that the command does not supersede.
-    #[error(
-        "node {node} still holds an earlier lease (session {live}), which must expire or be replaced by a new keeper"
-    )]
+    #[error("node {node} still holds an earlier lease, which must expire or be replaced by a new keeper")]
     SessionInTheWay {
         /// The node.
         node: NodeId,

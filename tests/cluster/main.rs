@@ -1,7 +1,7 @@
 //! Whole clusters of real processes in network namespaces, with real faults and an outside observer.
 //!
-//! They assert order and absence (no double activity, the same process, no failed request) and recovery within
-//! 10·ttl; never tight times. Where namespaces are refused each test says so and passes. `#[lab]` is `#[test]`, and runs a lab
+//! Most assert ordering and the absence of split-brain, restarts and failed requests, and allow 120 s for recovery.
+//! Where namespaces are refused each test says so and passes. `#[lab]` is `#[test]`, and runs a lab
 //! again that failed while the machine itself stood still (`machine`).
 
 #[macro_use]

@@ -1,7 +1,7 @@
 //! Real faults on real processes: five nodes, ten packages, clients and operators at work, and a nemesis that draws
 //! from a seed what goes wrong next.
 //!
-//! `cargo test` runs a short round. The soak:
+//! `cargo test --test nemesis -- --ignored` runs a few rounds. The soak:
 //! `PKGCTL_NEMESIS_SECONDS=3600 cargo test --release --test nemesis -- --ignored --nocapture`; it prints what is done as it is done
 //! and, last of what it prints itself, a summary in JSON. `PKGCTL_NEMESIS_SEED=S` begins with that seed: it draws the same
 //! faults again, though real processes never take them in quite the same way.

@@ -116,14 +116,11 @@ impl Core {
         }
         let held = self.tenure.held().ok_or("this node holds no lease")?;
         if held != place.session {
-            return Err(format!(
-                "the package was assigned under a different lease (session {}) than this node holds (session {held})",
-                place.session
-            ));
+            return Err("the package was assigned under a different lease than this node holds".to_owned());
         }
-        let deadline = self.leash_deadline().ok_or_else(|| format!("this node has no lease yet (session {held})"))?;
+        let deadline = self.leash_deadline().ok_or("this node has no lease yet")?;
         if deadline <= now.holder {
-            return Err(format!("this node's lease is about to expire (session {held})"));
+            return Err("this node's lease is about to expire".to_owned());
         }
         self.holdings.leased.admit(place)?;
         self.tokens.admit(&place.package, place.token)

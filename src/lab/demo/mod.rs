@@ -33,7 +33,7 @@ pub struct DemoArgs {
     /// Inject only this fault [default: several faults, in under a minute]
     #[arg(long, value_enum)]
     pub fault: Option<Fault>,
-    /// Timing profile of the cluster; `fast` needs SCHED_FIFO
+    /// Timing profile of the cluster; `fast` and `fastest` need SCHED_FIFO
     #[arg(long, value_enum, default_value_t = DemoProfile::Default)]
     pub profile: DemoProfile,
     /// Keep the cluster running until Ctrl-C, and print how to enter its nodes

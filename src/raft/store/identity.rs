@@ -41,7 +41,7 @@ pub struct Identity {
     pub cluster: ClusterId,
     /// The node.
     pub node: NodeId,
-    /// The cluster's profile, fixed at its creation.
+    /// The profile that the cluster was created with.
     pub profile: Profile,
 }
 
