@@ -143,7 +143,7 @@ pub enum VerbArgs {
     ///
     /// The failure count is kept; `pkgctl run` resets it.
     Clear(Clear),
-    /// Delete a halted package
+    /// Delete a package that is new or was stopped with `halt`
     Delete(Delete),
     /// Show the cluster and its packages, or one package in detail
     Status(StatusArgs),

@@ -134,7 +134,7 @@ pub enum Rejected {
         node: NodeName,
     },
     /// The package must be halted for this.
-    #[error("package '{package}' is not halted; run `pkgctl halt {package}` first")]
+    #[error("package '{package}' is still set to run; run `pkgctl halt {package}` first")]
     NotHalted {
         /// The package.
         package: PackageName,

@@ -66,7 +66,7 @@ fn check_moves(step: &Step, session: SessionId, moves: &[Takeover]) -> Result<Ve
     for takeover in moves {
         let package = &takeover.package;
         if !seen.insert(package) {
-            return Err(Rejected::Invalid(format!("package '{package}' is moved twice in one entry")));
+            return Err(Rejected::Invalid(format!("internal error: one failover moves package '{package}' twice")));
         }
         let entry = step.package(package)?;
         let owner = entry.owner.as_ref().filter(|o| o.session == session);

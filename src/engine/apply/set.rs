@@ -45,7 +45,7 @@ fn check_members(step: &Step, members: &BTreeSet<NodeId>) -> Result<(), Rejected
         }
         if !step.state.voter_lives.contains_key(member) {
             return Err(Rejected::Invalid(format!(
-                "{name} cannot grant leases: its keeper has never been up as a voter"
+                "{name} cannot grant leases yet: its keeper has not run since the node became a voter"
             )));
         }
     }

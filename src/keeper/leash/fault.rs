@@ -190,7 +190,9 @@ pub enum LeashError {
         bytes: usize,
     },
     /// The program's log could not be opened.
-    #[error("cannot open the log \"{path}\": {why}; nothing was started. Check the directory and its filesystem")]
+    #[error(
+        "cannot open the package log \"{path}\": {why}; nothing was started. Check the directory and its filesystem"
+    )]
     Log {
         /// Which file.
         path: String,

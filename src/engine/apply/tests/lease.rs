@@ -163,7 +163,7 @@ fn a_lease_set_follows_raft_and_its_members_have_been_up() {
     assert!(log.refused(add(&log, with.clone())).to_string().contains("not a Raft voter"));
     let index = log.next();
     apply_membership(&mut log.state, index, with.clone());
-    assert!(log.refused(add(&log, with.clone())).to_string().contains("never been up"));
+    assert!(log.refused(add(&log, with.clone())).to_string().contains("has not run since"));
     log.say(Command::VoterUp { voter: fourth, nonce: Nonce(4) });
     assert!(matches!(log.say(add(&log, with)), Reply::Set(_)));
 }
