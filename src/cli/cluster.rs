@@ -63,7 +63,7 @@ pub enum ClusterArgs {
     RotateKey,
     /// Save package definitions, the key-value store, fence devices, node capacities and drains to a file
     ///
-    /// The backup does not include agent.toml.
+    /// The backup does not include agent.toml, or drains that were set with --for.
     Backup(ClusterBackup),
     /// Restore a backup; packages are restored halted, and nothing is overwritten
     Restore(ClusterRestore),

@@ -67,6 +67,8 @@ pub enum FenceArgs {
     /// Packages that already wait for its fencing keep waiting until the node returns or you run `fence confirm`.
     Delete(FenceNode),
     /// Test a node's fence devices by running `monitor` and `status` from every online member
+    ///
+    /// The test fails only if a device's `monitor` fails on all other members. Check the result of `status` in the output.
     Test(FenceNode),
     /// Power off a node through its fence device
     Off(FenceEnd),

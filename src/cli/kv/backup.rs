@@ -242,7 +242,7 @@ impl Head {
         match self.dir.strip_suffix('/') {
             None if self.dir.is_empty() => Ok(Range::All),
             Some(dir) => Key::new(dir).map(Range::Below).map_err(|e| format!("line 1: {e}")),
-            None => Err(format!("line 1: '{}' is not a directory", self.dir)),
+            None => Err(format!("line 1: the saved key directory '{}' must end with '/'", self.dir)),
         }
     }
 }

@@ -206,7 +206,7 @@ pub enum LeashError {
     #[error("the leash is unresponsive; it will be killed at its deadline unless it recovers")]
     Busy,
     /// No such operation runs.
-    #[error("operation {op} is not running")]
+    #[error("the process has exited or has not started yet")]
     NotRunning {
         /// Which operation.
         op: u64,

@@ -100,8 +100,9 @@ pub(super) struct Started {
 /// Starts a process that serves the directory and outlives this one.
 pub(super) fn detach(home: &Home, words: &[String]) -> Result<Started, Failed> {
     let log = home.log();
-    let bad =
-        |e: std::io::Error| Failed::usage(format!("cannot start a process that writes to {}: {e}", log.display()));
+    let bad = |e: std::io::Error| {
+        Failed::usage(format!("cannot start pkgctl in the background with the log file {}: {e}", log.display()))
+    };
     own_files::dir(&home.places.log_dir(), 0o755).map_err(bad)?;
     let out = own_files::append(&log).map_err(bad)?;
     let (err, from) = (out.try_clone().map_err(bad)?, out.metadata().map_err(bad)?.len());
