@@ -68,7 +68,8 @@ pub enum FenceArgs {
     Delete(FenceNode),
     /// Test a node's fence devices by running `monitor` and `status` from every online member
     ///
-    /// The test fails only if a device's `monitor` fails on all other members. Check the result of `status` in the output.
+    /// The test passes if both succeed on at least one other member, and `status` does not report an online node as off.
+    /// Nothing is powered off. A failed `status` is ignored if the node has only one device and its action is `reboot`.
     Test(FenceNode),
     /// Power off a node through its fence device
     Off(FenceEnd),
@@ -363,6 +364,8 @@ async fn delete(client: &Client, out: &Out, node: &NodeName) -> Result<(), Faile
 }
 
 async fn test(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
+    let devices = devices(client, &view_of(client, node).await?).await?;
+    let needs_status = !matches!(&devices[..], [only] if only.device.action == FenceAction::Reboot);
     let tests: Vec<FenceTest> = client.call("POST", &path(node, "/test"), &nothing()).await?;
     let row = |test: &FenceTest| {
         [test.from.to_string(), monitored(&test.monitor), power(&test.status)].map(|said| cell(last_line(&said))).into()
@@ -372,22 +375,44 @@ async fn test(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
     for (test, said) in said.filter(|(_, said)| cell(said) != *said) {
         out.say(&format!("\n{}: {said}", test.from));
     }
-    // A node never fences itself.
-    let others: Vec<&FenceTest> = tests.iter().filter(|test| test.from != *node).collect();
-    let well = |test: &&&FenceTest| test.monitor.expect("monitor", 0).is_ok();
-    match (others.iter().filter(well).count(), others.len()) {
-        (0, _) => {
-            return Err(
-                Failed::outcome(format!("the fence test of {node} failed on every other member")).with_found(&tests)
-            );
-        }
-        (some, all) if some < all => {
-            out.warn(&format!("the fence test of {node} failed on {} of {all} other members", all - some));
-        }
-        (_, _) => {}
+    let partly_off = tests.iter().find_map(|test| match &test.status {
+        FenceSaid::Ran { code: CODE_ON, output } if devices.len() > 1 && !output.is_empty() => Some(output),
+        _ => None,
+    });
+    if let Some(outlets) = partly_off {
+        out.warn(&format!("{outlets}, although {node} has power; check the plugs with `pkgctl fence show {node}`"));
+    }
+    match verdict(node, &tests, needs_status) {
+        Ok(warning) => warning.iter().for_each(|warning| out.warn(warning)),
+        Err(why) => return Err(Failed::outcome(why).with_found(&tests)),
     }
     out.value(&tests);
     Ok(())
+}
+
+/// Whether the results show that the node can be fenced, with a warning if only some members can fence it.
+fn verdict(node: &NodeName, tests: &[FenceTest], needs_status: bool) -> Result<Option<String>, String> {
+    let is_off = |test: &FenceTest| test.status.expect("status", CODE_OFF).is_ok();
+    // Only online members have a result, even if they cannot reach the device.
+    let is_online = tests.iter().any(|test| test.from == *node);
+    // A node never fences itself.
+    let others: Vec<&FenceTest> = tests.iter().filter(|test| test.from != *node).collect();
+    if is_online && others.iter().copied().any(is_off) {
+        return Err(format!(
+            "the fence device reports that {node} is off, but the node is online, so fencing would succeed without \
+             stopping it. Check the device's address and plug with `pkgctl fence show {node}`; if the node has just \
+             failed, repeat the test"
+        ));
+    }
+    let works = |test: &FenceTest| {
+        let has_status = is_off(test) || test.status.expect("status", CODE_ON).is_ok();
+        test.monitor.expect("monitor", 0).is_ok() && (has_status || !needs_status)
+    };
+    match (others.iter().filter(|test| !works(test)).count(), others.len()) {
+        (failed, all) if failed == all => Err(format!("the fence test of {node} failed on every other member")),
+        (0, _) => Ok(None),
+        (failed, all) => Ok(Some(format!("the fence test of {node} failed on {failed} of {all} other members"))),
+    }
 }
 
 fn monitored(said: &FenceSaid) -> String {
@@ -476,6 +501,31 @@ async fn confirm(client: &Client, out: &Out, verb: &FenceConfirm) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The verdict on n1, from the exit codes of `monitor` and `status` on each member.
+    fn judged(results: &[(&str, i32, i32)], needs_status: bool) -> Result<Option<String>, String> {
+        let (name, ran) = (|name| NodeName::new(name).unwrap(), |code| FenceSaid::Ran { code, output: String::new() });
+        let test =
+            |&(from, monitor, status)| FenceTest { from: name(from), monitor: ran(monitor), status: ran(status) };
+        verdict(&name("n1"), &results.iter().map(test).collect::<Vec<_>>(), needs_status)
+    }
+
+    #[test]
+    fn a_test_needs_another_member_that_can_verify_the_power_off() {
+        assert_eq!(judged(&[("n1", 1, 1), ("n2", 0, 0)], true), Ok(None));
+        assert!(judged(&[("n2", 0, 0), ("n3", 0, 1)], true).unwrap().unwrap().contains("on 1 of 2 other"));
+        for failing in [("n2", 0, 1), ("n2", 1, 0)] {
+            assert!(judged(&[("n1", 0, 0), failing], true).unwrap_err().contains("every other member"));
+        }
+        assert_eq!(judged(&[("n2", 0, 1)], false), Ok(None));
+    }
+
+    #[test]
+    fn a_device_that_reports_an_online_node_as_off_fails_the_test() {
+        assert!(judged(&[("n1", 0, 2), ("n2", 0, 2)], true).unwrap_err().contains("but the node is online"));
+        assert!(judged(&[("n1", 1, 1), ("n2", 0, 2)], true).is_err());
+        assert_eq!(judged(&[("n2", 0, 2)], true), Ok(None));
+    }
 
     #[test]
     fn a_table_has_the_line_in_which_an_agent_says_why_it_failed() {

@@ -66,6 +66,9 @@ impl Fenced {
             let option = format!("status_file={}", self.power_file(node).display());
             let words = ["fence", "set", node, "--agent", agent.to_str().unwrap(), "--option", &option];
             self.bench.ctl("n5", &words);
+            // The dummy's outlet starts out off, like a plug that belongs to no running machine.
+            let (code, said) = self.bench.try_ctl("n5", &["fence", "test", node]);
+            assert!(code == 1 && said.contains("is off, but the node is online"), "{said}");
             self.bench.ctl("n5", &["fence", "on", node]);
         }
         let tried = self.bench.ctl("n5", &["fence", "test", "n1"]);
@@ -192,6 +195,10 @@ fn a_fallback_level_switches_every_outlet_off_before_any_is_switched_on() {
     }
     bench.ctl("n1", &["fence", "on", "n3"]);
     assert!(bench.ctl("n1", &["fence", "show", "n3"]).contains("device 3: level 2"));
+    std::fs::write(scratch.join("left"), "off").unwrap();
+    let (code, said) = bench.try_ctl("n1", &["fence", "test", "n3"]);
+    assert!(code == 0 && said.contains("device 2 is off, although n3 has power"), "{said}");
+    bench.ctl("n1", &["fence", "on", "n3"]);
     let fence = |action: &str| {
         std::fs::write(&calls, "").unwrap();
         let (code, said) = bench.try_ctl("n1", &["fence", action, "n3", "--force"]);

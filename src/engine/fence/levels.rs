@@ -77,8 +77,12 @@ pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: V
         return FenceSaid::Failed { why: failures.join("; ") };
     }
     let all_off = |level: u8| devices.iter().zip(&results).all(|(one, said)| one.level != level || is_off(said));
-    let code = if devices.iter().any(|one| all_off(one.level)) { CODE_OFF } else { CODE_ON };
-    FenceSaid::Ran { code, output: String::new() }
+    if devices.iter().any(|one| all_off(one.level)) {
+        return FenceSaid::Ran { code: CODE_OFF, output: String::new() };
+    }
+    // An outlet that is off while the node has power may be the wrong plug.
+    let off = (1..).zip(&results).filter(|(_, said)| is_off(said)).map(|(number, _)| format!("device {number} is off"));
+    FenceSaid::Ran { code: CODE_ON, output: off.collect::<Vec<_>>().join(", ") }
 }
 
 #[cfg(test)]
@@ -96,7 +100,8 @@ mod tests {
     fn a_node_is_off_only_if_all_devices_of_a_level_are() {
         let ran = |code| FenceSaid::Ran { code, output: String::new() };
         let status = |codes: [i32; 3]| combine(&devices(&[1, 2, 2]), FenceVerb::Status, codes.map(ran).to_vec());
-        assert_eq!([[0, 0, 0], [0, 2, 0], [0, 2, 2], [2, 0, 0]].map(status), [0, 0, 2, 2].map(ran));
+        assert_eq!([[0, 0, 0], [0, 2, 2], [2, 0, 0]].map(status), [0, 2, 2].map(ran));
+        assert_eq!(status([0, 2, 0]), FenceSaid::Ran { code: 0, output: "device 2 is off".to_owned() });
         assert_eq!(status([2, 2, 1]), FenceSaid::Failed { why: "device 3: 'status' exited with code 1".to_owned() });
     }
 
