@@ -43,7 +43,8 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     let nodes: Vec<MeasuredNode> = client.call_within(within, "POST", "/v1/tune", &request).await?;
     let measured: Vec<_> = nodes.iter().map(|one| (one.node.clone(), one.measured.clone())).collect();
     let cluster = client.get::<Status>("/v1/status").await?.cluster;
-    let advice = advise_at(cluster.as_ref().map(|cluster| cluster.level).unwrap_or_default(), &measured);
+    let witness = cluster.iter().flat_map(|cluster| &cluster.nodes).any(|node| node.witness);
+    let advice = advise_at(cluster.as_ref().map(|cluster| cluster.level).unwrap_or_default(), witness, &measured);
     show(out, &nodes, &advice);
     let best = advice.iter().find(|one| one.against.is_empty()).map(|one| one.profile);
     let Some(wanted) = wanted else {

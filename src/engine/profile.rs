@@ -11,6 +11,8 @@ use crate::package::Millis;
 pub const RHO_PERMILLE: u64 = 10;
 /// Worst kernel lateness allowed for (leases.md, `j`).
 pub const KERNEL_LATENESS: Duration = Duration::from_millis(25);
+/// Longer than the round-trip time of any usable link.
+const WITNESS_HEARTBEAT_MAX: Duration = Duration::from_millis(200);
 
 /// A named set of intervals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +105,13 @@ impl Profile {
             Profile::Vm => 120,
             Profile::Wan => 200,
         })
+    }
+
+    /// The interval in a cluster with or without a witness. Openraft abandons a heartbeat when the next one is due, and the
+    /// quorum may depend on a distant witness.
+    pub(crate) fn heartbeat_with(self, witness: bool) -> Duration {
+        let longer = (self.election().0 * 4 / 5).min(WITNESS_HEARTBEAT_MAX);
+        if witness { longer.max(self.heartbeat()) } else { self.heartbeat() }
     }
 }
 

@@ -50,19 +50,23 @@ fn bears(profile: Profile) -> Millis {
 
 /// Judges each profile of release 0.2.0, the shortest lease first. A node without a measurement speaks against all.
 pub fn advise(nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Vec<ProfileAdvice> {
-    advise_at(Level::SECOND, nodes)
+    advise_at(Level::SECOND, false, nodes)
 }
 
-/// The same for the profiles that a cluster of this level supports.
-pub(crate) fn advise_at(level: Level, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Vec<ProfileAdvice> {
+/// The same for the profiles that a cluster of this level supports, with or without a witness.
+pub(crate) fn advise_at(
+    level: Level,
+    witness: bool,
+    nodes: &[(NodeName, Option<NodeMeasurement>)],
+) -> Vec<ProfileAdvice> {
     let supported =
         Profile::BY_LEASE.into_iter().filter(|profile| *profile != Profile::Fastest || level >= Level::THIRD);
-    supported.map(|profile| judge(profile, nodes)).collect()
+    supported.map(|profile| judge(profile, witness, nodes)).collect()
 }
 
-fn judge(profile: Profile, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> ProfileAdvice {
+fn judge(profile: Profile, witness: bool, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> ProfileAdvice {
     let usable = |whole: Millis| Millis(whole.0 * USED_MAX_PERCENT / 100);
-    let (stall, heartbeat) = (usable(bears(profile)), Millis::from(profile.heartbeat()));
+    let (stall, heartbeat) = (usable(bears(profile)), Millis::from(profile.heartbeat_with(witness)));
     let election = usable(Millis::from(profile.election().0));
     let mut against = Vec::new();
     for (node, measured) in nodes {
@@ -121,8 +125,12 @@ mod tests {
         let far = [node("n1", 4, true, 70, 3)];
         let bearable = advise(&far).into_iter().find(|one| one.against.is_empty()).unwrap().profile;
         assert_eq!(bearable, Profile::Vm);
+        let with_witness = advise_at(Level::THIRD, true, &far).into_iter().find(|one| one.against.is_empty());
+        assert_eq!(with_witness.unwrap().profile, Profile::Default);
         let best = |stall| {
-            advise_at(Level::THIRD, &[node("n1", stall, true, 1, 3)]).into_iter().find(|it| it.against.is_empty())
+            advise_at(Level::THIRD, false, &[node("n1", stall, true, 1, 3)])
+                .into_iter()
+                .find(|it| it.against.is_empty())
         };
         assert_eq!([60, 61].map(|stall| best(stall).unwrap().profile), [Profile::Fastest, Profile::Fast]);
     }

@@ -13,8 +13,6 @@ const BEHIND_MAX: u64 = 6000;
 const APPEND_ENTRIES: u64 = 256;
 /// Entries of one write to the log.
 const WRITE_ENTRIES: u64 = 1024;
-/// Longer than any line takes there and back.
-const FAR_HEARTBEAT: Duration = Duration::from_millis(200);
 
 /// How long a request with entries may take: a follower answers once they are durable there.
 pub fn append_within(profile: Profile) -> Duration {
@@ -26,20 +24,13 @@ pub fn quiet_after_restart(profile: Profile) -> Duration {
     profile.election().1
 }
 
-/// Openraft gives up an answer to a heartbeat when the next one is due. With one of two machines lost, the leader's majority is the
-/// witness: heartbeats come seldom enough that its answers arrive in time.
-fn heartbeat(profile: Profile, witness: bool) -> Duration {
-    let seldom = (profile.election().0 * 4 / 5).min(FAR_HEARTBEAT);
-    if witness { seldom.max(profile.heartbeat()) } else { profile.heartbeat() }
-}
-
 /// The configuration. Elections start disabled when `quiet`.
 ///
 /// # Errors
 /// When the profile's intervals contradict one another.
 pub fn settings(profile: Profile, witness: bool, cluster: String, quiet: bool) -> Result<Arc<Config>, ConfigError> {
     let (min, max) = profile.election();
-    let heartbeat = millis(heartbeat(profile, witness));
+    let heartbeat = millis(profile.heartbeat_with(witness));
     let config = Config {
         cluster_name: cluster,
         election_timeout_min: millis(min),
