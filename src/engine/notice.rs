@@ -102,6 +102,7 @@ fn problem_of(kind: &str) -> Option<&'static str> {
         "available" => Some("unavailable"),
         "repaired" => Some("degraded"),
         "quorum_restored" => Some("quorum_lost"),
+        "ready" => Some("unready"),
         _ => None,
     }
 }
@@ -156,8 +157,12 @@ impl Choice {
     pub fn notices<'e>(&self, events: impl Iterator<Item = &'e Event>, after: LogIndex) -> Vec<Notice> {
         let mut entries: BTreeMap<LogIndex, Vec<(&Event, Severity)>> = BTreeMap::new();
         let mut failed: BTreeSet<(&PackageName, &NodeName)> = BTreeSet::new();
+        let mut last_kind: BTreeMap<&PackageName, &str> = BTreeMap::new();
         for event in events {
+            let previous = event.package.as_ref().and_then(|package| last_kind.insert(package, event.kind()));
             let again = match (event.kind(), &event.package, &event.node) {
+                // The end of a wait for fencing is recorded as `unowned` too, but is not a new problem.
+                ("unowned", _, _) => previous == Some("unowned"),
                 ("failed", Some(package), Some(node)) => !failed.insert((package, node)),
                 // Each retry of a failed start may end in another forced stop.
                 ("forced", Some(package), Some(node)) => failed.contains(&(package, node)),
@@ -289,6 +294,20 @@ mod tests {
         assert_eq!(told(&critical, &events), ["2 critical: a: w2", "4 info: a: w4"]);
         let degraded = Choice { events: ["degraded".to_owned()].into(), ..Choice::default() };
         assert_eq!(told(&degraded, &events), ["1 warning: a: w1", "3 info: a: w3"]);
+        let readiness = [event(1, "unready", "a"), event(2, "ready", "a")];
+        assert_eq!(told(&Choice::default(), &readiness), ["1 warning: a: w1", "2 info: a: w2"]);
+    }
+
+    #[test]
+    fn successful_fencing_raises_no_second_critical_notification() {
+        let events = [
+            event(1, "unowned", "a"),
+            event(2, "fenced", ""),
+            event(2, "unowned", "a"),
+            event(3, "assigned", "a"),
+            event(4, "unowned", "a"),
+        ];
+        assert_eq!(told(&Choice::default(), &events), ["1 critical: a: w1", "2 warning: w2", "4 critical: a: w4"]);
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Choice {
                 // A package can be running and still serve nobody.
                 "running" => !unavailable.contains(&event.package),
                 "stopped" => event.node.is_none(),
-                "available" | "repaired" | "deleted" | "session" | "removed" => true,
+                "available" | "repaired" | "ready" | "deleted" | "session" | "removed" => true,
                 _ => false,
             };
             let mut severities = BTreeSet::new();
@@ -83,6 +83,7 @@ fn subject(event: &Event) -> String {
         | "running" | "stopped" | "deleted" => format!("package/{package}"),
         "expired" | "fenced" | "fence_failed" | "session" | "removed" => format!("node/{node}"),
         "degraded" | "repaired" => format!("degraded/{package}/{node}"),
+        "unready" | "ready" => format!("unready/{package}/{node}"),
         other => format!("{other}/{package}/{node}"),
     }
 }
@@ -108,6 +109,7 @@ mod tests {
     #[test]
     fn recovery_resolves_exactly_the_open_incidents() {
         assert_eq!(alerts("1 running a, 2 session", 0), "");
+        assert_eq!(alerts("1 unready a, 2 ready a", 0), "+unready/a/n1/warning -unready/a/n1/warning");
         assert_eq!(
             alerts("1 failed a, 2 running b, 3 running a, 4 running a", 0),
             "+package/a/warning -package/a/warning"
