@@ -110,7 +110,7 @@ impl IdentityDir {
 pub fn private_dir(dir: &Path) -> Result<(), IdentityError> {
     let made = DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir);
     made.map_err(|source| IdentityError::Io { what: "create", path: dir.into(), source })?;
-    let found = fs::symlink_metadata(dir);
+    let found = fs::metadata(dir);
     let found = found.map_err(|source| IdentityError::Io { what: "inspect", path: dir.into(), source })?;
     check_private(dir, &found, DIR_MODE)
 }
@@ -213,6 +213,16 @@ mod tests {
         assert!(refused.to_string().contains("chmod 0600"), "{refused}");
         fs::set_permissions(&identity.dir, Permissions::from_mode(0o755)).unwrap();
         assert!(matches!(IdentityDir::open(&identity.dir), Err(IdentityError::Exposed { wanted: 0o700, .. })));
+    }
+
+    #[test]
+    fn a_symbolic_link_is_judged_by_the_mode_of_its_target() {
+        let dir = tempfile::tempdir().unwrap();
+        let (identity, link) = (joined(dir.path()), dir.path().join("link"));
+        std::os::unix::fs::symlink(&identity.dir, &link).unwrap();
+        assert!(IdentityDir::open(&link).unwrap().load().unwrap().is_some());
+        fs::set_permissions(&identity.dir, Permissions::from_mode(0o755)).unwrap();
+        assert!(matches!(IdentityDir::open(&link), Err(IdentityError::Exposed { mode: 0o755, .. })));
     }
 
     #[test]
