@@ -17,6 +17,7 @@ use super::tool::{self, Ran};
 use crate::engine::BootTime;
 use crate::engine::replication::{Barrier, Content, CopyId, Follower, Orders, Positions, Role, Upstream};
 use crate::host::clock::{boot_now, wall_now};
+use crate::host::needs::has_lsb_header;
 use crate::package::kind::ReplicationMode;
 use crate::package::{Check, Millis};
 
@@ -44,6 +45,8 @@ pub(super) struct Commands {
     check: Option<Check>,
     shared: Rc<Shared>,
     is_started: bool,
+    /// For a script with an LSB header, status 2 means dead, not degraded.
+    is_lsb: bool,
     /// What the service was last told to follow. None while that is unknown.
     upstream: Option<Option<Upstream>>,
     check_at: BootTime,
@@ -75,6 +78,7 @@ impl Commands {
             check,
             shared,
             is_started: false,
+            is_lsb: false,
             upstream: None,
             check_at: boot_now(),
             failed_checks: 0,
@@ -118,7 +122,7 @@ impl Commands {
             (true, Role::Primary) => matches!(status.code, Some(8 | 191)),
             (true, _) => matches!(status.code, Some(0 | 190)),
             (false, Role::Stopped) => status.code == Some(3),
-            (false, _) => matches!(status.code, Some(0 | 2)),
+            (false, _) => status.code == Some(0) || (status.code == Some(2) && !self.is_lsb),
         }
     }
 
@@ -131,6 +135,7 @@ impl Commands {
     }
 
     async fn start(&mut self) -> Result<()> {
+        self.is_lsb = has_lsb_header(&self.program).await;
         // A kill leaves PID files and the like behind.
         if !self.has_role(&self.status(self.timeout).await?, Role::Stopped) {
             self.run("stop").await?;

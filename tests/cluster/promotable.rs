@@ -63,11 +63,13 @@ fn redis_fails_over_to_its_replica_and_a_restarted_primary_does_not_wipe_it() {
 
 /// Each node's directory holds its role, its position and its identity.
 const SCRIPT: &str = r#"#!/bin/sh
+### BEGIN INIT INFO
+### END INIT INFO
 cd "$(dirname "$0")/$PKG_NODE" || exit 1
 case $1 in
 start | demote) echo replica >role ;;
-stop) rm -f role ;;
-status) [ -e role ] || exit 3 ;;
+stop) rm -f role dead ;;
+status) [ ! -e dead ] || exit 2; [ -e role ] || exit 3 ;;
 promote) echo primary >role ;;
 follow) echo "follows $PKG_PRIMARY_NODE" >role ;;
 identity) cat identity ;;
@@ -92,7 +94,9 @@ fn a_synchronous_script_is_in_sync_only_past_the_barrier() {
         write(&format!("{node}/identity"), node);
         write(&format!("{node}/position"), position);
     }
-    let body = format!("[[resource]]\nkind = \"script\"\nscript = {script:?}\nreplication = \"sync\"\n");
+    let body = format!(
+        "[[resource]]\nkind = \"script\"\nscript = {script:?}\nreplication = \"sync\"\ncheck = {{ every = \"1s\" }}\n"
+    );
     expect(init(&bench, "testpkg1", &body, &[]), 0, "");
     expect(ctl(&bench, "replica seed testpkg1 --from n1"), 0, "runs on n1");
     bench.until("commits wait for n2", || read("n1/waits") == "n2");
@@ -104,6 +108,10 @@ fn a_synchronous_script_is_in_sync_only_past_the_barrier() {
     expect(ctl(&bench, "move testpkg1 --to n2"), 0, "to n2");
     until_copy(&bench, "n1", "replica", "in_sync");
     assert_eq!([read("n1/role"), read("n2/role"), read("n2/waits")], ["follows n2", "primary", "n1"]);
+
+    write("n1/dead", "");
+    bench.until("LSB status 2 restarts the copy", || !dir.join("n1/dead").exists() && read("n1/role") == "follows n2");
+    until_copy(&bench, "n1", "replica", "in_sync");
 
     write("n1/identity", "replaced");
     bench.until("the replaced copy was dropped", || {
