@@ -159,6 +159,7 @@ async fn there_and_back(client: &Client, out: &Out, verb: &DrillArgs, home: &Nod
     let ways = async {
         let there = switch::moved(client, out, name, verb.to.clone(), verb.force).await;
         let back = switch::moved(client, out, name, Some(home.clone()), verb.force).await;
+        let back = back.map_err(|failed| failed.after("the package moved, but did not move back"));
         there.and_then(|there| back.map(|_| there)).map_err(|failed| failed.and(&by_hand))
     };
     tokio::pin!(ways);

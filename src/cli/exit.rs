@@ -92,6 +92,15 @@ impl Failed {
         self
     }
 
+    /// The same failure after an earlier step has changed something, so that it cannot claim that nothing was changed.
+    pub(super) fn after(mut self, done: &str) -> Self {
+        self.message = format!("{done}: {}", self.message.replace("; nothing was changed", ""));
+        if matches!(self.code, 2 | 3 | 4 | 7) {
+            self.code = 1;
+        }
+        self
+    }
+
     /// A key has no value.
     pub fn no_such_key(message: String) -> Self {
         Self::new(10, message)
@@ -194,5 +203,12 @@ mod tests {
         assert_eq!(failed().with_found(&["n1"]).as_json()["found"], json!(["n1"]));
         let beside = failed().with_found(&json!({"revision": 7, "ok": true})).as_json();
         assert_eq!((&beside["revision"], &beside["ok"]), (&json!(7), &json!(false)));
+    }
+
+    #[test]
+    fn a_refusal_after_a_change_no_longer_says_that_nothing_was_changed() {
+        let refused = Failed::rejected("n1 is drained; nothing was changed".to_owned()).after("moved");
+        assert_eq!((refused.number(), refused.message.as_str()), (1, "moved: n1 is drained"));
+        assert_eq!(Failed::waiting(String::new()).after("moved").number(), 5);
     }
 }
