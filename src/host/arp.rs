@@ -26,9 +26,13 @@ pub fn announcements(mac: Mac, ip: Ipv4Addr) -> [Frame; 2] {
 
 /// Who claims `ip` in this packet: the sender of any ARP packet whose sender address it is.
 pub fn claimant(packet: &[u8], ip: Ipv4Addr) -> Option<Mac> {
-    let packet: &[u8; 28] = packet.first_chunk()?;
-    let claims = packet.starts_with(&HEAD) && packet[14..18] == ip.octets();
-    claims.then(|| Mac(packet[8..14].try_into().unwrap_or_default()))
+    sender(packet).filter(|(claimed, _)| *claimed == ip).map(|(_, mac)| mac)
+}
+
+/// The sender's IPv4 and hardware addresses in an ARP packet.
+pub(crate) fn sender(packet: &[u8]) -> Option<(Ipv4Addr, Mac)> {
+    let packet: &[u8; 28] = packet.first_chunk().filter(|packet| packet.starts_with(&HEAD))?;
+    Some((Ipv4Addr::from(*packet[14..].first_chunk::<4>()?), Mac(*packet[8..].first_chunk()?)))
 }
 
 fn frame(bytes: Vec<u8>) -> Frame {

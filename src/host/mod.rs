@@ -24,8 +24,10 @@
 //! - `health_port`, `leased_route`: the processes that advertise an owner to load balancers and routers.
 //! - [`watchdog`]: the watchdog device.
 //! - [`arp`], [`nd`]: encoding of address probes and announcements. [`tap`]: the packet socket that carries them.
+//! - `arp_watch`: the packet socket that detects conflicts for addresses that are up.
 
 pub mod arp;
+pub(crate) mod arp_watch;
 pub mod block;
 pub mod clock;
 pub(crate) mod containment;

@@ -17,13 +17,17 @@ use super::{arp, nd};
 use crate::engine::time::BootTime;
 
 /// Longest packet looked at; claims are far shorter.
-const PACKET_BYTES: usize = 256;
+pub(super) const PACKET_BYTES: usize = 256;
 /// The protocol number of a socket that is bound to its interface and hears nothing there.
 const HEARS_NOTHING: u16 = 0;
 /// Ancillary loads of classic BPF: the packet's protocol, and whether it is our own.
 const AD_PROTOCOL: u32 = 0xffff_f000;
 const AD_PACKET_TYPE: u32 = 0xffff_f004;
 const PACKET_OUTGOING: u32 = 4;
+/// Instructions of classic BPF.
+pub(super) const LOAD_WORD: u16 = 0x20;
+pub(super) const JUMP_IF_EQUAL: u16 = 0x15;
+pub(super) const RETURN: u16 = 0x06;
 
 /// An Ethernet address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,15 +84,26 @@ impl Tap {
     /// # Errors
     /// When the kernel refuses the socket (it needs CAP_NET_RAW) or the interface is gone.
     pub fn open(index: u32, ip: IpAddr, hears: Hears) -> io::Result<Self> {
-        // Protocol 0 hears nothing until the filter is in place and the socket bound.
-        let socket = Socket::new(Domain::PACKET, Type::DGRAM, Some(Protocol::from(0)))?;
-        socket.set_nonblocking(true)?;
-        socket.attach_filter(&filter(ip))?;
         let ethertype = match (hears, ip) {
             (Hears::BeforeTheGuard, _) => u16::try_from(libc::ETH_P_ALL).unwrap_or(0),
             (Hears::Later, IpAddr::V4(_)) => arp::ETHERTYPE,
             (Hears::Later, IpAddr::V6(_)) => HEARS_NOTHING,
         };
+        Self::bound(index, ip, ethertype)
+    }
+
+    /// A tap that only sends, and so costs nothing for the packets that the interface receives.
+    pub(crate) fn sending(index: u32, ip: IpAddr) -> io::Result<Self> {
+        Self::bound(index, ip, HEARS_NOTHING)
+    }
+
+    fn bound(index: u32, ip: IpAddr, ethertype: u16) -> io::Result<Self> {
+        // Protocol 0 hears nothing until the filter is in place and the socket bound.
+        let socket = Socket::new(Domain::PACKET, Type::DGRAM, Some(Protocol::from(0)))?;
+        socket.set_nonblocking(true)?;
+        if ethertype != HEARS_NOTHING {
+            socket.attach_filter(&filter(ip))?;
+        }
         socket.bind(&address(index, ethertype, Mac::default()))?;
         Ok(Self { socket, index, ip })
     }
@@ -148,12 +163,16 @@ impl Tap {
                 IpAddr::V6(ip) => nd::claimant(packet, from, ip),
             };
             let Some(other) = claimant else { continue };
-            let own = self.mac()?;
-            if other != own && from != own && !is_ours(other) {
+            if !self.is_own(other, from)? && !is_ours(other) {
                 return Ok(Some(other));
             }
         }
         Ok(None)
+    }
+
+    /// Whether a claim for `claimant`, in a frame that `from` sent, originates from this interface.
+    pub(crate) fn is_own(&self, claimant: Mac, from: Mac) -> io::Result<bool> {
+        self.mac().map(|own| claimant == own || from == own)
     }
 
     /// Sends any packet on the interface.
@@ -177,7 +196,7 @@ impl Tap {
     }
 }
 
-fn address(index: u32, ethertype: u16, to: Mac) -> SockAddr {
+pub(super) fn address(index: u32, ethertype: u16, to: Mac) -> SockAddr {
     let mut storage = SockAddrStorage::zeroed();
     // SAFETY: a sockaddr_ll is smaller than a sockaddr_storage, and all its bit patterns are valid.
     let link = unsafe { storage.view_as::<libc::sockaddr_ll>() };
@@ -228,14 +247,12 @@ struct Test {
 }
 
 fn program(tests: &[Test]) -> Vec<SockFilter> {
-    const JUMP_IF_EQUAL: u16 = 0x15;
-    const RETURN: u16 = 0x06;
     let mut program = Vec::new();
     for (at, test) in tests.iter().enumerate() {
         let load = match test.width {
             Width::Byte => 0x30,
             Width::Half => 0x28,
-            Width::Word => 0x20,
+            Width::Word => LOAD_WORD,
         };
         // Two instructions per later test, then "take it", then "drop it".
         let drop = u8::try_from(2 * (tests.len() - at - 1) + 1).unwrap_or(u8::MAX);

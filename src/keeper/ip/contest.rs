@@ -1,19 +1,45 @@
 //! An address that is up here and that another machine claims: that machine is asked again and again, so that the conflict is
 //! shown for as long as it lasts.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::IpEvent;
-use super::worker::{Phase, Worker};
+use super::own_macs::OwnMacs;
+use super::worker::{Held, PACKETS_MAX, Phase, Worker};
 use crate::engine::HolderTime;
+use crate::host::arp_watch::{ArpWatch, Claim};
 use crate::host::tap::Mac;
 
 /// How often the other machine is asked whether it still has the address.
 const ASKED_EVERY: Duration = Duration::from_secs(3);
 /// It has given the address up when it has not answered for so long.
 const OVER_AFTER: Duration = Duration::from_secs(10);
+/// A conflict is noted this often at most.
+const CONFLICT_NOTES_EVERY: Duration = Duration::from_secs(10);
+
+/// The socket that receives claims, and the addresses that it watches. IPv6 claims cannot be selected without filtering every
+/// IPv6 packet.
+#[derive(Default)]
+pub(super) struct ConflictWatch {
+    /// Opened for the first address, so that a node without announced addresses needs no CAP_NET_RAW.
+    pub socket: Option<ArpWatch>,
+    addresses: BTreeSet<Ipv4Addr>,
+}
+
+impl ConflictWatch {
+    /// After an error, the next change of the addresses tries again.
+    fn watch(&mut self, addresses: BTreeSet<Ipv4Addr>) -> io::Result<()> {
+        if addresses == self.addresses {
+            return Ok(());
+        }
+        self.addresses = addresses;
+        let socket = self.socket.take().map_or_else(ArpWatch::open, Ok)?;
+        self.socket.insert(socket).select(&self.addresses)
+    }
+}
 
 /// Another machine's claim to an address that is up here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +62,43 @@ impl Contest {
 }
 
 impl Worker {
+    /// Watches the addresses that are held now, and records the claims of other machines.
+    pub fn detect_conflicts(&mut self) {
+        let watched = |held: &Held| match held.ip.address {
+            IpAddr::V4(ip) if held.tap.is_some() => Some(ip),
+            IpAddr::V4(_) | IpAddr::V6(_) => None,
+        };
+        if let Err(e) = self.conflicts.watch(self.held.values().filter_map(watched).collect()) {
+            self.note(None, format!("cannot watch for address conflicts: {e}; the addresses stay up"));
+        }
+        let mut claims = self.conflicts.socket.as_ref().map(|socket| socket.claims(PACKETS_MAX)).unwrap_or_default();
+        let mut own = OwnMacs::new(&mut self.route);
+        claims.retain(|claim| self.conflicts.addresses.contains(&claim.ip) && !own.have(claim.claimant));
+        claims.into_iter().for_each(|claim| self.record_conflict(claim));
+    }
+
+    fn record_conflict(&mut self, Claim { interface, ip, claimant, from }: Claim) {
+        let now = self.now();
+        let is_claimed = |held: &Held| {
+            (held.ip.address, held.link.index) == (ip.into(), interface)
+                && matches!(held.phase, Phase::Up(_))
+                && held.tap.as_ref().is_some_and(|tap| tap.is_own(claimant, from).is_ok_and(|is_own| !is_own))
+        };
+        let Some((place, held)) = self.held.iter_mut().find(|(_, held)| is_claimed(held)) else { return };
+        held.contest = Some(Contest::heard(held.contest, claimant, now));
+        if held.conflict_noted.is_some_and(|noted| now.since(noted) < CONFLICT_NOTES_EVERY) {
+            return;
+        }
+        held.conflict_noted = Some(now);
+        let text = format!(
+            "address conflict: the machine with hardware address {claimant} claims {ip} on {device}, which belongs to \
+             this package; clients may reach either machine. Remove the address from that machine",
+            device = held.link.name,
+        );
+        let package = place.package.clone();
+        self.note(Some(&package), text);
+    }
+
     /// Asks those that are due, and forgets those that have not answered.
     pub fn follow_contests(&mut self) {
         let now = self.now();

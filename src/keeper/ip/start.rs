@@ -290,11 +290,11 @@ fn remedy(fault: &InterfaceFault) -> String {
     }
 }
 
-/// From hearing everything before the guard to hearing what an address that is up needs to hear.
+/// Replaces the probing tap with one that only sends. `contest` detects later conflicts.
 pub(super) fn settle(held: &mut Held, closer: &Closer) {
     if held.link.speaks()
         && held.options.announce.is_arp()
-        && let Ok(tap) = Tap::open(held.link.index, held.ip.address, Hears::Later)
+        && let Ok(tap) = Tap::sending(held.link.index, held.ip.address)
     {
         held.tap = Some(closer.mind(tap));
     }

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
-use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -17,7 +16,7 @@ use super::announcing::Announcing;
 use super::claim::GuardLock;
 use super::closer::{Closer, Minded};
 use super::connections::Connections;
-use super::contest::Contest;
+use super::contest::{ConflictWatch, Contest};
 use super::interfaces::Interfaces;
 use super::links::PutBack;
 use super::loss::{Cause, Loss};
@@ -38,8 +37,6 @@ use crate::package::{IpResource, PackageName};
 
 /// Packets read from one tap before the others get their turn.
 pub(super) const PACKETS_MAX: usize = 64;
-/// A conflict is noted this often at most.
-const CONFLICT_NOTES_EVERY: Duration = Duration::from_secs(10);
 
 /// Said once, at the start.
 const ARP_UNFILTERED: &str = "this kernel cannot filter ARP (nftables family arp, CONFIG_NF_TABLES_ARP): floating addresses are guarded on \
@@ -80,6 +77,7 @@ pub(super) struct Worker {
     pub guard_lock: Option<GuardLock>,
     /// What was said last of addresses that others claim.
     pub contested: BTreeMap<IpAddr, String>,
+    pub conflicts: ConflictWatch,
     links: RouteWatch,
     inboxes: Inboxes,
     tell: Box<dyn Fn(IpEvent) + Send>,
@@ -171,6 +169,7 @@ impl Worker {
             interfaces,
             routes: BTreeSet::new(),
             contested: BTreeMap::new(),
+            conflicts: ConflictWatch::default(),
             record: Record::open(&setup.record),
             closer: Closer::start().map_err(|e| IpError::thread(&e))?,
             connections: Connections::start(Arc::clone(&inboxes.wake)).map_err(|e| IpError::thread(&e))?,
@@ -212,6 +211,7 @@ impl Worker {
             self.hear_of_connections();
             heard.iter().for_each(|place| self.listen(place));
             self.tick();
+            self.detect_conflicts();
             self.tell_of_interfaces();
             self.tell_of_contests();
         }
@@ -275,6 +275,7 @@ impl Worker {
             PollFd::new(self.rules.as_fd(), PollFlags::POLLIN),
             PollFd::new(self.links.as_fd(), PollFlags::POLLIN),
         ];
+        fds.extend(self.conflicts.socket.iter().map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN)));
         let others = fds.len();
         let taps = self.held.iter().filter_map(|(place, held)| Some((place, held.tap.as_ref()?)));
         let taps: Vec<_> = taps.collect();
@@ -387,10 +388,9 @@ impl Worker {
         }
     }
 
-    /// Reads what an address's tap has heard: while probing, a claim fails the start; later it is noted.
+    /// Reads what an address's tap has heard: while probing, a claim fails the start.
     fn listen(&mut self, place: &Place) {
-        let now = self.now();
-        let Some(held) = self.held.get_mut(place) else { return };
+        let Some(held) = self.held.get(place) else { return };
         let mut own = OwnMacs::new(&mut self.route);
         let heard = held.tap.as_ref().map_or(Ok(None), |tap| tap.claimant(PACKETS_MAX, |mac| own.have(mac)));
         match (heard, held.phase) {
@@ -403,23 +403,8 @@ impl Worker {
                 );
                 self.give_up_start(place, why);
             }
-            (Ok(Some(mac)), Phase::Up(_)) => {
-                held.contest = Some(Contest::heard(held.contest, mac, now));
-                let quiet = held.conflict_noted.is_some_and(|noted| now.since(noted) < CONFLICT_NOTES_EVERY);
-                if !quiet {
-                    held.conflict_noted = Some(now);
-                    let text = format!(
-                        "address conflict: the machine with hardware address {mac} claims {ip} on {device}, which \
-                         belongs to this package; clients may reach either machine. Remove the address from that \
-                         machine",
-                        ip = held.ip.address,
-                        device = held.link.name,
-                    );
-                    self.note(Some(&place.package), text);
-                }
-            }
-            // The interface went down or away; its own event says so.
-            (Err(_), Phase::Up(_)) | (Ok(Some(_)) | Err(_), Phase::Away { .. } | Phase::Stuck { .. }) => {}
+            // Link events report errors, and `detect_conflicts` reports claims.
+            (Ok(Some(_)) | Err(_), Phase::Up(_) | Phase::Away { .. } | Phase::Stuck { .. }) => {}
             (Err(e), Phase::Probing { .. }) => {
                 let why = probe_failed(&held.ip, &held.link.name, &e);
                 self.give_up_start(place, why);

@@ -155,6 +155,28 @@ fn what_another_interface_of_the_same_host_says_is_no_conflict() {
 }
 
 #[test]
+fn one_packet_socket_detects_conflicts_for_any_number_of_addresses() {
+    scene(|scene| {
+        scene.second_interface();
+        let run = tempfile::tempdir().expect("a run directory");
+        let mut keeper = leased_keeper(run.path());
+        let address = |number: u32| format!("10.0.{}.{}", 8 + number / 200, 1 + number % 200);
+        // The socket's filter lists up to 255 addresses, and accepts every claim beyond that.
+        for (added, claimed) in [(0..255, &[0, 254][..]), (255..256, &[255])] {
+            added.clone().for_each(|number| keeper.order(&format!("up p{number} {}", address(number))));
+            added.for_each(|number| drop(keeper.expect(&format!("done up p{number}/"))));
+            for claimed in claimed.iter().copied().map(address) {
+                let stranger = Claimer::start(&claimed, Mac([2, 0, 0, 0, 0, 0x66]));
+                keeper.expect(&format!("claims {claimed} on"));
+                stranger.finish();
+            }
+        }
+        let sockets = std::fs::read_to_string("/proc/thread-self/net/packet").expect("the packet sockets");
+        assert_eq!(sockets.lines().filter(|line| line.split_whitespace().nth(3) == Some("0806")).count(), 1);
+    });
+}
+
+#[test]
 fn a_host_starts_an_address_though_its_other_interface_hears_the_probe() {
     scene(|scene| {
         scene.second_interface();
