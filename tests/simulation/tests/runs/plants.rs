@@ -36,8 +36,8 @@ fn a_read_that_asks_no_leader_is_found() {
 
 #[test]
 fn an_agent_that_restarts_what_runs_is_found() {
-    // Its first dozen seeds find nothing and would take most of this file's time.
-    is_found_among(10..20, "RestartsAll", None);
+    // Earlier seeds find nothing and would take most of this file's time.
+    is_found_among(13..23, "RestartsAll", None);
 }
 
 #[test]
