@@ -75,8 +75,8 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
     let up = timeout(UP_WITHIN, comes_up(client, begun.cluster, leads)).await;
     let up = up.map_err(|_| {
         Failed::waiting(format!(
-            "this node has not become cluster {} after {UP_WITHIN:?}; check `pkgctl cluster status` and the agent's \
-             log. If a leader was reachable at the time, nothing was changed",
+            "this node has not restarted as the new cluster {} after {UP_WITHIN:?}; check `pkgctl cluster status` and \
+             the agent's log. If a leader was reachable at the time, nothing was changed",
             begun.cluster
         ))
     })?;

@@ -62,7 +62,7 @@ pub enum ProposeError {
         within: Millis,
     },
     /// The command was not taken.
-    #[error("the command is {bytes} bytes long; the maximum is {ENTRY_MAX_BYTES}. Nothing was changed")]
+    #[error("the change needs a log entry of {bytes} bytes; the maximum is {ENTRY_MAX_BYTES}. Nothing was changed")]
     TooLarge {
         /// Its length.
         bytes: usize,

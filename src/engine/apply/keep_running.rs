@@ -51,5 +51,5 @@ pub(super) fn check_may_expire(step: &Step, session: SessionId, node: NodeId) ->
         return Ok(());
     }
     let name = step.state.name_of(node);
-    Err(Rejected::Invalid(format!("cannot expire the lease of {name}: it may be running packages without quorum")))
+    Err(Rejected::Invalid(format!("cannot expire the lease of {name}: --keep-running still applies to it")))
 }

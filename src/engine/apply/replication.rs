@@ -148,7 +148,7 @@ impl Draft<'_> {
         let is_rebuilt = copy.rebuild.is_none_or(|rebuild| rebuild.index <= rebuilt);
         if copy.state != SyncState::Stale || following != primary.index || !is_rebuilt {
             return Err(format!(
-                "the copy on {} cannot join the in-sync set: its state or the primary has changed, or a rebuild is pending",
+                "the copy on {} cannot join as a replica: its state or the primary has changed, or a rebuild is pending",
                 self.name(node)
             ));
         }
