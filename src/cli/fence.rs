@@ -383,7 +383,8 @@ async fn test(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
         out.warn(&format!("{outlets}, although {node} has power; check the plugs with `pkgctl fence show {node}`"));
     }
     match verdict(node, &tests, needs_status) {
-        Ok(warning) => warning.iter().for_each(|warning| out.warn(warning)),
+        Ok(Some(warning)) => out.warn(&warning),
+        Ok(None) => out.progress(&format!("the fence test of {node} passed on every other member")),
         Err(why) => return Err(Failed::outcome(why).with_found(&tests)),
     }
     out.value(&tests);

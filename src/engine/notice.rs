@@ -200,7 +200,10 @@ fn notice(entry: &[(&Event, Severity)]) -> Option<Notice> {
         });
     }
     if of_packages.len() > NAMED_MAX {
-        sentences.push(format!("{} more packages are affected", of_packages.len() - NAMED_MAX));
+        sentences.push(match of_packages.len() - NAMED_MAX {
+            1 => "1 more package is affected".to_owned(),
+            more => format!("{more} more packages are affected"),
+        });
     }
     Some(Notice {
         id: first.index,
