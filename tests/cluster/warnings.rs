@@ -41,7 +41,7 @@ fn a_package_that_nobody_could_take_over_is_told_until_a_node_may() {
 fn an_address_that_another_machine_has_too_is_told_by_every_node_until_it_has_gone() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     bench.join("n2");
-    bench.run_package(&["n1"]);
+    bench.run_package(&["n1", "n2"]);
     // A manager from before announces it there.
     let address = format!("{}/24", floating_address(0));
     let claim =
@@ -49,6 +49,10 @@ fn an_address_that_another_machine_has_too_is_told_by_every_node_until_it_has_go
     shell(&bench, "n3", &format!("ip addr add {address} dev eth0 && {claim}"));
     bench.until("n2 tells of it", || warnings(&bench, "n2").contains("address conflict"));
     assert!(bench.ctl("n2", &["status", "testpkg1"]).contains("address conflict"), "it is in the package's events");
+    let (code, said) = bench.try_ctl("n2", &["doctor"]);
+    assert!(code == 1 && said.contains("a failover cannot start the address"), "{said}");
+    bench.ctl("n2", &["move", "testpkg1"]);
+    bench.until("the new owner finds it too", || warnings(&bench, "n2").contains("is up on n2 and on the machine"));
     shell(&bench, "n3", &format!("ip addr del {address} dev eth0"));
     bench.until("it is over", || !warnings(&bench, "n2").contains("address conflict"));
 }

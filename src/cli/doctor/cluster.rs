@@ -33,7 +33,13 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         findings.push(Finding::problem("maintenance", message, "run `pkgctl maintenance off --all`".to_owned()));
     }
     let other = survey.cluster.warnings.iter().filter(|text| !COVERED_WARNINGS.iter().any(|part| text.contains(part)));
-    findings.extend(other.map(|warning| Finding {
+    let (conflicts, other): (Vec<_>, Vec<_>) = other.partition(|text| text.starts_with("address conflict"));
+    findings.extend(conflicts.into_iter().map(|warning| {
+        let remedy =
+            "stop the service that adds it there, such as keepalived; until then a failover cannot start the address";
+        Finding::problem("address", warning.clone(), remedy.to_owned())
+    }));
+    findings.extend(other.into_iter().map(|warning| Finding {
         severity: Severity::Advice,
         check: "status",
         message: warning.clone(),

@@ -15,6 +15,8 @@ const SCHEDULE: [Duration; 7] = [
     Duration::from_secs(20),
     Duration::from_mins(1),
 ];
+/// From this announcement on, switches that answer ARP from a cache have had time to learn the new owner.
+const SETTLED_FROM: usize = 4;
 
 /// One run through the schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,11 @@ impl Announcing {
     /// When the next announcement is due, if one is left.
     pub fn due(&self) -> Option<HolderTime> {
         SCHEDULE.get(self.done).map(|after| self.began + *after)
+    }
+
+    /// Whether an answer to a probe would now show a conflict, and not the previous owner.
+    pub fn has_settled(&self) -> bool {
+        self.done >= SETTLED_FROM
     }
 
     /// True if one is due; counts all that are as done, since one announcement serves for them.

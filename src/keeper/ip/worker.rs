@@ -385,6 +385,10 @@ impl Worker {
         if let Some(held) = self.held.get_mut(place).filter(|_| due) {
             held.phase = Phase::Up(announcing);
             announce(held, &self.renewer, &self.clock);
+            // A switchover or a keeper upgrade does not probe first, and would forget a conflict.
+            if let Some(tap) = held.tap.as_ref().filter(|_| held.ip.address.is_ipv4() && announcing.has_settled()) {
+                let _ = tap.probe();
+            }
         }
     }
 
