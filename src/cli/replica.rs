@@ -41,8 +41,8 @@ pub enum ReplicaArgs {
     /// If the node's copy can already be promoted, this only starts the package, possibly on another current copy. To force
     /// the choice, halt the package and add --accept-loss.
     ///
-    /// For PostgreSQL with `cluster` (Debian, Ubuntu), this stops and disables the node's systemd service, so the
-    /// database restarts once. Otherwise, stop and disable the service yourself first.
+    /// If a PostgreSQL resource sets `cluster` (Debian, Ubuntu), this stops and disables the node's systemd service, so
+    /// the database restarts once. Otherwise, stop and disable the service yourself first.
     Seed {
         /// The package
         package: PackageName,
@@ -58,8 +58,8 @@ pub enum ReplicaArgs {
     },
     /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary, which must be running on another node
     ///
-    /// For PostgreSQL, the old directory is kept beside the new one. With `cluster` (Debian, Ubuntu), the node's
-    /// systemd service is stopped and disabled; otherwise, do that first. A DRBD device is overwritten.
+    /// For PostgreSQL, the old directory is kept beside the new one. If the resource sets `cluster` (Debian, Ubuntu),
+    /// the node's systemd service is stopped and disabled; otherwise, do that first. A DRBD device is overwritten.
     Rebuild {
         /// The package
         package: PackageName,

@@ -202,7 +202,7 @@ pub enum Rejected {
         session: SessionId,
     },
     /// The node has a live session of another keeper life that the command does not supersede.
-    #[error("node {node} still holds an earlier lease, which must expire or be replaced by a new keeper")]
+    #[error("node {node} cannot get a new lease until its previous keeper's lease has expired or been replaced")]
     SessionInTheWay {
         /// The node.
         node: NodeId,
@@ -291,7 +291,9 @@ pub enum Rejected {
         node: NodeName,
     },
     /// It lives.
-    #[error("{node} is up, and fencing would kill everything that runs on it; move its packages first, or add --force")]
+    #[error(
+        "{node} still holds a lease, and fencing would kill anything that runs on it; move its packages first, or add --force"
+    )]
     FenceLives {
         /// The node.
         node: NodeName,

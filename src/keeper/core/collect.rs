@@ -46,7 +46,7 @@ impl Collections {
         }
         if !self.0.contains_key(&session) && self.0.len() >= COLLECTIONS_MAX {
             return Err(format!(
-                "cannot expire the lease of session {session}: {COLLECTIONS_MAX} expiry votes are already in progress"
+                "cannot confirm that lease {session} has expired: {COLLECTIONS_MAX} other leases are being checked"
             ));
         }
         let since = self.0.get(&session).map_or(now, |old| old.since);

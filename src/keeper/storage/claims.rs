@@ -49,7 +49,7 @@ impl Others {
             None => Ok(()),
             Some(StorageClaim { package, task }) => Err(format!(
                 "on this node, {device} ({number}) is or overlaps a device of package '{package}' ({}). Packages cannot \
-                 share a device, even under different names; use separate devices, or stop one of the packages",
+                 share a device, even under different names; use separate devices, or `pkgctl halt` one of them",
                 task.device()
             )),
         }
