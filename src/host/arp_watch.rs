@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 use nix::sys::socket::{LinkAddr, recvfrom};
-use socket2::{Domain, Protocol, SockFilter, Socket, Type};
+use socket2::{SockFilter, Socket};
 
 use super::arp;
 use super::tap::{self, JUMP_IF_EQUAL, LOAD_WORD, Mac, PACKET_BYTES, RETURN};
@@ -40,23 +40,12 @@ impl AsFd for ArpWatch {
 impl ArpWatch {
     /// Opens a socket that watches no address yet. Needs CAP_NET_RAW.
     pub(crate) fn open() -> io::Result<Self> {
-        let watch = Self(Socket::new(Domain::PACKET, Type::DGRAM, Some(Protocol::from(0)))?);
-        watch.0.set_nonblocking(true)?;
-        watch.select(&BTreeSet::new())?;
-        watch.0.bind(&tap::address(ANY_INTERFACE, arp::ETHERTYPE, Mac::default()))?;
-        Ok(watch)
+        tap::packet_socket(ANY_INTERFACE, arp::ETHERTYPE, Some(&filter(&BTreeSet::new()))).map(Self)
     }
 
     /// Receives at least the claims for these addresses from now on.
     pub(crate) fn select(&self, addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
-        let [reject, accept] = [0, u32::MAX].map(|bytes| SockFilter::new(RETURN, 0, 0, bytes));
-        // A jump in classic BPF skips at most 255 instructions.
-        let Ok(count) = u8::try_from(addresses.len()) else { return self.0.attach_filter(&[accept]) };
-        let jumps = addresses.iter().zip((1..=count).rev());
-        let mut filter = vec![SockFilter::new(LOAD_WORD, 0, 0, arp::SENDER_IP_OFFSET)];
-        filter.extend(jumps.map(|(ip, to_accept)| SockFilter::new(JUMP_IF_EQUAL, to_accept, 0, ip.to_bits())));
-        filter.extend([reject, accept]);
-        self.0.attach_filter(&filter)
+        self.0.attach_filter(&filter(addresses))
     }
 
     /// The claims among the next `limit` packets that are waiting.
@@ -72,4 +61,15 @@ impl ArpWatch {
         };
         (0..limit).map_while(|_| next()).flatten().collect()
     }
+}
+
+fn filter(addresses: &BTreeSet<Ipv4Addr>) -> Vec<SockFilter> {
+    let [reject, accept] = [0, u32::MAX].map(|bytes| SockFilter::new(RETURN, 0, 0, bytes));
+    // A jump in classic BPF skips at most 255 instructions.
+    let Ok(count) = u8::try_from(addresses.len()) else { return vec![accept] };
+    let jumps = addresses.iter().zip((1..=count).rev());
+    let mut filter = vec![SockFilter::new(LOAD_WORD, 0, 0, arp::SENDER_IP_OFFSET)];
+    filter.extend(jumps.map(|(ip, to_accept)| SockFilter::new(JUMP_IF_EQUAL, to_accept, 0, ip.to_bits())));
+    filter.extend([reject, accept]);
+    filter
 }

@@ -98,13 +98,8 @@ impl Tap {
     }
 
     fn bound(index: u32, ip: IpAddr, ethertype: u16) -> io::Result<Self> {
-        // Protocol 0 hears nothing until the filter is in place and the socket bound.
-        let socket = Socket::new(Domain::PACKET, Type::DGRAM, Some(Protocol::from(0)))?;
-        socket.set_nonblocking(true)?;
-        if ethertype != HEARS_NOTHING {
-            socket.attach_filter(&filter(ip))?;
-        }
-        socket.bind(&address(index, ethertype, Mac::default()))?;
+        let filter = (ethertype != HEARS_NOTHING).then(|| filter(ip));
+        let socket = packet_socket(index, ethertype, filter.as_deref())?;
         Ok(Self { socket, index, ip })
     }
 
@@ -196,7 +191,19 @@ impl Tap {
     }
 }
 
-pub(super) fn address(index: u32, ethertype: u16, to: Mac) -> SockAddr {
+/// A non-blocking packet socket that is bound to an interface and a protocol.
+pub(super) fn packet_socket(index: u32, ethertype: u16, filter: Option<&[SockFilter]>) -> io::Result<Socket> {
+    // Protocol 0 hears nothing until the filter is in place and the socket bound.
+    let socket = Socket::new(Domain::PACKET, Type::DGRAM, Some(Protocol::from(0)))?;
+    socket.set_nonblocking(true)?;
+    if let Some(filter) = filter {
+        socket.attach_filter(filter)?;
+    }
+    socket.bind(&address(index, ethertype, Mac::default()))?;
+    Ok(socket)
+}
+
+fn address(index: u32, ethertype: u16, to: Mac) -> SockAddr {
     let mut storage = SockAddrStorage::zeroed();
     // SAFETY: a sockaddr_ll is smaller than a sockaddr_storage, and all its bit patterns are valid.
     let link = unsafe { storage.view_as::<libc::sockaddr_ll>() };
