@@ -49,7 +49,7 @@ fn where_nothing_can_be_written_the_guests_are_skipped_with_the_reason() {
     let checkout = tempfile::tempdir().unwrap();
     let place = checkout.path().join("tests/guests");
     std::fs::create_dir_all(&place).unwrap();
-    let scripts = ["run", "volumes", "machines", "array", "imported", "shares"];
+    let scripts = ["run", "volumes", "machines", "array", "imported", "mirror", "shares"];
     for name in scripts {
         std::fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/guests").join(name), place.join(name)).unwrap();
     }
