@@ -145,9 +145,10 @@ mod tests {
 
     /// What is dropped, said in the words of the rule.
     fn drop_one(events: &mut Vec<Event>) {
-        let count = |event: &Event| events.iter().filter(|other| other.package == event.package).count();
-        let most = events.iter().map(count).max().unwrap();
-        let oldest = events.iter().position(|event| count(event) == most).unwrap();
+        let mut counts = BTreeMap::new();
+        events.iter().for_each(|event| *counts.entry(&event.package).or_insert(0) += 1);
+        let most = counts.values().max().unwrap();
+        let oldest = events.iter().position(|event| counts[&event.package] == *most).unwrap();
         events.remove(oldest);
     }
 

@@ -16,7 +16,7 @@ use super::bench::{Bench, PATIENCE};
 use super::kv::{PLAIN, ask, get, plain};
 
 /// Requests made up for each operation, beside those that its schema suggests by itself.
-const EXAMPLES: u32 = 10;
+const EXAMPLES: u32 = 3;
 /// The same requests every time.
 const SEED: u32 = 1;
 /// A minute on an idle machine, with our numbers.

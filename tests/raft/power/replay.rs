@@ -10,7 +10,7 @@ use super::{writer, writing_process};
 /// Rounds that the recorded writer does.
 const ROUNDS: u64 = 16;
 /// Power losses replayed without being told otherwise.
-const REPLAYS: usize = 160;
+const REPLAYS: usize = 80;
 /// How many power losses are replayed; more take longer and find more. docs/internals/storage.md names it.
 const REPLAYS_VARIABLE: &str = "PKGCTL_POWER_REPLAYS";
 

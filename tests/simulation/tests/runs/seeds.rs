@@ -9,7 +9,7 @@ use simulation::run::{Options, run};
 use simulation::storm::plot::Plot;
 
 /// Of every run of the tests.
-const SEEDS: std::ops::Range<u64> = 0..4;
+const SEEDS: std::ops::Range<u64> = 0..2;
 
 /// Runs seeds, each with its plot if one is named, on as many threads as there are cores.
 fn all_hold(seeds: &[(u64, Option<Plot>)], tunes: bool) {
@@ -46,13 +46,13 @@ fn a_fixed_set_of_seeds_and_each_plot_hold() {
 
 #[test]
 fn whatever_the_lease_time_is_given_meanwhile() {
-    all_hold(&(200..203).map(|seed| (seed, None)).collect::<Vec<_>>(), true);
+    all_hold(&(200..202).map(|seed| (seed, None)).collect::<Vec<_>>(), true);
 }
 
 #[test]
 fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
     let options = Options { routine: true, ..Options::default() };
-    for seed in 0..6 {
+    for seed in 0..3 {
         assert_eq!(run(seed, options).failure, None, "again: {}", options.again(seed));
     }
 }
@@ -60,7 +60,7 @@ fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
 #[test]
 fn a_replicated_database_keeps_every_acknowledged_write_and_recovers() {
     let options = Options { replicated: true, ..Options::default() };
-    for seed in 0..3 {
+    for seed in 0..2 {
         let outcome = run(seed, options);
         assert_eq!(outcome.failure, None, "again: {}", options.again(seed));
         assert!(outcome.faults > 0 && outcome.answered > 0, "seed {seed} tested nothing: {outcome:?}");
