@@ -28,7 +28,8 @@ mod witness;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -52,6 +53,9 @@ pub(crate) const EXIT_UNUSABLE: u8 = 2;
 
 /// How long an exiting agent waits for blocked threads, and then for its log. Its successor must attach within `agent_grace`.
 const EXIT_WAIT: Duration = Duration::from_secs(2);
+
+/// How long a starting agent waits for the log directory. The shortest `agent_grace` is 5 s.
+const LOG_DIR_WAIT: Duration = Duration::from_secs(1);
 
 /// The queue in front of standard error, so that a stalled journal does not stall the process.
 static LOG: OnceLock<Lines> = OnceLock::new();
@@ -169,16 +173,26 @@ fn prepare(options: &Options) -> Result<Start> {
     })
 }
 
-/// Makes what is the agent's own, or checks that nobody else can change what is in it.
+/// Creates the agent's directories, or verifies that no other user can change their contents.
 fn own_directories(places: &Places) -> Result<()> {
-    let logs = places.log_dir();
-    // The socket in the first may be a group's to use, and logs are for people to read; the state is nobody else's. Who can
-    // write to a directory can put another one in the place of what is in it.
-    let open = [places.run_dir(), logs.clone(), logs.join("packages")].map(|dir| (dir, 0o755));
-    for (dir, mode) in open.into_iter().chain([(places.state_dir(), 0o700)]) {
-        own_files::dir(&dir, mode).with_context(|| format!("cannot use the directory {}", dir.display()))?;
-    }
-    Ok(())
+    let own = |dir: PathBuf, mode| {
+        own_files::dir(&dir, mode).with_context(|| format!("cannot use the directory {}", dir.display()))
+    };
+    // A group may need the socket in the run directory, and logs are for people to read.
+    own(places.run_dir(), 0o755)?;
+    own(places.state_dir(), 0o700)?;
+    // The agent works without logs, so a hung log filesystem must not keep a restarted agent from its keeper.
+    let (logs, (sender, checked)) = (places.log_dir(), mpsc::channel());
+    thread::Builder::new().spawn(move || {
+        let result = own(logs.clone(), 0o755).and_then(|()| own(logs.join("packages"), 0o755));
+        if let Err(mpsc::SendError(Err(late))) = sender.send(result) {
+            tracing::error!("{late:#}");
+        }
+    })?;
+    checked.recv_timeout(LOG_DIR_WAIT).unwrap_or_else(|_| {
+        tracing::warn!("{} does not respond; starting without waiting for it", places.log_dir().display());
+        Ok(())
+    })
 }
 
 fn configuration(path: PathBuf, named: bool) -> Result<(Config, HttpOptions)> {

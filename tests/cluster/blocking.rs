@@ -1,6 +1,7 @@
-//! A user database or a log reader that hangs affects neither the agent nor running programs.
+//! A user database, log directory or log reader that hangs affects neither the agent nor running programs.
 
 use std::fs;
+use std::time::Duration;
 
 use super::bench::{Bench, PATIENCE, agent};
 use super::stops::script;
@@ -32,6 +33,30 @@ fn checks_continue_while_the_user_database_fails_or_hangs_even_after_an_agent_re
     bench.kill_role("n1", "agent");
     checks_continue();
     assert_eq!((program().unwrap().pid, bench.token()), before);
+}
+
+#[lab]
+fn an_agent_restarts_and_serves_requests_while_the_log_directory_hangs() {
+    let Some(bench) = Bench::unhurried(&["n1"]) else { return };
+    if !bench.lab.privileged() || fs::File::open("/dev/fuse").is_err() {
+        return test_support::skip!("a hung filesystem needs root and /dev/fuse");
+    }
+    bench.run_package(&["n1"]);
+    let before = (bench.program_pid(), bench.token());
+    // A FUSE mount whose server never answers blocks like an unreachable NFS server.
+    let hang = "exec 3<>/dev/fuse && mount -nic -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung $0 && { sleep 1000 & }";
+    let place = bench.lab.place("n1");
+    let (logs, root) = (place.disk.join("var/log/pkgctl"), place.disk.to_str().unwrap());
+    assert!(bench.lab.run_in("n1", &["/bin/sh", "-c", hang, logs.to_str().unwrap()], PATIENCE).unwrap().success());
+    bench.kill_role("n1", "agent");
+    bench.agent_up("n1");
+    // More requests than the agent has worker threads.
+    for _ in 0..=std::thread::available_parallelism().unwrap().get() {
+        let logs = [place.binary.to_str().unwrap(), "--root", root, "logs", "deleted"];
+        assert!(bench.lab.run_in("n1", &logs, Duration::from_millis(500)).is_err(), "the directory does not hang");
+    }
+    bench.until("the agent commits a write", || bench.try_ctl("n1", &["kv", "set", "key", "value"]).0 == 0);
+    assert_eq!((bench.program_pid(), bench.token()), before);
 }
 
 #[lab]

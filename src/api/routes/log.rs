@@ -15,6 +15,7 @@ use super::body::{Called, QueryParams, name};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{LogPart, LogWindow};
+use crate::blocking;
 use crate::engine::{NodeId, Rejected};
 
 /// Most bytes in one answer.
@@ -49,8 +50,11 @@ pub async fn log<D: Backend>(
     let package = name(&given)?;
     let path = backend.log_file(&package);
     let elsewhere = wanted.node.as_deref().map(|node| other(&backend, node)).transpose()?.flatten();
-    if elsewhere.is_none() && !path.exists() && backend.read(|state| !state.packages.contains_key(&package)) {
-        return Err(Rejected::NoSuchPackage { package }.into());
+    if elsewhere.is_none() && backend.read(|state| !state.packages.contains_key(&package)) {
+        let file = path.clone();
+        if !blocking::run("log directory", move || file.exists()).await.map_err(|e| failed(&path, &e))? {
+            return Err(Rejected::NoSuchPackage { package }.into());
+        }
     }
     let window = LogWindow { offset: wanted.offset, tail: wanted.tail };
     let every = if elsewhere.is_some() { ASK_EVERY } else { LOOK_EVERY };
