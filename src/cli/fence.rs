@@ -458,13 +458,18 @@ async fn ended(client: &Client, node: &NodeName, before: Option<LogIndex>) -> Re
     let mut seen = 0;
     loop {
         let view = view_of(client, node).await?;
-        if view.fenced.is_some() && view.fenced != before {
-            return Ok(());
-        }
+        let was_fenced = view.fenced.is_some() && view.fenced != before;
         match view.fencing {
+            // An attempt with the other action can succeed first.
             Some(Fencing { ordered: Some(_), .. }) => {}
-            Some(Fencing { failure: Some(why), .. }) => {
+            Some(Fencing { failure: Some(why), by_order, .. }) if by_order || !was_fenced => {
                 return Err(Failed::outcome(format!("cannot fence {node}: {why}")));
+            }
+            _ if was_fenced => return Ok(()),
+            _ if view.device.is_none() => {
+                return Err(Failed::outcome(format!(
+                    "the fence devices of {node} were deleted; it may still be running"
+                )));
             }
             Some(_) | None => return Err(Failed::outcome(format!("{node} is back online and was not fenced"))),
         }

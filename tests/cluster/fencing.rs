@@ -178,10 +178,11 @@ fn a_fallback_level_switches_every_outlet_off_before_any_is_switched_on() {
     bench.until("the cluster supports levels", || bench.cluster()["cluster"]["level"].as_u64() >= Some(3));
     let scratch = bench.lab.scratch();
     let (agent, calls) = (scratch.join("fence_logged"), scratch.join("calls"));
-    // The real agent, except that a device fails while NAME.broken exists.
+    // The real agent, except that a device fails while NAME.broken exists, and waits while NAME.slow does.
     let body = format!(
         "#!/bin/sh\noptions=$(cat)\neval \"$options\"\n[ ! -e $status_file.broken ] || exit 1\n\
-         case $action in on | off | reboot) echo ${{status_file##*/}} $action >>{calls:?};; esac\necho \"$options\" | {AGENT}\n"
+         case $action in on | off | reboot) echo ${{status_file##*/}} $action >>{calls:?};; esac\n\
+         while [ -e $status_file.slow ]; do sleep 0.05; done\necho \"$options\" | {AGENT}\n"
     );
     std::fs::write(&agent, body).unwrap();
     std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -205,6 +206,18 @@ fn a_fallback_level_switches_every_outlet_off_before_any_is_switched_on() {
         (code, std::fs::read_to_string(&calls).unwrap().replace('\n', "; "), said)
     };
     assert_eq!(fence("reboot").1, "bmc reboot; ");
+    // A power-off that is ordered during a reboot follows it.
+    std::fs::write(&calls, "").unwrap();
+    std::fs::write(scratch.join("bmc.slow"), "").unwrap();
+    bench.ctl("n1", &["fence", "reboot", "n3", "--force", "--no-wait"]);
+    bench.until("the reboot has begun", || !std::fs::read(&calls).unwrap().is_empty());
+    std::thread::scope(|scope| {
+        let off = scope.spawn(|| fence("off"));
+        bench.until("it is ordered", || bench.ctl("n1", &["fence", "list", "--json"]).contains(r#""ordered":"off""#));
+        std::fs::remove_file(scratch.join("bmc.slow")).unwrap();
+        let (code, called, said) = off.join().unwrap();
+        assert_eq!((code, called.as_str()), (0, "bmc off; "), "{said}");
+    });
     std::fs::write(scratch.join("bmc.broken"), "").unwrap();
     let (code, called, _) = fence("reboot");
     assert_eq!((code, called.as_str()), (0, "left off; right off; left on; right on; "));

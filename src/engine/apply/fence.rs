@@ -3,7 +3,7 @@
 
 use super::step::{Line, Step, clip};
 use crate::engine::fence::levels::DEVICES_MAX;
-use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
+use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, Fencing, LeveledDevice};
 use crate::engine::state::Session;
 use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, SessionId, wording};
 use crate::package::{NodeName, PackageName};
@@ -21,7 +21,7 @@ pub(super) fn set(step: &mut Step, node: &NodeName, device: &FenceDevice) -> Res
     let first = LeveledDevice { level: 1, device: device.clone() };
     if step.state.added_fence_devices.get(&id).is_some_and(|all| all.iter().any(|added| added.is_same_device(&first))) {
         return Err(Rejected::Invalid(format!(
-            "this is already an added device of {node}; to change its secrets or timeout, repeat `pkgctl fence add`"
+            "{node} has this device from `pkgctl fence add`; use that command to change its secrets or timeout"
         )));
     }
     step.state.fence_devices.insert(id, device.clone());
@@ -128,7 +128,7 @@ pub(super) fn begin(step: &mut Step, node: NodeId, after: LogIndex, why: &str) -
 /// An attempt has ended. Success proves the end of every session that is older than the attempt.
 pub(super) fn end(step: &mut Step, node: NodeId, begun: LogIndex, outcome: &FenceOutcome) -> Result<Reply, Rejected> {
     let name = step.fenced_name(node)?;
-    let since = step.wall;
+    let (since, level) = (step.wall, step.state.level);
     let current = step.state.fencing.get_mut(&node).filter(|fencing| fencing.begun == begun && fencing.under_way);
     let fencing =
         current.ok_or_else(|| Rejected::Invalid(format!("that attempt to fence {name} has already finished")))?;
@@ -146,7 +146,11 @@ pub(super) fn end(step: &mut Step, node: NodeId, begun: LogIndex, outcome: &Fenc
             step.record(Line::new("fence_failed", why).node(Some(name)));
         }
         FenceOutcome::Fenced { action, by } => {
-            step.state.fencing.remove(&node);
+            // A reboot does not satisfy an order to power off that arrived during the attempt, nor the reverse.
+            match fencing.ordered.filter(|ordered| ordered != action && level >= Level::THIRD) {
+                Some(other) => *fencing = Fencing { begun, ordered: Some(other), since, ..Fencing::default() },
+                None => drop(step.state.fencing.remove(&node)),
+            }
             step.state.fenced.insert(node, begun);
             let why = format!("{name} was fenced ({}) by {}", action.word(), step.state.name_of(*by));
             step.record(Line::new("fenced", why.clone()).node(Some(name)));

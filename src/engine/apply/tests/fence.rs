@@ -280,6 +280,23 @@ fn an_order_that_fails_is_no_attempt_of_those_made_by_themselves() {
 }
 
 #[test]
+fn an_order_outlasts_a_successful_attempt_with_the_other_action_from_level_3() {
+    for (level, action, remains) in [
+        (Level::SECOND, FenceAction::Reboot, false),
+        (Level::THIRD, FenceAction::Reboot, true),
+        (Level::THIRD, FenceAction::Off, false),
+    ] {
+        let (mut log, _) = waiting();
+        log.say(Command::RaiseLevel { to: level });
+        log.say(begin(&log));
+        log.say(Command::OrderFence { node: node_name(0), action, force: false });
+        assert_eq!(log.say(end(&log, fenced(&log))), Reply::Done);
+        assert!(log.state.awaiting.is_empty(), "the package need not wait for the order");
+        assert_eq!(log.state.to_be_fenced().contains(&log.nodes[0]), remains, "{level:?}, {action:?}");
+    }
+}
+
+#[test]
 fn no_secret_of_a_device_is_in_the_ledger() {
     let (log, _) = waiting();
     assert!(log.state.events.iter().all(|event| !event.why.to_string().contains("hunter2")));
