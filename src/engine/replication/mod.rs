@@ -203,7 +203,12 @@ impl<'s> Group<'s> {
         self.state.session_of(node).is_some()
     }
 
-    /// Whether there is no data anywhere, so that creating a database cannot hide one.
+    /// Whether a listed node is no member, as after force-standalone, so that its data is unknown.
+    fn lacks_nodes(self) -> bool {
+        self.listed().count() < self.entry.definition.nodes.len()
+    }
+
+    /// Whether there is no data on any listed member.
     fn is_new(self) -> bool {
         self.stored.dataset.is_none() && self.listed().all(|node| self.content(node) == Content::Empty)
     }
@@ -259,7 +264,9 @@ impl<'s> Group<'s> {
         let seed = format!("pkgctl replica seed {package} --from NODE");
         if !self.is_seeded() {
             let has_data = |node| matches!(self.content(node), Content::Data { .. } | Content::Damaged);
-            let is_undecidable = !self.manages_files || self.listed().any(|node| has_data(node) || !self.is_up(node));
+            let is_undecidable = !self.manages_files
+                || self.lacks_nodes()
+                || self.listed().any(|node| has_data(node) || !self.is_up(node));
             return is_undecidable.then(|| format!("choose the node whose data to keep with `{seed}`"));
         }
         let problem = |node: NodeId| {

@@ -61,7 +61,7 @@ impl Monitor {
                 self.progress.clear();
                 let seed = || {
                     let is_new = group.manages_files && !group.is_seeded() && group.is_new();
-                    let is_due = is_new && group.listed().next() == Some(me);
+                    let is_due = is_new && !group.lacks_nodes() && group.listed().next() == Some(me);
                     is_due.then(|| Change::Seed { node: me, accept_loss: false, password: password() })
                 };
                 seed()

@@ -54,6 +54,24 @@ impl Log {
 }
 
 #[test]
+fn an_empty_node_creates_no_database_by_itself_while_a_listed_node_is_no_member() {
+    let mut log = Log::with_database();
+    (0..2).for_each(|at| log.has_on_disk(at, Content::Empty));
+    let seeds = |log: &Log| {
+        let seen = Observation { content: Content::Empty, ..Observation::default() };
+        let password = || Password("secret".to_owned());
+        let proposed = Monitor::default().decide(&log.state, (&p1(), log.nodes[0]), &seen, VoterTime(0), password);
+        proposed.iter().any(|entry| matches!(entry, Command::ChangeReplication { change: Change::Seed { .. }, .. }))
+    };
+    assert!(seeds(&log));
+    // As after force-standalone, when the database is on the lost node.
+    log.state.nodes.remove(&log.nodes[1]);
+    assert!(!seeds(&log));
+    let view = package_view(&log.state, &p1()).unwrap();
+    assert!(view.state == StateWord::Awaiting && view.reason.contains("pkgctl replica seed p1"), "{}", view.reason);
+}
+
+#[test]
 fn a_database_is_created_only_if_every_node_is_known_to_be_empty() {
     let mut log = Log::with_database();
     let initializes = |log: &Log| orders(&log.state, &p1(), log.nodes[0]).unwrap().initialize;
