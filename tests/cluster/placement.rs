@@ -103,6 +103,19 @@ fn where_not_all_fit_the_important_ones_run_and_the_others_come_back_by_themselv
 }
 
 #[lab]
+fn a_node_that_leaves_moves_the_highest_priority_first() {
+    let Some(bench) = three() else { return };
+    bench.ctl("n1", &["node", "set", "n2", "memory=10"]);
+    for (name, priority) in [("archive", 0), ("shop", 10)] {
+        store(&bench, name, &["n1", "n2"], &format!("priority = {priority}\nneeds = {{ memory = 10 }}"));
+        bench.ctl("n1", &["run", name]);
+    }
+    let (code, said) = bench.try_ctl("n1", &["node", "leave"]);
+    assert!(code == 1 && said.contains("cannot move archive:"), "{said}");
+    assert_eq!([owner(&bench, "archive"), owner(&bench, "shop")], ["n1", "n2"]);
+}
+
+#[lab]
 fn what_stays_apart_survives_together_and_goes_home_where_it_wishes() {
     let Some(bench) = three() else { return };
     store(&bench, "dns1", &["n1", "n2", "n3"], "failback = \"automatic\"\nfailback_after = \"1s\"");

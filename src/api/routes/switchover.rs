@@ -1,5 +1,7 @@
 //! Moves that an operator requests: `move`, `node drain` and `node leave`.
 
+use std::cmp::Reverse;
+
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -12,6 +14,7 @@ use super::preflight::{Affected, Survey, affected, await_arrivals, is_on};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, MoveRequest, Moving};
+use crate::engine::dependencies::priority;
 use crate::engine::forecast::{Supposition, forecast, pending};
 use crate::engine::{Command, Level, NodeId};
 use crate::package::{NodeName, PackageName};
@@ -112,7 +115,12 @@ impl<'a, D: Backend> Evacuation<'a, D> {
     /// Moves each package that has a target, and lists the others with the reason. Colocated packages follow their base.
     pub(super) async fn move_packages(&self) -> Result<Leaving, ApiError> {
         let mut leaving = Leaving::default();
-        for package in self.affected.keys() {
+        let mut packages: Vec<&PackageName> = self.affected.keys().collect();
+        // In the planner's order, so that scarce capacity goes to the most important packages.
+        self.backend.read(|state| {
+            packages.sort_by_cached_key(|name| Reverse(state.packages.get(*name).map(|entry| priority(state, entry))));
+        });
+        for package in packages {
             match self.move_package(package).await? {
                 Ok(moving) => leaving.moving.extend(moving),
                 Err(why) => leaving.staying.push((package.clone(), why)),
