@@ -163,8 +163,10 @@ fn agents() -> BTreeMap<String, (String, String)> {
     let chapters = text.split("\n## `").skip(1).filter_map(|chapter| chapter.split_once(":…`"));
     let plain = |cell: &str| cell.replace('`', "");
     let told = chapters.flat_map(|(provider, chapter)| {
-        let name = move |cell: &str| format!("{provider}:{}", plain(cell));
-        rows(chapter).into_iter().map(move |row| (name(&row[0]), (row[1].clone(), plain(&row[2]))))
+        rows(chapter).into_iter().flat_map(move |row| {
+            let entry = |name| (format!("{provider}:{}", plain(name)), (row[1].clone(), plain(&row[2])));
+            row[0].split(", ").map(entry).collect::<Vec<_>>()
+        })
     });
     told.collect()
 }
