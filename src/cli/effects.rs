@@ -102,7 +102,7 @@ pub(super) async fn verify_empty(
     }
     Err(Failed::outcome(format!(
         "cannot move {}: still running on {node}{reasons}\nCorrect the cause and repeat the command. Unless a package \
-         is in maintenance, you can also stop it with `pkgctl halt` or use --force",
+         is in maintenance, `pkgctl halt` or --force can also stop it",
         names.join(", ")
     )))
 }

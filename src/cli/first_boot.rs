@@ -15,7 +15,7 @@ Examples:
 The node whose name sorts first creates the cluster and the others join it. If
 pkgctl's systemd units are installed, systemd runs the node: omit --root from
 `node stop` and `node start`. Optional files: conf/election_timeout (seconds;
-1 to 9 select the default profile, 10 or more the wan profile) and
+1 to 9 select the default profile, 10 to 60 the wan profile) and
 conf/snapshot_period (log entries).";
 
 /// `pkgctl first-boot`.

@@ -79,7 +79,7 @@ pub struct Drain {
     #[arg(long)]
     pub no_wait: bool,
     /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that no
-    /// other node can take
+    /// other node can take; these may then displace lower-priority packages on other nodes
     #[arg(long)]
     pub force: bool,
 }
@@ -109,7 +109,7 @@ pub struct Evacuate {
     #[command(flatten)]
     leave: Leave,
     /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that no
-    /// other node can take
+    /// other node can take; these may then displace lower-priority packages on other nodes
     #[arg(long)]
     force: bool,
 }

@@ -76,7 +76,7 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
     let up = up.map_err(|_| {
         Failed::waiting(format!(
             "this node has not restarted as the new cluster {} after {UP_WITHIN:?}; check `pkgctl cluster status` and \
-             the agent's log. If a leader was reachable at the time, nothing was changed",
+             the agent's log. If a leader contacted this node meanwhile, the switch was cancelled",
             begun.cluster
         ))
     })?;

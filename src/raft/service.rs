@@ -158,7 +158,7 @@ fn readable(record: &LogRecord) -> Result<(), String> {
         Payload::Command(entry) => match entry.command {
             Command::RaiseLevel { to } if to > Level::PROGRAM => {
                 let (this, release) = (crate::engine::level::program_version(), to.release());
-                Err(format!("this node runs pkgctl {this} and the cluster needs {release}: install it here"))
+                Err(format!("the follower runs pkgctl {this}, but the cluster needs {release}: upgrade it"))
             }
             _ => Ok(()),
         },

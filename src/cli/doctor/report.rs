@@ -57,7 +57,7 @@ impl Report {
         if let Some(survey) = survey {
             text += &details(client, survey).await;
             text = redact(client, &text).await.map_err(|failed| {
-                Failed::outcome(format!("cannot remove secrets, so no report was written: {}", failed.message))
+                Failed::outcome(format!("cannot redact secrets, so no report was written: {}", failed.message))
             })?;
         }
         let shown = self.path.display().to_string();

@@ -87,7 +87,7 @@ fn check(filesystem: &FilesystemResource) -> Result<(), String> {
     }
     let (ended, said) = (ran.how(), ran.said);
     Err(format!(
-        "{name} failed with {ended} and left errors uncorrected: {said}. Repair the filesystem manually, then run \
+        "{name} failed with {ended}: {said}. Check the filesystem manually, repair it if necessary, then run \
          the package again"
     ))
 }

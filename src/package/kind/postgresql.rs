@@ -22,7 +22,13 @@ pub static SCHEMA: Schema = Schema {
         Field::new("bin", "absolute path", "required without `cluster`", "the directory of the `postgres` program"),
         Field::new("config", "absolute path", "the data directory", "the directory of `postgresql.conf`"),
         Field::new("user", "user name", "`\"postgres\"`", "owner of the data directory, and a database superuser"),
-        Field::new("min_copies", "1 to 9", "`1`", "in-sync copies that a commit needs, counting the primary").live(),
+        Field::new(
+            "min_copies",
+            "1 to 9",
+            "`1`",
+            "commits wait for all in-sync copies, and block while there are fewer than this, counting the primary",
+        )
+        .live(),
         Field::new("keep_wal", "size, `64MB` to `16TB`", "`\"1GB\"`", "WAL kept for a replica that is behind"),
         Field::new("restarts", "0 to 1000", "`0`", "local restarts allowed within `restart_window` before failover")
             .live(),

@@ -135,7 +135,7 @@ impl Drbd {
         if let Err(error) = self.drbdadm(&["attach"]).await {
             self.shared.observe(|seen| (seen.role, seen.content) = (Role::Stopped, Content::Damaged));
             sleep(RETRY).await;
-            bail!("{error:#}; a new disk needs `drbdadm create-md {}`", self.drbd.resource);
+            bail!("{error:#}; if the disk is new, run `drbdadm create-md {}`", self.drbd.resource);
         }
         Ok(())
     }
