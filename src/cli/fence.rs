@@ -439,7 +439,7 @@ async fn order(client: &Client, out: &Out, verb: &FenceEnd, action: FenceAction)
         out.value(&changed);
         return Ok(());
     }
-    match timeout(within, ended(&client.after_change(), node, before.fenced)).await {
+    match timeout(within, ended(&client.after_change(), node, action, before.fenced)).await {
         Ok(ended) => ended?,
         Err(_elapsed) => {
             return Err(Failed::waiting(format!(
@@ -454,14 +454,14 @@ async fn order(client: &Client, out: &Out, verb: &FenceEnd, action: FenceAction)
 }
 
 /// Waits until a fencing has succeeded since `before`, the last that had when the order was given, or the order failed.
-async fn ended(client: &Client, node: &NodeName, before: Option<LogIndex>) -> Result<(), Failed> {
+async fn ended(client: &Client, node: &NodeName, action: FenceAction, before: Option<LogIndex>) -> Result<(), Failed> {
     let mut seen = 0;
     loop {
         let view = view_of(client, node).await?;
         let was_fenced = view.fenced.is_some() && view.fenced != before;
         match view.fencing {
             // An attempt with the other action can succeed first.
-            Some(Fencing { ordered: Some(_), .. }) => {}
+            Some(Fencing { ordered: Some(pending), .. }) if pending == action || !was_fenced => {}
             Some(Fencing { failure: Some(why), by_order, .. }) if by_order || !was_fenced => {
                 return Err(Failed::outcome(format!("cannot fence {node}: {why}")));
             }
