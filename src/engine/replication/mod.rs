@@ -203,9 +203,9 @@ impl<'s> Group<'s> {
         self.state.session_of(node).is_some()
     }
 
-    /// Whether a listed node is no member, as after force-standalone, so that its data is unknown.
+    /// Whether the data may be on a node that is no member. Force-standalone forgets the other nodes and their copies.
     fn lacks_nodes(self) -> bool {
-        self.listed().count() < self.entry.definition.nodes.len()
+        self.state.standalone.is_some() || self.listed().count() < self.entry.definition.nodes.len()
     }
 
     /// Whether there is no data on any listed member.
@@ -263,10 +263,11 @@ impl<'s> Group<'s> {
         let package = &self.entry.definition.name;
         let seed = format!("pkgctl replica seed {package} --from NODE");
         if !self.is_seeded() {
+            if self.manages_files && self.lacks_nodes() && self.is_new() {
+                return Some(format!("no member has data; restore it, or create an empty database with `{seed}`"));
+            }
             let has_data = |node| matches!(self.content(node), Content::Data { .. } | Content::Damaged);
-            let is_undecidable = !self.manages_files
-                || self.lacks_nodes()
-                || self.listed().any(|node| has_data(node) || !self.is_up(node));
+            let is_undecidable = !self.manages_files || self.listed().any(|node| has_data(node) || !self.is_up(node));
             return is_undecidable.then(|| format!("choose the node whose data to keep with `{seed}`"));
         }
         let problem = |node: NodeId| {

@@ -68,7 +68,7 @@ fn an_empty_node_creates_no_database_by_itself_while_a_listed_node_is_no_member(
     log.state.nodes.remove(&log.nodes[1]);
     assert!(!seeds(&log));
     let view = package_view(&log.state, &p1()).unwrap();
-    assert!(view.state == StateWord::Awaiting && view.reason.contains("pkgctl replica seed p1"), "{}", view.reason);
+    assert!(view.state == StateWord::Awaiting && view.reason.contains("no member has data"), "{}", view.reason);
 }
 
 #[test]
