@@ -181,7 +181,7 @@ fn own_directories(places: &Places) -> Result<()> {
     // A group may need the socket in the run directory, and logs are for people to read.
     own(places.run_dir(), 0o755)?;
     own(places.state_dir(), 0o700)?;
-    // The agent works without logs, so a hung log filesystem must not keep a restarted agent from its keeper.
+    // The agent works without logs, so a hung or failed log filesystem must not keep a restarted agent from its keeper.
     let (logs, (sender, checked)) = (places.log_dir(), mpsc::channel());
     thread::Builder::new().spawn(move || {
         let result = own(logs.clone(), 0o755).and_then(|()| own(logs.join("packages"), 0o755));
@@ -189,10 +189,14 @@ fn own_directories(places: &Places) -> Result<()> {
             tracing::error!("{late:#}");
         }
     })?;
-    checked.recv_timeout(LOG_DIR_WAIT).unwrap_or_else(|_| {
-        tracing::warn!("{} does not respond; starting without waiting for it", places.log_dir().display());
-        Ok(())
-    })
+    let is_unsafe = |error: &std::io::Error| error.kind() == std::io::ErrorKind::PermissionDenied;
+    match checked.recv_timeout(LOG_DIR_WAIT) {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) if error.downcast_ref().is_some_and(is_unsafe) => return Err(error),
+        Ok(Err(error)) => tracing::warn!("{error:#}; starting without it"),
+        Err(_) => tracing::warn!("{} does not respond; starting without it", places.log_dir().display()),
+    }
+    Ok(())
 }
 
 fn configuration(path: PathBuf, named: bool) -> Result<(Config, HttpOptions)> {

@@ -59,7 +59,11 @@ impl From<NotOurs> for io::Error {
 pub fn dir(path: &Path, mode: u32) -> io::Result<()> {
     let made = DirBuilder::new().recursive(true).mode(mode).create(path);
     made.map_err(|e| match e.kind() {
-        ErrorKind::AlreadyExists => NotOurs::Kind { wanted: "directory" }.into(),
+        // A stale mount point exists too, and only its own error explains it.
+        ErrorKind::AlreadyExists => fs::metadata(path)
+            .err()
+            .filter(|e| e.kind() != ErrorKind::NotFound)
+            .unwrap_or(NotOurs::Kind { wanted: "directory" }.into()),
         _ => e,
     })?;
     let found = fs::metadata(path)?;

@@ -36,7 +36,7 @@ fn checks_continue_while_the_user_database_fails_or_hangs_even_after_an_agent_re
 }
 
 #[lab]
-fn an_agent_restarts_and_serves_requests_while_the_log_directory_hangs() {
+fn an_agent_restarts_and_serves_requests_while_the_log_directory_hangs_or_fails() {
     let Some(bench) = Bench::unhurried(&["n1"]) else { return };
     if !bench.lab.privileged() || fs::File::open("/dev/fuse").is_err() {
         return test_support::skip!("a hung filesystem needs root and /dev/fuse");
@@ -44,7 +44,7 @@ fn an_agent_restarts_and_serves_requests_while_the_log_directory_hangs() {
     bench.run_package(&["n1"]);
     let before = (bench.program_pid(), bench.token());
     // A FUSE mount whose server never answers blocks like an unreachable NFS server.
-    let hang = "exec 3<>/dev/fuse && mount -nic -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung $0 && { sleep 1000 & }";
+    let hang = "exec 3<>/dev/fuse && mount -nic -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung $0 && { sleep 9999 & }";
     let place = bench.lab.place("n1");
     let (logs, root) = (place.disk.join("var/log/pkgctl"), place.disk.to_str().unwrap());
     assert!(bench.lab.run_in("n1", &["/bin/sh", "-c", hang, logs.to_str().unwrap()], PATIENCE).unwrap().success());
@@ -56,6 +56,11 @@ fn an_agent_restarts_and_serves_requests_while_the_log_directory_hangs() {
         assert!(bench.lab.run_in("n1", &logs, Duration::from_millis(500)).is_err(), "the directory does not hang");
     }
     bench.until("the agent commits a write", || bench.try_ctl("n1", &["kv", "set", "key", "value"]).0 == 0);
+    assert_eq!((bench.program_pid(), bench.token()), before);
+    // Without its server, the mount fails every call.
+    bench.kill_role("n1", "9999");
+    bench.kill_role("n1", "agent");
+    bench.until("the agent commits again", || bench.try_ctl("n1", &["kv", "set", "key", "value"]).0 == 0);
     assert_eq!((bench.program_pid(), bench.token()), before);
 }
 
