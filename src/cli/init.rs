@@ -137,7 +137,9 @@ async fn enable_new_nodes(
             continue;
         }
         let request = NodeRequest { node: Some(node.clone()) };
-        let _: Changed = client.call("POST", &format!("/v1/packages/{name}/run"), &request).await?;
+        let run = client.call("POST", &format!("/v1/packages/{name}/run"), &request).await;
+        let _: Changed =
+            run.map_err(|failed| failed.after(&format!("the package is updated, but {node} is disabled")))?;
         out.say(&format!("{node} is now enabled for the package"));
     }
     Ok(())

@@ -58,8 +58,9 @@ pub enum ReplicaArgs {
     },
     /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary, which must be running on another node
     ///
-    /// For PostgreSQL, the old directory is kept beside the new one. If the resource sets `cluster` (Debian, Ubuntu),
-    /// the node's systemd service is stopped and disabled; otherwise, do that first. A DRBD device is overwritten.
+    /// For PostgreSQL, the old directory is kept beside the new one, unless a failed rewind has ruined it. If the resource
+    /// sets `cluster` (Debian, Ubuntu), the node's systemd service is stopped and disabled; otherwise, do that first. A
+    /// DRBD device is overwritten.
     Rebuild {
         /// The package
         package: PackageName,
@@ -83,8 +84,9 @@ pub(super) async fn replica(client: &Client, out: &Out, verb: &ReplicaArgs) -> R
         ReplicaArgs::Seed { package, from, accept_loss, no_wait } => {
             let request = SeedRequest { node: from.clone(), accept_loss: *accept_loss };
             let _: Changed = client.call("POST", &format!("/v1/packages/{package}/seed"), &request).await?;
+            let run = client.call("POST", &format!("/v1/packages/{package}/run"), &NodeRequest { node: None }).await;
             let _: Changed =
-                client.call("POST", &format!("/v1/packages/{package}/run"), &NodeRequest { node: None }).await?;
+                run.map_err(|failed| failed.after("the copy was chosen, but the package was not started"))?;
             if !no_wait {
                 follow(client, out, package, started).await?;
             }

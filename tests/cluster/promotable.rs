@@ -36,6 +36,9 @@ fn redis_fails_over_to_its_replica_and_a_restarted_primary_does_not_wipe_it() {
     let has_key = |node: &str| redis(&bench.lab.address(node).to_string(), &["get", "key"]) == "value";
     expect(init(&bench, "testpkg1", &body, &[]), 0, "");
     expect(ctl(&bench, "run testpkg1"), 1, "pkgctl replica seed testpkg1 --from NODE");
+    expect(ctl(&bench, "maintenance on testpkg1"), 0, "maintenance");
+    expect(ctl(&bench, "replica seed testpkg1 --from n1"), 1, "the copy was chosen, but the package was not started");
+    expect(ctl(&bench, "maintenance off testpkg1"), 0, "");
     expect(ctl(&bench, "replica seed testpkg1 --from n1"), 0, "runs on n1");
     assert_eq!(redis(&address, &["set", "key", "value"]), "OK");
     until_copy(&bench, "n2", "replica", "following");
