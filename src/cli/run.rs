@@ -53,11 +53,18 @@ pub async fn run(client: &Client, out: &Out, verb: &RunArgs) -> Result<(), Faile
 /// The same for one that was just told to run: its failures are those since then, though a pause may be over by now.
 pub(super) fn started(view: &PackageView) -> GoalStatus {
     match running(view) {
-        GoalStatus::Wait if view.was_failed_by_all() => GoalStatus::Missed(format!(
-            "cannot start package '{}': it has failed on every eligible node and will be retried. Run `pkgctl logs \
-             {}` on one of them to see why",
-            view.name, view.name
-        )),
+        GoalStatus::Wait if view.was_failed_by_all() => {
+            // The first node's retry delay can end before the last node fails, and then replaces the package's reason.
+            let failed = view.nodes.iter().filter(|node| !node.permitted && node.failures > 0);
+            let causes: Vec<String> = failed.map(|node| format!("; {} {}", node.name, node.why)).collect();
+            GoalStatus::Missed(format!(
+                "cannot start package '{}': it has failed on every eligible node and will be retried{}. Run `pkgctl \
+                 logs {}` on one of them to see why",
+                view.name,
+                causes.concat(),
+                view.name
+            ))
+        }
         status => status,
     }
 }
