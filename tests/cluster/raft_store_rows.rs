@@ -38,11 +38,11 @@ pub fn rows(heading: &str) -> Vec<Row> {
 
 fn row(line: &str) -> Row {
     let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-    let [_, on, typed, answers, _] = cells[..] else {
+    let [original, on, typed, answers, _] = cells[..] else {
         panic!("docs/guides/raft-stores.md: {} cells in {line}", cells.len())
     };
     let quoted: Vec<&str> = answers.split('`').skip(1).step_by(2).collect();
-    let line = typed.trim_matches('`').to_owned();
+    let line = if typed == "same" { original } else { typed }.trim_matches('`').to_owned();
     let stays = on.ends_with('&') || on == "answer";
     let (code, words) = match (stays, &quoted[..]) {
         (true, [words]) => (0, (*words).to_owned()),

@@ -56,13 +56,24 @@ fn every_key_of_a_package_file_has_its_row_and_no_row_is_of_a_key_unknown() {
     assert!(unknown.is_empty() && untold.is_empty(), "rows of no key: {unknown:?}; keys without a row: {untold:?}");
 }
 
+/// The rows that several kinds share, and the sentence that replaces them in the manual.
+const SERVICE_ROWS: &str = "\
+| `restarts` | 0 to 1000 | `3` | local restarts allowed within `restart_window` before failover |
+| `restart_window` | duration, 1 s to 7 days | `\"10m\"` | sliding window for counting restarts |
+| `unfenced` | true or false | `false` | accept that the service can outlive the lease; its guarantee is `none` |
+";
+const SERVICE_NOTE: &str =
+    "\nIt also has `restarts`, `restart_window` and `unfenced`, like a [`program`](#kind--program).\n";
+
 #[test]
 fn each_table_is_of_the_code() {
     let kinds = KINDS.iter().map(|kind| (format!("`kind = \"{}\"`", kind.word), kind.fields));
     for (title, fields) in kinds.chain([("`check`".to_owned(), check::FIELDS)]) {
         let heading = format!("\n## {title}\n");
         let rows = fields.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
-        let table = format!("| key | type | default | meaning |\n|---|---|---|---|\n{}", rows.collect::<String>());
+        let rows: String = rows.collect();
+        let rows = if rows.contains(SERVICE_ROWS) { rows.replace(SERVICE_ROWS, "") + SERVICE_NOTE } else { rows };
+        let table = format!("| key | type | default | meaning |\n|---|---|---|---|\n{rows}");
         let chapter = PACKAGE_FILE.split_once(&heading).and_then(|(_, rest)| rest.split("\n## ").next());
         let is_told = chapter.is_some_and(|chapter| chapter.contains(&table));
         assert!(
