@@ -125,7 +125,7 @@ pub(super) async fn wait(
     // With the answer the listener is gone, and the port free for the member.
     tokio::select! {
         joined = turns => joined,
-        () = waiting.serve(start.listen, invitee) => bail!("the invitation listener has stopped"),
+        () = waiting.serve(start.listen, invitee) => bail!("this node stopped listening for `pkgctl raft add`; restart the agent"),
     }
 }
 

@@ -223,7 +223,7 @@ pub enum Rejected {
     #[error("the previous change of lease voters is still in progress")]
     TooManySets,
     /// The newest lease set is another one than expected, or cannot be retired.
-    #[error("cannot change the lease voters: the request does not match the current set of voters")]
+    #[error("the leader's change of lease voters was outdated and was ignored; no action is needed")]
     SetMoved {
         /// The newest in the state.
         newest: Option<SetId>,

@@ -69,7 +69,7 @@ pub(super) fn have(step: &mut Step, node: NodeId, life: Nonce, at: LogIndex) -> 
     let changed = step.state.rotation.changed;
     if at != changed {
         return Err(Rejected::Invalid(format!(
-            "stale confirmation: the datagram keys last changed at log index {changed}, not {at}"
+            "ignored a node's outdated confirmation of a key rotation (log index {at}, now {changed})"
         )));
     }
     let before = step.state.rotation.confirmed.insert(node, life);

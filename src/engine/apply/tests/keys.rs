@@ -62,7 +62,7 @@ fn a_keeper_counts_only_in_the_life_and_with_the_keys_that_it_spoke_of() {
     let (node, changed) = (log.nodes[2], log.state.rotation.changed);
     [0, 1].into_iter().for_each(|at| assert!(matches!(have(&mut log, at), Reply::Done)));
     let stale = Command::HaveKeys { node, nonce: Nonce(2), at: LogIndex(changed.0 - 1) };
-    assert!(log.refused(stale).to_string().contains("stale confirmation"));
+    assert!(log.refused(stale).to_string().contains("outdated confirmation"));
     let stranger = Command::HaveKeys { node: NodeId(999), nonce: Nonce(2), at: changed };
     assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
     log.say(Command::HaveKeys { node, nonce: Nonce(77), at: changed });
