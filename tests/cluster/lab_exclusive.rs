@@ -20,7 +20,6 @@ exclusive! {
     agents::agents_start_their_programs_again_after_a_kill_and_a_power_loss_and_leave_none,
     crowds::what_runs_stays_while_a_lost_nodes_packages_are_started_on_busy_cores,
     hostile::a_flood_of_forged_datagrams_costs_no_lease_and_one_line_per_interval,
-    postgresql::the_demo_reports_no_lost_writes,
     removal::a_leader_that_owns_packages_is_removed_under_load_another_node_takes_its_place_and_it_comes_back_empty_as_a_new_one,
     templates::every_template_runs_as_it_stands_and_is_taken_over_by_the_standby,
     tuning::a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_nothing_is_disturbed,
@@ -29,6 +28,7 @@ exclusive! {
 exclusive! {
     "soak test; .ci/full runs it":
     crowds::soak_nine_hundred_packages_outlive_a_lost_node,
+    postgresql::soak_the_demo_reports_no_lost_writes,
     removal::soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_again_under_load_and_its_package_never_notices,
 }
 

@@ -268,7 +268,7 @@ fn a_promotion_by_hand_and_a_configuration_error_are_noticed() {
     pair.bench.until("the problem is gone", || copy(&pair.bench, "n1")["problem"].is_null());
 }
 
-pub(super) fn the_demo_reports_no_lost_writes() {
+pub(super) fn soak_the_demo_reports_no_lost_writes() {
     let Some(binary) = binary_where_labs_are_allowed().filter(|_| installed().is_some()) else { return };
     let inject = |fault: &str| {
         let demo = Command::new(&binary).args(["demo", "--postgresql", "--fault", fault, "--json"]).output().unwrap();

@@ -74,6 +74,7 @@ fn sled_keeps_what_it_acknowledged_when_killed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store-redb"), ignore = "not the selected engine; .ci/full runs it")]
 fn redb_keeps_what_it_acknowledged_when_killed() {
     survives_kills::<RedbTable>();
 }
@@ -84,6 +85,7 @@ fn sled_keeps_what_it_acknowledged_when_the_system_crashes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store-redb"), ignore = "not the selected engine; .ci/full runs it")]
 fn redb_keeps_what_it_acknowledged_when_the_system_crashes() {
     os_crash::survives_crashes::<RedbTable>();
 }
@@ -98,6 +100,7 @@ fn sled_keeps_what_it_acknowledged_when_power_is_lost() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "store-redb"), ignore = "not the selected engine; .ci/full runs it")]
 fn redb_keeps_what_it_acknowledged_when_power_is_lost() {
     drop(replay::survives_power_loss::<RedbTable>());
 }
