@@ -208,7 +208,7 @@ impl Inventory {
             out.answer(
                 waiter,
                 refused(format!(
-                    "the resource is still active on this node with fencing token {}; stop it first",
+                    "the resource has not stopped since an earlier assignment to this node (fencing token {})",
                     other.place.token
                 )),
             );

@@ -50,7 +50,7 @@ impl Worker {
             }
             Some(held) => {
                 let why = format!(
-                    "this resource still has {}/{} on this node; stop it first. Nothing was changed",
+                    "this resource has not yet released {}/{} on this node; nothing was changed",
                     held.ip.address, held.ip.prefix
                 );
                 return self.failed(&place, AddressAction::Up, why);
@@ -139,8 +139,8 @@ impl Worker {
         let older = self.held.keys().find(|held| held.package == place.package && held.token != place.token);
         match older {
             Some(older) => Err(format!(
-                "package {} still has resource {} active on this node with fencing token {}; stop it first. Nothing \
-                 was started",
+                "package {} has not stopped resource {} since an earlier assignment to this node (fencing token {}); \
+                 nothing was started",
                 older.package, older.resource, older.token
             )),
             None => Ok(()),
