@@ -72,6 +72,23 @@ fn keys_on(disk: &Path) -> BTreeMap<u32, DatagramKey> {
     found
 }
 
+/// How many datagrams with an unknown key the log reports. The keeper writes a summary every ten seconds, so one burst can be
+/// split across two lines.
+fn logged_unknown_keys(log: &str) -> usize {
+    let count = |line: &str| {
+        let (before, _) = line.split_once(" signed with an unknown key")?;
+        before.rsplit(['(', ' ']).next()?.parse::<usize>().ok()
+    };
+    log.lines().filter_map(count).sum()
+}
+
+#[test]
+fn a_burst_is_counted_across_summaries() {
+    let line = |counts: &str| format!("datagrams were dropped ({counts}); the last: signed with an unknown key\n");
+    let log = line("1 signed with an unknown key") + &line("4 too short, 2 signed with an unknown key") + &line("5 too short");
+    assert_eq!(logged_unknown_keys(&log), 3);
+}
+
 /// Somebody in the cluster's network who has its id and keys.
 struct Stranger<'a> {
     bench: &'a Bench,
@@ -151,7 +168,8 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
         let forged = [0, ids[other], ids["n4"]].map(|from| both.ping(from, to, 1, 6));
         let answers = both.answers(node, &[&forged[..], &[both.ping(0, to, 2, 7)]].concat());
         assert!(!answers.is_empty() && answers.iter().all(|nonce| *nonce == 7), "{answers:?}");
-        bench.until("it says what it did not take", || log().contains("(3 signed with an unknown key)"));
+        bench.until("the keeper logs the forged datagrams", || logged_unknown_keys(&log()) >= forged.len());
+        assert_eq!(logged_unknown_keys(&log()), forged.len(), "{}", log());
     }
     // It finds its way back to them, is told that it was removed, and is not sent the new one.
     bench.lab.heal("n4").unwrap();
