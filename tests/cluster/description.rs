@@ -80,10 +80,9 @@ fn said(name: &str, otherwise: u32) -> String {
 fn words(tool: &Path, file: &str, at: &str) -> Vec<String> {
     let config = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/schemathesis/config.toml");
     let tool = tool.display().to_string();
-    // Trying every boundary value takes minutes, so only an extended run does it.
-    let is_extended = std::env::var_os("PKGCTL_DESCRIPTION_EXAMPLES").is_some();
-    let phases = if is_extended { "examples,coverage,fuzzing" } else { "examples,fuzzing" };
-    let fixed = [&tool, "--config-file", config, "run", file, "--url", at, "--phases", phases];
+    // The coverage phase tries every boundary value and takes minutes, so only .ci/full adds it.
+    let phases = said("PKGCTL_DESCRIPTION_PHASES", "examples,fuzzing");
+    let fixed = [&tool, "--config-file", config, "run", file, "--url", at, "--phases", &phases];
     let (examples, seed) = (said("PKGCTL_DESCRIPTION_EXAMPLES", EXAMPLES), said("PKGCTL_DESCRIPTION_SEED", SEED));
     let bounds = ["-n", &examples, "--seed", &seed, "--generation-database", "none", "--request-timeout", "30"];
     fixed.iter().chain(&bounds).chain(&["--no-color", "--warnings", "off"]).map(|word| (*word).to_owned()).collect()
