@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use super::standalone::gone_standalone;
 use super::*;
 use crate::engine::VoterTime;
 use crate::engine::replication::{
@@ -53,16 +54,28 @@ impl Log {
     }
 }
 
+/// Whether the first node, which is empty, proposes to create the database.
+fn seeds(log: &Log) -> bool {
+    let seen = Observation { content: Content::Empty, ..Observation::default() };
+    let password = || Password("secret".to_owned());
+    let proposed = Monitor::default().decide(&log.state, (&p1(), log.nodes[0]), &seen, VoterTime(0), password);
+    proposed.iter().any(|entry| matches!(entry, Command::ChangeReplication { change: Change::Seed { .. }, .. }))
+}
+
+#[test]
+fn a_standalone_node_creates_no_database_by_itself_after_the_lost_node_is_unlisted() {
+    let mut log = gone_standalone(&Log::with_database());
+    log.say(log.redefinition(database("[\"n1\"]", "")));
+    log.has_on_disk(0, Content::Empty);
+    assert!(!seeds(&log));
+    log.state.standalone = None;
+    assert!(seeds(&log));
+}
+
 #[test]
 fn an_empty_node_creates_no_database_by_itself_while_a_listed_node_is_no_member() {
     let mut log = Log::with_database();
     (0..2).for_each(|at| log.has_on_disk(at, Content::Empty));
-    let seeds = |log: &Log| {
-        let seen = Observation { content: Content::Empty, ..Observation::default() };
-        let password = || Password("secret".to_owned());
-        let proposed = Monitor::default().decide(&log.state, (&p1(), log.nodes[0]), &seen, VoterTime(0), password);
-        proposed.iter().any(|entry| matches!(entry, Command::ChangeReplication { change: Change::Seed { .. }, .. }))
-    };
     assert!(seeds(&log));
     // As after force-standalone, when the database is on the lost node.
     log.state.nodes.remove(&log.nodes[1]);
