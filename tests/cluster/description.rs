@@ -72,7 +72,7 @@ fn description(bench: &Bench) -> String {
 }
 
 /// A number of the environment's, or ours.
-fn said(name: &str, otherwise: u32) -> String {
+fn said(name: &str, otherwise: impl ToString) -> String {
     std::env::var(name).unwrap_or_else(|_| otherwise.to_string())
 }
 
