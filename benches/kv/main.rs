@@ -4,24 +4,24 @@
 //! `cargo bench --bench kv -- --seconds 5`. Needs `apt install etcd-server etcd-client`. Both clusters stand in one lab; while one is
 //! measured the other is idle. Every point is measured in turns, and the table prints ratios.
 //!
-//! - `bed`: the two clusters. `load`: clients in a loop, as a process of their own in the lab's client. `gap`: writes across
+//! - `testbed`: the two clusters. `load`: clients in a loop, as a process of their own in the lab's client. `gap`: writes across
 //!   the loss of a leader. `figures`: memory and disk. `report`: tables and JSON.
 
-mod bed;
 mod figures;
 mod gap;
 mod load;
 mod report;
 mod target;
+mod testbed;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser;
 
-use crate::bed::Bed;
 use crate::report::{Memory, Point, Report};
 use crate::target::{Op, Target};
+use crate::testbed::Testbed;
 
 /// Compare the key/value tree with etcd
 #[derive(Debug, Parser)]
@@ -77,15 +77,15 @@ fn main() -> ExitCode {
 }
 
 fn measure(arguments: &Arguments) -> Result<()> {
-    let bed = Bed::build()?;
-    let idle = memory(&bed)?;
+    let testbed = Testbed::build()?;
+    let idle = memory(&testbed)?;
     let mut points = Vec::new();
     for op in [Op::Put, Op::Get, Op::GetStale] {
         for clients in &arguments.clients {
             let mut point = Point::new(op, *clients);
             for _ in 0..arguments.turns {
                 for target in Target::BOTH {
-                    let measured = bed.load(target, op, *clients, arguments.seconds)?;
+                    let measured = testbed.load(target, op, *clients, arguments.seconds)?;
                     eprintln!("  {} {clients} clients, {}: {}", op.word(), target.word(), measured.sentence());
                     point.add(target, measured);
                 }
@@ -95,17 +95,17 @@ fn measure(arguments: &Arguments) -> Result<()> {
     }
     let mut full = Vec::new();
     for target in Target::BOTH {
-        let before = bed.written();
-        bed.fill(target, arguments.keys)?;
-        let figures = bed.figures(target)?;
-        let written = bed.written().zip(before).map(|(after, before)| after.saturating_sub(before));
+        let before = testbed.written();
+        testbed.fill(target, arguments.keys)?;
+        let figures = testbed.figures(target)?;
+        let written = testbed.written().zip(before).map(|(after, before)| after.saturating_sub(before));
         let written_per_write = written.map(|bytes| bytes / arguments.keys.max(1));
         full.push(Memory { target, figures, written_per_write });
     }
     let mut gaps = Vec::new();
     for _ in 0..arguments.kills {
         for target in Target::BOTH {
-            let gap = bed.kill_leader(target)?;
+            let gap = testbed.kill_leader(target)?;
             eprintln!("  leader of {} killed: {gap:.0} ms to the next acknowledged write", target.word());
             gaps.push((target, gap));
         }
@@ -118,7 +118,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn memory(bed: &Bed) -> Result<Vec<Memory>> {
-    let of = |target| Ok(Memory { target, figures: bed.figures(target)?, written_per_write: None });
+fn memory(testbed: &Testbed) -> Result<Vec<Memory>> {
+    let of = |target| Ok(Memory { target, figures: testbed.figures(target)?, written_per_write: None });
     Target::BOTH.into_iter().map(of).collect()
 }

@@ -1,6 +1,6 @@
 //! What is promised of a cluster with many packages, on two cores: the documents claim no more than this.
 
-use crate::bed::{Measured, total};
+use crate::testbed::{Measured, total};
 
 /// Everything is up again so soon after the loss of a node, whatever the number of packages up to the limit.
 const LOSS_S: f64 = 6.0;

@@ -3,23 +3,23 @@
 //!
 //! `cargo bench --bench scale -- --packages 300,900 --check`. A full run takes some ten minutes.
 //!
-//! - `bed`: the cluster, and its faults with the times that it took. `bounds`: what is promised. `report`: table and JSON.
+//! - `testbed`: the cluster, and its faults with the times that it took. `bounds`: what is promised. `report`: table and JSON.
 //! - `pages`: open pages and a scrape every five seconds.
 //! - `pacemaker`: the same packages under Pacemaker, where it is installed.
 
-mod bed;
 mod bounds;
 mod pacemaker;
 mod pages;
 mod report;
+mod testbed;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser;
 
-use crate::bed::Bed;
 use crate::report::Row;
+use crate::testbed::Testbed;
 
 /// Measure clusters with many packages
 #[derive(Debug, Parser)]
@@ -63,7 +63,7 @@ fn measure(arguments: &Arguments) -> Result<usize> {
     let beside = !arguments.alone && pacemaker::is_installed();
     let mut rows = Vec::new();
     for packages in &arguments.packages {
-        let measured = Bed::build(*packages)?.measure()?;
+        let measured = Testbed::build(*packages)?.measure()?;
         let pacemaker = beside.then(|| pacemaker::measure(*packages)).transpose()?;
         rows.push(Row { packages: *packages, measured, pacemaker });
     }

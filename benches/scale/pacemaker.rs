@@ -84,10 +84,10 @@ pub fn measure(packages: usize) -> Result<Measured> {
     let at = Moment::now();
     verb(&lab, &["cibadmin", "--replace", "--scope", "resources", "--xml-file", &file.display().to_string()])?;
     let up = all_up(&lab, packages, at, None);
-    eprintln!("{packages} packages, Pacemaker: all up after {}", crate::bed::seconds(up));
+    eprintln!("{packages} packages, Pacemaker: all up after {}", crate::testbed::seconds(up));
     let at = lab.power_off(NODES[2])?;
     let loss = up.and_then(|_| all_up(&lab, packages, at, Some(NODES[2])));
-    eprintln!("{packages} packages, Pacemaker: all up after the loss: {}", crate::bed::seconds(loss));
+    eprintln!("{packages} packages, Pacemaker: all up after the loss: {}", crate::testbed::seconds(loss));
     Ok(Measured { up, loss })
 }
 

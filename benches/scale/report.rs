@@ -3,9 +3,9 @@
 use pkgctl::cli::print_table;
 use serde_json::{Value, json};
 
-use crate::bed::{Measured, seconds, total};
 use crate::bounds;
 use crate::pacemaker;
+use crate::testbed::{Measured, seconds, total};
 
 /// One number of packages.
 pub struct Row {

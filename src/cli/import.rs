@@ -49,8 +49,8 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
             read_source(path).map_err(|e| Failed::usage(format!("cannot read {name}: {e}; nothing was written")))?;
         sources.push(Source { name, text });
     }
-    let wishes = ImportOptions { nodes: verb.nodes.clone(), device: verb.device.clone() };
-    let imported = read_all(&sources, &wishes).map_err(|error| Failed::usage(error.to_string()))?;
+    let options = ImportOptions { nodes: verb.nodes.clone(), device: verb.device.clone() };
+    let imported = read_all(&sources, &options).map_err(|error| Failed::usage(error.to_string()))?;
     let files = write(&verb.to, &imported)?;
     say_what_differs(out, &imported);
     say_what_is_next(out, &imported, &files);

@@ -217,8 +217,8 @@ mod tests {
 
     #[test]
     fn events_are_read_back_in_order_and_the_oldest_files_go() {
-        let bed = tempfile::tempdir().unwrap();
-        let directory = bed.path().join("history");
+        let dir = tempfile::tempdir().unwrap();
+        let directory = dir.path().join("history");
         assert_eq!(newest(&directory).unwrap(), LogIndex(0));
         for batch in 0..30u64 {
             let events: Vec<Event> = (1..=1000).map(|at| event(batch * 1000 + at)).collect();
@@ -233,8 +233,8 @@ mod tests {
 
     #[test]
     fn a_line_that_a_loss_of_power_has_cut_costs_itself_alone() {
-        let bed = tempfile::tempdir().unwrap();
-        let directory = bed.path().join("history");
+        let dir = tempfile::tempdir().unwrap();
+        let directory = dir.path().join("history");
         newest(&directory).unwrap();
         write(&directory, &[event(1), event(2)], KEEP).unwrap();
         let path = files(&directory).unwrap().into_values().next().unwrap();

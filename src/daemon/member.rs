@@ -11,9 +11,9 @@ use tokio::time::timeout;
 
 use super::admission::Admission;
 use super::calls::Calls;
-use super::doorway::Doorway;
 use super::figures::TimedDisk;
 use super::history::{self, HISTORY_DIR, Retention};
+use super::local_api::LocalApi;
 use super::platform::HostPlatform;
 use super::shared_port;
 use super::standalone::{self, Local, Order};
@@ -50,7 +50,7 @@ const WATCHES_END_WITHIN: Duration = Duration::from_millis(500);
 pub(super) const KEEPER_ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Lives as a member until SIGTERM, SIGINT, its removal or a fatal error.
-pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: Doorway) -> Result<Ended> {
+pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api: LocalApi) -> Result<Ended> {
     let Subject::Node(me) = credentials.bearer().subject.clone() else {
         bail!(
             "the certificate in {} is a client certificate, not a node certificate",
@@ -109,7 +109,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: D
         orders,
         given: Arc::default(),
     };
-    doorway.lead_to(router.clone().merge(local_routes(local)));
+    local_api.set_router(router.clone().merge(local_routes(local)));
     let listener = match shared_port::holder(&start.places) {
         Some(holder) => {
             let name = tls::cluster_name(&fingerprint(credentials.authority()));
@@ -137,7 +137,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, doorway: D
         told = until_told(&agent) => told.map(|()| None),
         record = removal::learned(&agent, &peers_too, &state_dir) => Ok(Some(Order::Leave(record))),
         other = timing::changed(&agent, timing) => Ok(Some(Order::Timing(other))),
-        // Its sender lives in the doorway.
+        // Its sender lives in the local API.
         Some(order) = ordered.recv() => Ok(Some(order)),
     };
     match &outcome {

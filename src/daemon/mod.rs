@@ -3,15 +3,15 @@
 //! - `passive`: waits for `cluster init` or `cluster join`. `member`: runs Raft, the agent and the listeners in a cluster.
 //! - `admission`, `removal`, `standalone`, `witness`: membership changes. `timing`: changes of the lease profile.
 //! - `platform`, `users`: the agent's access to the host. `calls`: requests from other members.
-//! - `doorway`: the local API socket. `plain`: the plain HTTP listeners. `shared_port`: a port that several witnesses share.
+//! - `local_api`: the local API socket. `plain`: the plain HTTP listeners. `shared_port`: a port that several witnesses share.
 //! - `logs`, `history`, `figures`, `notify`: log rotation, stored events, metrics and notifications.
 
 mod admission;
 mod calls;
 mod diagnostics;
-mod doorway;
 mod figures;
 mod history;
+mod local_api;
 mod logs;
 mod member;
 mod notify;
@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use self::doorway::Doorway;
+use self::local_api::LocalApi;
 use crate::bounded;
 use crate::config::http::HttpOptions;
 use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
@@ -249,7 +249,7 @@ async fn live(start: Start) -> Result<()> {
         );
     }
     let files = IdentityDir::open(state_dir.join(removal::IDENTITY_DIR))?;
-    let doorway = Doorway::open(start.places.api_socket())?;
+    let local_api = LocalApi::open(start.places.api_socket())?;
     let removed = removal::Record::read(&state_dir)?;
     let known = if removed.is_some() { None } else { files.load()? };
     let credentials: Arc<Credentials> = match known {
@@ -257,12 +257,12 @@ async fn live(start: Start) -> Result<()> {
         None => {
             // Only after a removal: a member whose state directory is not mounted yet must keep its units bound.
             let unbinding = removed.as_ref().map(|_| tokio::spawn(Services::owned_by(&state_dir).unbind_all()));
-            let credentials = passive::wait(&start, &files, &doorway, removed).await?;
+            let credentials = passive::wait(&start, &files, &local_api, removed).await?;
             unbinding.inspect(tokio::task::JoinHandle::abort);
             credentials
         }
     };
-    match member::live(start, credentials, doorway).await? {
+    match member::live(start, credentials, local_api).await? {
         Ended::Told => Ok(()),
         Ended::Changed => Err(begin_again()),
     }

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::Start;
-use super::doorway::Doorway;
+use super::local_api::LocalApi;
 use super::member::http_address;
 use super::removal::{IDENTITY_DIR, Record};
 use super::shared_port;
@@ -76,7 +76,7 @@ struct Outside {
 pub(super) async fn wait(
     start: &Start,
     files: &IdentityDir,
-    doorway: &Doorway,
+    local_api: &LocalApi,
     removed: Option<Record>,
 ) -> Result<Arc<Credentials>> {
     let begins_as_nobody = removed.is_none();
@@ -101,7 +101,7 @@ pub(super) async fn wait(
         .fallback(outside_any_cluster)
         .method_not_allowed_fallback(no_such_method)
         .with_state(outside);
-    doorway.lead_to(router);
+    local_api.set_router(router);
     tracing::info!("{said}");
     if let Err(refusal) = start.is_reachable() {
         tracing::warn!("{}", refusal.message());

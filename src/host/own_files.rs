@@ -140,7 +140,7 @@ mod tests {
         fs::symlink_metadata(path).unwrap().mode() & 0o777
     }
 
-    fn bed() -> (tempfile::TempDir, PathBuf, PathBuf) {
+    fn fixture() -> (tempfile::TempDir, PathBuf, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let (precious, name) = (dir.path().join("precious"), dir.path().join("name"));
         fs::write(&precious, "as it was").unwrap();
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_directory_is_made_narrow_and_a_wider_one_or_another_kind_is_refused_with_the_remedy() {
-        let (bed, precious, name) = bed();
+        let (temp, precious, name) = fixture();
         dir(&name, 0o700).unwrap();
         assert_eq!(mode(&name), 0o700);
         dir(&name, 0o755).unwrap();
@@ -159,7 +159,7 @@ mod tests {
             assert!(refused.contains(&format!("chmod {wanted:04o} {}", name.display())), "{refused}");
         }
         fs::set_permissions(&name, Permissions::from_mode(0o700)).unwrap();
-        let link = bed.path().join("link");
+        let link = temp.path().join("link");
         symlink(&name, &link).unwrap();
         dir(&link, 0o700).unwrap();
         assert!(dir(&precious, 0o700).unwrap_err().to_string().contains("not a directory"));
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_log_is_made_narrow_and_leads_nowhere_else() {
-        let (_bed, precious, name) = bed();
+        let (_temp, precious, name) = fixture();
         append(&name).unwrap().write_all(b"one\n").unwrap();
         append(&name).unwrap().write_all(b"two\n").unwrap();
         assert_eq!((fs::read_to_string(&name).unwrap().as_str(), mode(&name) & !LOG_MODE), ("one\ntwo\n", 0));
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_lock_file_is_nobody_elses_to_open_also_one_that_was_wider() {
-        let (_bed, precious, name) = bed();
+        let (_temp, precious, name) = fixture();
         lock_file(&name).unwrap();
         assert_eq!(mode(&name), 0o600);
         fs::set_permissions(&name, Permissions::from_mode(0o644)).unwrap();
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_fresh_file_is_not_written_through_what_had_its_name() {
-        let (_bed, precious, name) = bed();
+        let (_temp, precious, name) = fixture();
         symlink(&precious, &name).unwrap();
         fresh(&name).unwrap().write_all(b"new").unwrap();
         let mut text = String::new();

@@ -92,8 +92,8 @@ pub struct Draft {
 pub(super) struct Made {
     pub description: String,
     pub nodes: Vec<String>,
-    /// What it wishes of its place: keys of the package.
-    pub wishes: Vec<(&'static str, Value)>,
+    /// The package keys that constrain its placement.
+    pub placement: Vec<(&'static str, Value)>,
     pub resources: Vec<Part>,
     /// Names of things that it needs, and that were not imported.
     pub lacks: Vec<String>,
@@ -200,14 +200,14 @@ impl Draft {
     }
 
     fn write(&mut self) {
-        let Made { description, nodes, wishes, resources, lacks } = &self.made_of;
+        let Made { description, nodes, placement, resources, lacks } = &self.made_of;
         let mut text = String::new();
         line(&mut text, "name", self.name.as_str());
         if !description.is_empty() {
             line(&mut text, "description", description.as_str());
         }
         line(&mut text, "nodes", nodes.clone());
-        wishes.iter().for_each(|(key, value)| line(&mut text, key, value.clone()));
+        placement.iter().for_each(|(key, value)| line(&mut text, key, value.clone()));
         if !lacks.is_empty() {
             let _ = writeln!(text, "# `pkgctl init` refuses this file until the next line is deleted.");
             line(&mut text, MISSING, lacks.join(", "));

@@ -81,7 +81,7 @@ pub enum Unread {
 ///
 /// # Errors
 /// When a file is nobody's that is known, or broken.
-pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
+pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
     let mut first: Option<(&Source, Format)> = None;
     for source in sources {
         let format = format_of(&source.text);
@@ -100,9 +100,9 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
     }
     let imported = match first {
         None => Imported::default(),
-        Some((_, Format::Keepalived)) => keepalived::import(sources, wishes)?,
-        Some((_, Format::Pacemaker)) => pacemaker::import(sources, wishes)?,
-        Some((_, Format::Serviceguard)) => serviceguard::import(sources, wishes)?,
+        Some((_, Format::Keepalived)) => keepalived::import(sources, options)?,
+        Some((_, Format::Pacemaker)) => pacemaker::import(sources, options)?,
+        Some((_, Format::Serviceguard)) => serviceguard::import(sources, options)?,
     };
     Ok(imported.finished())
 }

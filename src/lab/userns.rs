@@ -7,12 +7,12 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{getegid, geteuid};
 
-const BED: CloneFlags = CloneFlags::CLONE_NEWNET.union(CloneFlags::CLONE_NEWNS);
+const NAMESPACES: CloneFlags = CloneFlags::CLONE_NEWNET.union(CloneFlags::CLONE_NEWNS);
 
 /// Moves the calling process, which must have one thread only, into namespaces of its own. `true`: with privilege, so
 /// no user namespace was needed and real-time scheduling stays possible. `Err` is the reason why no lab can be had.
 pub(super) fn isolate() -> Result<bool, String> {
-    let privileged = geteuid().is_root() && unshare(BED).is_ok();
+    let privileged = geteuid().is_root() && unshare(NAMESPACES).is_ok();
     if !privileged {
         unprivileged()?;
     }
@@ -32,7 +32,7 @@ fn unprivileged() -> Result<(), String> {
     map("setgroups", "deny".to_owned())?;
     map("uid_map", format!("0 {uid} 1"))?;
     map("gid_map", format!("0 {gid} 1"))?;
-    unshare(BED).map_err(refused)
+    unshare(NAMESPACES).map_err(refused)
 }
 
 fn refused(errno: Errno) -> String {

@@ -1,4 +1,4 @@
-//! What a package file wishes of its place, beyond the list of nodes: the keys of the same names.
+//! The placement constraints of a package, other than its list of nodes. Each field is the package file key of that name.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -81,7 +81,7 @@ pub(crate) const PRIORITY_MAX: i32 = 1000;
 const DAY_MIN: u16 = 24 * 60;
 const FAILBACK_AFTER: Millis = Millis::from_secs(300);
 
-/// What a package wishes of its place.
+/// The placement constraints of a package.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Constraints {

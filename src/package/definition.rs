@@ -21,7 +21,7 @@ pub struct Package {
     pub description: String,
     /// Nodes that may own it, the preferred one first.
     pub nodes: Vec<NodeName>,
-    /// What it wishes of its place.
+    /// The placement constraints. The field keeps this name because it is part of the released API.
     #[serde(flatten)]
     pub wishes: Constraints,
     /// Started in this order, stopped in reverse.

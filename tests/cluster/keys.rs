@@ -85,7 +85,9 @@ fn logged_unknown_keys(log: &str) -> usize {
 #[test]
 fn a_burst_is_counted_across_summaries() {
     let line = |counts: &str| format!("datagrams were dropped ({counts}); the last: signed with an unknown key\n");
-    let log = line("1 signed with an unknown key") + &line("4 too short, 2 signed with an unknown key") + &line("5 too short");
+    let log = line("1 signed with an unknown key")
+        + &line("4 too short, 2 signed with an unknown key")
+        + &line("5 too short");
     assert_eq!(logged_unknown_keys(&log), 3);
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::bed::{Bed, Chance};
+use crate::testbed::{Chance, Testbed};
 use openraft::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 use pkgctl::engine::{LogIndex, NodeId};
@@ -21,51 +21,51 @@ type Leaders = BTreeMap<u64, NodeId>;
 fn run(seed: u64) -> Vec<(LogIndex, String)> {
     SimRuntime::with_seed(seed).block_on(async {
         let disk_time = DiskTime::Simulated(Duration::from_micros(500));
-        let bed = Bed::<SimRuntime>::new(seed, Duration::from_millis(6), disk_time);
-        bed.cluster(3).await;
+        let testbed = Testbed::<SimRuntime>::new(seed, Duration::from_millis(6), disk_time);
+        testbed.cluster(3).await;
         let mut chance = Chance::new(seed ^ 0xc4a05);
         let mut leaders = Leaders::new();
         for _ in 0..STEPS {
-            disturb(&bed, &mut chance).await;
-            write(&bed, &mut chance).await;
-            one_leader_per_term(&bed, &mut leaders);
+            disturb(&testbed, &mut chance).await;
+            write(&testbed, &mut chance).await;
+            one_leader_per_term(&testbed, &mut leaders);
         }
-        bed.heal();
-        for id in NODES.into_iter().filter(|id| !is_up(&bed, *id)) {
-            bed.start(id).await;
+        testbed.heal();
+        for id in NODES.into_iter().filter(|id| !is_up(&testbed, *id)) {
+            testbed.start(id).await;
         }
-        bed.all_agree().await;
-        one_leader_per_term(&bed, &mut leaders);
-        bed.acknowledged()
+        testbed.all_agree().await;
+        one_leader_per_term(&testbed, &mut leaders);
+        testbed.acknowledged()
     })
 }
 
-fn is_up(bed: &Bed<SimRuntime>, id: NodeId) -> bool {
-    bed.up().iter().any(|node| node.node() == id)
+fn is_up(testbed: &Testbed<SimRuntime>, id: NodeId) -> bool {
+    testbed.up().iter().any(|node| node.node() == id)
 }
 
-async fn disturb(bed: &Bed<SimRuntime>, chance: &mut Chance) {
+async fn disturb(testbed: &Testbed<SimRuntime>, chance: &mut Chance) {
     let id = NODES[usize::try_from(chance.below(3)).unwrap()];
     let other = NODES[usize::try_from(chance.below(3)).unwrap()];
     match chance.below(9) {
-        0 | 1 if is_up(bed, id) => bed.crash(id).await,
-        0..=2 if !is_up(bed, id) => drop(bed.start(id).await),
-        2 | 3 if id != other => bed.cut_way(id, other),
-        4 => bed.isolate(id),
-        5 | 6 => bed.heal(),
-        7 if is_up(bed, id) && bed.node(id).status().is_leader() => {
+        0 | 1 if is_up(testbed, id) => testbed.crash(id).await,
+        0..=2 if !is_up(testbed, id) => drop(testbed.start(id).await),
+        2 | 3 if id != other => testbed.cut_way(id, other),
+        4 => testbed.isolate(id),
+        5 | 6 => testbed.heal(),
+        7 if is_up(testbed, id) && testbed.node(id).status().is_leader() => {
             // It may fail in every way; what counts is what it leaves behind.
-            let _ = bed.node(id).transfer_leader(other).await;
+            let _ = testbed.node(id).transfer_leader(other).await;
         }
-        8 if is_up(bed, id) => bed.node(id).trigger_snapshot().await.unwrap(),
+        8 if is_up(testbed, id) => testbed.node(id).trigger_snapshot().await.unwrap(),
         _ => {}
     }
     SimRuntime::sleep(Duration::from_millis(chance.below(900))).await;
 }
 
 /// Two clients write through two nodes at once; what is refused or unknown is not remembered.
-async fn write(bed: &Bed<SimRuntime>, chance: &mut Chance) {
-    let up = bed.up();
+async fn write(testbed: &Testbed<SimRuntime>, chance: &mut Chance) {
+    let up = testbed.up();
     if up.is_empty() {
         return;
     }
@@ -73,12 +73,12 @@ async fn write(bed: &Bed<SimRuntime>, chance: &mut Chance) {
     let (first, second) = (via(chance), via(chance));
     let within = Duration::from_millis(300 + chance.below(1500));
     for _ in 0..chance.below(6) {
-        let _ = futures::join!(bed.submit(&first, 1, within), bed.submit(&second, 2, within));
+        let _ = futures::join!(testbed.submit(&first, 1, within), testbed.submit(&second, 2, within));
     }
 }
 
-fn one_leader_per_term(bed: &Bed<SimRuntime>, leaders: &mut Leaders) {
-    for status in bed.statuses().into_iter().filter(pkgctl::raft::RaftStatus::is_leader) {
+fn one_leader_per_term(testbed: &Testbed<SimRuntime>, leaders: &mut Leaders) {
+    for status in testbed.statuses().into_iter().filter(pkgctl::raft::RaftStatus::is_leader) {
         let known = *leaders.entry(status.term).or_insert(status.node);
         assert_eq!(known, status.node, "two leaders of term {}", status.term);
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::bed::{Bed, Node, PATIENCE};
+use crate::testbed::{Node, PATIENCE, Testbed};
 use futures::stream::{self, StreamExt};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::Instant;
@@ -28,7 +28,7 @@ const DISK_MAX_BYTES: u64 = 40 << 20;
 async fn overwrite(node: &Node<Real>, from: u64, count: u64) {
     let put = |n: u64| {
         let value = vec![u8::try_from(n % 251).unwrap(); VALUE_BYTES];
-        node.submit(Bed::<Real>::put(&format!("flat/{:04}", n % KEYS), value), PATIENCE)
+        node.submit(Testbed::<Real>::put(&format!("flat/{:04}", n % KEYS), value), PATIENCE)
     };
     let writes = stream::iter(from..from + count).map(put);
     writes.buffer_unordered(IN_FLIGHT).for_each(|outcome| async { drop(outcome.unwrap()) }).await;
@@ -58,21 +58,21 @@ fn mib(bytes: u64) -> String {
 #[test]
 fn overwrites_leave_the_log_and_the_disk_within_their_bounds() {
     Real::new(2).block_on(async {
-        let mut bed: Bed<Real> = Bed::new(7, Duration::ZERO, DiskTime::Threads);
-        bed.snapshot_period = 200;
-        bed.cluster(3).await;
-        let leader = bed.leader().await;
+        let mut testbed: Testbed<Real> = Testbed::new(7, Duration::ZERO, DiskTime::Threads);
+        testbed.snapshot_period = 200;
+        testbed.cluster(3).await;
+        let leader = testbed.leader().await;
         for round in 0..4 {
             overwrite(&leader, round * 1000, 1000).await;
-            let bound = KEPT_ENTRIES + u64::from(bed.snapshot_period) + LOOK_EVERY;
-            let within = || bed.up().iter().all(|node| node.log_size().0.entries <= bound);
-            bed.eventually("every log is short again", within).await;
+            let bound = KEPT_ENTRIES + u64::from(testbed.snapshot_period) + LOOK_EVERY;
+            let within = || testbed.up().iter().all(|node| node.log_size().0.entries <= bound);
+            testbed.eventually("every log is short again", within).await;
         }
         for id in 1..=3 {
-            let bytes = disk_bytes(&bed.dir(NodeId(id)));
+            let bytes = disk_bytes(&testbed.dir(NodeId(id)));
             assert!(bytes <= DISK_MAX_BYTES, "node {id} takes {} MiB of disk", mib(bytes));
         }
-        bed.all_agree().await;
+        testbed.all_agree().await;
     });
 }
 
@@ -93,18 +93,19 @@ fn a_snapshot_of_a_large_state_takes_little_memory() {
             "    keys  value  state MiB in memory  snapshot MiB  made in ms  memory for it MiB  encoded whole MiB"
         );
         for (keys, value_bytes) in [(100_000, 256), (1_600, 128 << 10)] {
-            let bed: Bed<Real> = Bed::new(7, Duration::ZERO, DiskTime::Threads);
+            let testbed: Testbed<Real> = Testbed::new(7, Duration::ZERO, DiskTime::Threads);
             let empty = resident_bytes();
-            let node = bed.found().await;
-            let put = |n: u64| node.submit(Bed::<Real>::put(&format!("large/{n:06}"), vec![7; value_bytes]), PATIENCE);
+            let node = testbed.found().await;
+            let put =
+                |n: u64| node.submit(Testbed::<Real>::put(&format!("large/{n:06}"), vec![7; value_bytes]), PATIENCE);
             let writes = stream::iter(0..keys).map(put).buffer_unordered(IN_FLIGHT);
             writes.for_each(|outcome| async { drop(outcome.unwrap()) }).await;
-            bed.compact(&node).await;
-            bed.write(&node, 1).await;
+            testbed.compact(&node).await;
+            testbed.write(&node, 1).await;
             let resident = resident_bytes();
             peak_bytes();
             let began = Moment::now();
-            bed.compact(&node).await;
+            testbed.compact(&node).await;
             let took = began.elapsed();
             let made = peak_bytes().saturating_sub(resident);
             let whole = pkgctl::engine::codec::seal(&*node.state());
@@ -118,7 +119,7 @@ fn a_snapshot_of_a_large_state_takes_little_memory() {
                 mib(encoded)
             );
             drop(whole);
-            bed.stop(NodeId(1)).await;
+            testbed.stop(NodeId(1)).await;
         }
     });
 }
@@ -157,15 +158,15 @@ fn a_million_overwrites_leave_memory_and_disk_flat() {
     let total: u64 = std::env::var("PKGCTL_FLAT_WRITES").map_or(1_000_000, |n| n.parse().unwrap());
     let step = (total / 20).max(1);
     Real::new(4).block_on(async {
-        let bed: Bed<Real> = Bed::new(7, Duration::ZERO, DiskTime::Threads);
-        bed.cluster(3).await;
-        let leader = bed.leader().await;
+        let testbed: Testbed<Real> = Testbed::new(7, Duration::ZERO, DiskTime::Threads);
+        testbed.cluster(3).await;
+        let leader = testbed.leader().await;
         println!("  writes  writes/s  RSS MiB  disk of nodes 1, 2, 3 MiB  log entries, MiB  snapshot MiB");
         for round in 0..total / step {
             let began = Moment::now();
             overwrite(&leader, round * step, step).await;
             let rate = step as f64 / began.elapsed().as_secs_f64();
-            let disks: Vec<String> = (1..=3).map(|id| mib(disk_bytes(&bed.dir(NodeId(id))))).collect();
+            let disks: Vec<String> = (1..=3).map(|id| mib(disk_bytes(&testbed.dir(NodeId(id))))).collect();
             let (log, snapshot) = leader.log_size();
             println!(
                 "{:8}  {rate:8.0}  {:>7}  {:>25}  {:>11}, {:>3}  {:>12}",
@@ -177,6 +178,6 @@ fn a_million_overwrites_leave_memory_and_disk_flat() {
                 mib(snapshot)
             );
         }
-        bed.all_agree().await;
+        testbed.all_agree().await;
     });
 }

@@ -38,7 +38,7 @@ pub const BLOCKS: &[&str] = &[
 /// The `router_id` of the file that everybody begins with.
 const SAMPLE_ID: &str = "LVS_DEVEL";
 
-pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
+pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
     let mut imported = Imported::default();
     let mut machines = Vec::new();
     for (index, source) in sources.iter().enumerate() {
@@ -49,7 +49,7 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
             syntax::HOSTS_MAX,
             "@HOST names",
         )?;
-        for host in read_for(&hosts, index, sources, wishes) {
+        for host in read_for(&hosts, index, sources, options) {
             let directives = syntax::read(&source.name, &source.text, &host)?;
             let called = hosts.iter().any(|(_, known)| *known == host).then_some(host);
             machines.push(Machine::read(&source.name, called, &directives, &mut imported)?);
@@ -60,7 +60,7 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
     if machines.iter().all(|machine| machine.instances.is_empty()) {
         return Ok(imported);
     }
-    let names = names(&machines, wishes, &mut imported);
+    let names = names(&machines, options, &mut imported);
     // Every machine has them all; what one of them alone has is its own package.
     let mut done: Vec<(&Machine, Group<'_>)> = Vec::new();
     for machine in &machines {
@@ -74,11 +74,11 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
             }
             let ranked = ranked(&machines, &names, &group);
             let made = Made {
-                nodes: order(&ranked, &names, wishes),
-                wishes: failback(&ranked, &mut imported),
+                nodes: order(&ranked, &names, options),
+                placement: failback(&ranked, &mut imported),
                 ..Made::default()
             };
-            package(machine, &group, made, wishes, &mut imported);
+            package(machine, &group, made, options, &mut imported);
             done.push((machine, group));
         }
     }
@@ -86,12 +86,12 @@ pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Un
 }
 
 /// For which machines a file is read: for its own, or, where it is the only one and has lines for several, for each of them.
-fn read_for(hosts: &[(usize, &str)], index: usize, sources: &[Source], wishes: &ImportOptions) -> Vec<String> {
-    let own = wishes.nodes.get(index).map_or_else(|| of_file(&sources[index].name).to_owned(), ToString::to_string);
+fn read_for(hosts: &[(usize, &str)], index: usize, sources: &[Source], options: &ImportOptions) -> Vec<String> {
+    let own = options.nodes.get(index).map_or_else(|| of_file(&sources[index].name).to_owned(), ToString::to_string);
     if hosts.is_empty() || sources.len() > 1 {
         return vec![own];
     }
-    let wished: Vec<String> = wishes.nodes.iter().map(ToString::to_string).collect();
+    let wished: Vec<String> = options.nodes.iter().map(ToString::to_string).collect();
     let named: Vec<String> = wished.iter().filter(|node| hosts.iter().any(|(_, host)| host == node)).cloned().collect();
     match (named.len(), wished.is_empty()) {
         (_, true) => hosts.iter().map(|(_, host)| (*host).to_owned()).collect(),
@@ -117,13 +117,13 @@ fn strangers(sources: &[Source], machines: &[Machine], imported: &mut Imported) 
 }
 
 /// What each machine is called here.
-fn names(machines: &[Machine], wishes: &ImportOptions, imported: &mut Imported) -> Vec<String> {
+fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Imported) -> Vec<String> {
     let ids: Vec<Option<&str>> = machines.iter().map(|machine| machine.id.as_deref()).collect();
     let mut names: Vec<String> = Vec::new();
     for (index, machine) in machines.iter().enumerate() {
         let is_one = |id: &&str| ids.iter().filter(|other| **other == Some(*id)).count() == 1;
         let id = ids[index].filter(|id| *id != SAMPLE_ID && NodeName::new(*id).is_ok()).filter(is_one);
-        let wished = wishes.nodes.get(index).map(ToString::to_string);
+        let wished = options.nodes.get(index).map(ToString::to_string);
         let taken = names.iter().cloned().collect();
         names.push(match (&machine.called, wished, id) {
             (Some(name), _, _) => unlike(&name_of(name), &taken),
@@ -132,12 +132,12 @@ fn names(machines: &[Machine], wishes: &ImportOptions, imported: &mut Imported) 
             (None, None, None) => unlike(&name_of(of_file(&machine.file)), &taken),
         });
     }
-    let is_wished = |name: &str| wishes.nodes.iter().any(|node| node.to_string() == name);
+    let is_wished = |name: &str| options.nodes.iter().any(|node| node.to_string() == name);
     for (machine, name) in machines.iter().zip(&names).filter(|(_, name)| !is_wished(name)) {
         let why = format!("assumed to be this node's name; to change it, edit and pass --nodes {}", names.join(","));
         imported.note((&machine.file, 1), ImportOutcome::Differs, name, why);
     }
-    let known = names.len().max(wishes.nodes.len());
+    let known = names.len().max(options.nodes.len());
     let speaking =
         machines.iter().flat_map(|machine| &machine.instances).map(|one| speaking(machines, &one.name)).max();
     let at = (machines[0].file.as_str(), 1);
@@ -185,11 +185,11 @@ fn ranked<'m>(machines: &'m [Machine], names: &'m [String], group: &Group<'_>) -
     ranked
 }
 
-fn order(ranked: &[Ranked<'_>], names: &[String], wishes: &ImportOptions) -> Vec<String> {
+fn order(ranked: &[Ranked<'_>], names: &[String], options: &ImportOptions) -> Vec<String> {
     // An instance without an address is reported elsewhere.
     let having =
         if ranked.is_empty() { names.to_vec() } else { ranked.iter().map(|(name, ..)| (*name).clone()).collect() };
-    let further = wishes.nodes.iter().map(ToString::to_string).filter(|node| !names.contains(node));
+    let further = options.nodes.iter().map(ToString::to_string).filter(|node| !names.contains(node));
     having.into_iter().chain(further).collect()
 }
 
@@ -217,12 +217,12 @@ fn failback(ranked: &[Ranked<'_>], imported: &mut Imported) -> Vec<(&'static str
 fn add_addresses(
     file: &str,
     instances: &[&Instance],
-    wishes: &ImportOptions,
+    options: &ImportOptions,
     resources: &mut Vec<Part>,
     imported: &mut Imported,
 ) {
     for address in instances.iter().flat_map(|instance| &instance.addresses) {
-        let device = address.device.as_ref().or(wishes.device.as_ref()).cloned();
+        let device = address.device.as_ref().or(options.device.as_ref()).cloned();
         resources.push(Part::ip("ip", address.text.as_str(), device).with_some("label", address.label.clone()));
     }
     for Instance { line, name, interface, preempts, .. } in instances {
@@ -278,7 +278,7 @@ fn asked<'t>(file: &str, all: &[&'t Tracked], started: &[&'t str], imported: &mu
     asked
 }
 
-fn package(machine: &Machine, group: &Group<'_>, made: Made, wishes: &ImportOptions, imported: &mut Imported) {
+fn package(machine: &Machine, group: &Group<'_>, made: Made, options: &ImportOptions, imported: &mut Imported) {
     let Group { name, instances, tracked, on_master } = group;
     let takeovers: Vec<_> = on_master.iter().map(|(line, script)| (*line, script, takes_over(script))).collect();
     let started = takeovers.iter().filter_map(|(.., does)| match does {
@@ -298,7 +298,7 @@ fn package(machine: &Machine, group: &Group<'_>, made: Made, wishes: &ImportOpti
             imported.note((&machine.file, *line), ImportOutcome::Differs, &format!("notify_master {script}"), why);
         }
     }
-    add_addresses(&machine.file, instances, wishes, &mut resources, imported);
+    add_addresses(&machine.file, instances, options, &mut resources, imported);
     for (line, script, does) in takeovers {
         let (at, what) = ((machine.file.as_str(), line), format!("notify_master {script}"));
         match does {

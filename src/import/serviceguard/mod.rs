@@ -57,20 +57,20 @@ const OURS: &[&str] = &[
     "vgchange_cmd",
 ];
 
-pub fn import(sources: &[Source], wishes: &ImportOptions) -> Result<Imported, Unread> {
+pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
     let mut imported = Imported::default();
     for source in sources {
         let mut package: Vec<Line> = Vec::new();
         for line in lines(&source.text) {
             if names_package(&line.name) && !package.is_empty() {
-                read(&source.name, &package, wishes, &mut imported);
+                read(&source.name, &package, options, &mut imported);
                 package.clear();
             }
             limit((&source.name, line.number), imported.packages.len() + 1, ITEMS_MAX, "packages")?;
             limit((&source.name, line.number), package.len() + 1, LINES_MAX, "parameters in one package")?;
             package.push(line);
         }
-        read(&source.name, &package, wishes, &mut imported);
+        read(&source.name, &package, options, &mut imported);
     }
     let nodes: BTreeSet<&String> = imported.packages.iter().flat_map(|package| &package.made_of.nodes).collect();
     if let (2, Some(source)) = (nodes.len(), sources.first()) {
@@ -97,10 +97,10 @@ fn lines(text: &str) -> Vec<Line> {
     lines
 }
 
-fn read(file: &str, lines: &[Line], wishes: &ImportOptions, imported: &mut Imported) {
+fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Imported) {
     let first = |name: &str| lines.iter().find(|line| line.name == name).map(|line| line.value.as_str());
     let mut made = Made { description: first("package_description").unwrap_or_default().to_owned(), ..Made::default() };
-    made.nodes = nodes(lines, wishes);
+    made.nodes = nodes(lines, options);
     let is_addressed = |subnet: &str| lines.iter().any(|line| line.name == "ip_subnet" && line.value == subnet);
     let consumed = placement::read(file, lines, &mut made, imported);
     let mut subnet = "";
@@ -120,7 +120,7 @@ fn read(file: &str, lines: &[Line], wishes: &ImportOptions, imported: &mut Impor
             ("fs_directory", _) => filesystems.set(line, "mount", value),
             ("fs_type", _) => filesystems.set(line, "type", value.trim_matches('"')),
             ("fs_server", _) => filesystems.set(line, "server", value),
-            ("fs_mount_opt", _) if let Some(options) = options(value) => {
+            ("fs_mount_opt", _) if let Some(options) = mount_options(value) => {
                 if !options.is_empty() {
                     filesystems.set(line, "options", options);
                 }
@@ -136,7 +136,7 @@ fn read(file: &str, lines: &[Line], wishes: &ImportOptions, imported: &mut Impor
             }
             ("ip_subnet" | "subnet", _) => subnet = value,
             ("ip_address", _) => {
-                addresses.begin(line, address(file, line, subnet, wishes, imported));
+                addresses.begin(line, address(file, line, subnet, options, imported));
             }
             ("external_script" | "external_pre_script", _) => {
                 let why = "unlike Serviceguard, pkgctl also calls the script with `status`: make it exit with 0 for up and \
@@ -205,16 +205,16 @@ fn mount_from_server(part: &mut Part) {
     (part.kind, part.name) = ("network_mount", "network_mount".to_owned());
 }
 
-fn nodes(lines: &[Line], wishes: &ImportOptions) -> Vec<String> {
-    if !wishes.nodes.is_empty() {
-        return wishes.nodes.iter().map(ToString::to_string).collect();
+fn nodes(lines: &[Line], options: &ImportOptions) -> Vec<String> {
+    if !options.nodes.is_empty() {
+        return options.nodes.iter().map(ToString::to_string).collect();
     }
     let named = lines.iter().filter(|line| line.name == "node_name" && line.value != "*");
     let nodes: Vec<String> = named.map(|line| line.value.clone()).collect();
     if nodes.is_empty() { vec![ALL_NODES.to_owned()] } else { nodes }
 }
 
-fn address(file: &str, line: &Line, subnet: &str, wishes: &ImportOptions, imported: &mut Imported) -> Part {
+fn address(file: &str, line: &Line, subnet: &str, options: &ImportOptions, imported: &mut Imported) -> Part {
     let length = prefix(subnet, &line.value);
     if !subnet.contains('/') {
         let why = format!(
@@ -223,7 +223,7 @@ fn address(file: &str, line: &Line, subnet: &str, wishes: &ImportOptions, import
         );
         imported.note((file, line.number), ImportOutcome::Differs, &format!("{} {}", line.name, line.value), why);
     }
-    Part::ip("ip", format!("{}/{length}", line.value), wishes.device.clone())
+    Part::ip("ip", format!("{}/{length}", line.value), options.device.clone())
 }
 
 /// A control script of packages from before there were modules.
@@ -332,7 +332,7 @@ fn why(name: &str) -> &'static str {
 }
 
 /// The mount options in arguments such as `-r -o noatime -o nodev`. None if there is another flag.
-fn options(given: &str) -> Option<Vec<String>> {
+fn mount_options(given: &str) -> Option<Vec<String>> {
     let words =
         given.split_whitespace().map(|word| if word == "-r" { "ro" } else { word.strip_prefix("-o").unwrap_or(word) });
     let options = words.flat_map(|word| word.split(',')).filter(|option| !matches!(*option, "" | "defaults" | "rw"));

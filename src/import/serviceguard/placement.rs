@@ -34,20 +34,20 @@ pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut I
                 made.lacks.push(format!("package_type {}", line.value));
                 continue;
             }
-            ("failover_policy", "min_package_node") => made.wishes.push(("placement", "fewest".into())),
+            ("failover_policy", "min_package_node") => made.placement.push(("placement", "fewest".into())),
             ("failback_policy", "automatic") if !has("failover_policy", "min_package_node") => {
-                made.wishes.push(("failback", "automatic".into()));
+                made.placement.push(("failback", "automatic".into()));
             }
             ("auto_run", "no") => {
                 differs("the package is not started again after an outage, but unlike in Serviceguard it fails over");
-                made.wishes.push(("autostart", false.into()));
+                made.placement.push(("autostart", false.into()));
             }
             ("priority", number) => {
                 let Some(priority) = number.parse::<i64>().ok().filter(|priority| *priority > 0) else { continue };
                 if priority > PRIORITY_BEST {
                     differs("all priorities from 1000 up become the lowest positive priority, 1");
                 }
-                made.wishes.push(("priority", (PRIORITY_BEST + 1 - priority).max(1).into()));
+                made.placement.push(("priority", (PRIORITY_BEST + 1 - priority).max(1).into()));
             }
             ("weight_name", name) => {
                 let value = detail("weight_value", "weight_name");
@@ -70,8 +70,8 @@ pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut I
         }
         consumed.insert(line.number);
     }
-    made.wishes.extend((!needs.is_empty()).then_some(("needs", Value::Table(needs))));
-    made.wishes.extend(others.into_iter().map(|(key, names)| (key, names.into())));
+    made.placement.extend((!needs.is_empty()).then_some(("needs", Value::Table(needs))));
+    made.placement.extend(others.into_iter().map(|(key, names)| (key, names.into())));
     consumed
 }
 

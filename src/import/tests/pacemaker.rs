@@ -53,10 +53,10 @@ fn packages_that_wait_for_one_another_or_stay_apart_do_so_here() {
          <rsc_order id=\"b\" first=\"one\" then=\"three\"/>\
          <rsc_order id=\"c\" first=\"two\" then=\"three\" kind=\"Optional\"/>",
     );
-    let wishes = |name: &str| {
+    let placement = |name: &str| {
         package(&imported, name).lines().skip(3).take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("; ")
     };
-    assert_eq!([wishes("one"), wishes("three")], ["priority = -1; apart_from = [\"two\"]", "after = [\"one\"]"]);
+    assert_eq!([placement("one"), placement("three")], ["priority = -1; apart_from = [\"two\"]", "after = [\"one\"]"]);
     told(&imported, ImportOutcome::LeftOut, "c", "optional ordering is not supported");
 }
 

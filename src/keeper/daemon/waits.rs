@@ -58,8 +58,8 @@ mod tests {
 
     #[test]
     fn what_is_waited_for_is_there_to_read_until_it_is_over_and_nothing_older_is() {
-        let bed = tempfile::tempdir().unwrap();
-        let path = bed.path().join("keeper.waits");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("keeper.waits");
         fs::write(&path, "what an earlier keeper said").unwrap();
         let systemd = Systemd::of_environment();
         let status = StartupStatus::none(&systemd, path.clone());

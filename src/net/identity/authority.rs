@@ -162,9 +162,9 @@ mod tests {
     #[test]
     fn what_a_request_asks_for_is_ignored() {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
-        let mut wishes = CertificateParams::new(vec!["n1.000000000000abcd.pkgctl".to_string()]).unwrap();
-        wishes.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let csr = wishes.serialize_request(&key).unwrap().pem().unwrap();
+        let mut params = CertificateParams::new(vec!["n1.000000000000abcd.pkgctl".to_string()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let csr = params.serialize_request(&key).unwrap().pem().unwrap();
         let signed = authority().sign(&csr, NodeId(9), &NodeName::new("n9").unwrap()).unwrap();
         assert_eq!(Bearer::of(&der(&signed)).unwrap().subject, Subject::Node(NodeId(9)));
         let certificate = der(&signed);

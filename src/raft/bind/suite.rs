@@ -24,9 +24,9 @@ use crate::raft::store::sled::SledTable;
 use crate::raft::store::{Table, load};
 use crate::raft::watched::Watched;
 
-struct Bed<T, Rt>(DiskTime, PhantomData<fn() -> (T, Rt)>);
+struct Testbed<T, Rt>(DiskTime, PhantomData<fn() -> (T, Rt)>);
 
-impl<T: Table, Rt: AsyncRuntime> StoreBuilder<Types<Rt>, RaftLog<Rt>, Machine<Rt>, TempDir> for Bed<T, Rt> {
+impl<T: Table, Rt: AsyncRuntime> StoreBuilder<Types<Rt>, RaftLog<Rt>, Machine<Rt>, TempDir> for Testbed<T, Rt> {
     async fn build(&self) -> Result<(TempDir, RaftLog<Rt>, Machine<Rt>), StorageError<Types<Rt>>> {
         let dir = tempfile::tempdir().unwrap();
         let identity = Identity { cluster: ClusterId(1), node: NodeId(0), profile: Profile::Default };
@@ -51,13 +51,13 @@ impl<T: Table, Rt: AsyncRuntime> StoreBuilder<Types<Rt>, RaftLog<Rt>, Machine<Rt
 }
 
 fn simulated<T: Table>() {
-    let bed = Bed::<T, SimRuntime>(DiskTime::Simulated(Duration::from_micros(200)), PhantomData);
-    SimRuntime::with_seed(1).block_on(Suite::test_all(bed)).unwrap();
+    let testbed = Testbed::<T, SimRuntime>(DiskTime::Simulated(Duration::from_micros(200)), PhantomData);
+    SimRuntime::with_seed(1).block_on(Suite::test_all(testbed)).unwrap();
 }
 
 fn threaded<T: Table>() {
     type Real = openraft::TokioRuntime;
-    Real::run(Suite::test_all(Bed::<T, Real>(DiskTime::Threads, PhantomData))).unwrap();
+    Real::run(Suite::test_all(Testbed::<T, Real>(DiskTime::Threads, PhantomData))).unwrap();
 }
 
 #[test]

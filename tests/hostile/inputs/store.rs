@@ -215,12 +215,12 @@ impl Disk for Volatile {
     }
 }
 
-struct Bed {
+struct Testbed {
     dir: tempfile::TempDir,
     files: [PathBuf; FILES],
 }
 
-impl Bed {
+impl Testbed {
     fn new() -> Self {
         let memory = Path::new("/dev/shm");
         let made = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
@@ -242,7 +242,7 @@ impl Bed {
 }
 
 thread_local! {
-    static BED: Bed = Bed::new();
+    static TESTBED: Testbed = Testbed::new();
 }
 
 /// What a node must not forget.
@@ -271,8 +271,8 @@ pub fn run(bytes: &[u8]) -> bool {
     let mut image = WHOLE.clone();
     let places: Vec<Place> = bytes.as_chunks().0.iter().take(DAMAGES_MAX).map(|how| image.damage(*how)).collect();
     let one_part = places.windows(2).all(|two| two[0] == two[1]);
-    BED.with(|bed| {
-        let found = match bed.open(&image) {
+    TESTBED.with(|testbed| {
+        let found = match testbed.open(&image) {
             Ok(store) => kept(&store),
             Err(e) => {
                 assert!(!places.is_empty(), "a whole store is refused: {e}");
@@ -280,7 +280,7 @@ pub fn run(bytes: &[u8]) -> bool {
             }
         };
         if one_part {
-            let expected = kept(&bed.open(&WHOLE).unwrap_or_else(|e| panic!("a whole store opens: {e}")));
+            let expected = kept(&testbed.open(&WHOLE).unwrap_or_else(|e| panic!("a whole store opens: {e}")));
             assert_eq!(found, expected, "something was lost without a word");
         }
         true

@@ -72,17 +72,18 @@ fn fail_with(error: &AtomicI32) -> io::Result<()> {
 }
 
 /// A store in a directory of its own, running.
-struct Bed<T: Table> {
+struct Testbed<T: Table> {
     dir: tempfile::TempDir,
     disk: Arc<TestDisk>,
     _table: std::marker::PhantomData<fn() -> T>,
 }
 
-impl<T: Table> Bed<T> {
+impl<T: Table> Testbed<T> {
     fn new() -> Self {
-        let bed = Self { dir: tempfile::tempdir().unwrap(), disk: Arc::default(), _table: std::marker::PhantomData };
-        create::<T>(bed.path(), IDENTITY, bed.disk.clone()).unwrap();
-        bed
+        let testbed =
+            Self { dir: tempfile::tempdir().unwrap(), disk: Arc::default(), _table: std::marker::PhantomData };
+        create::<T>(testbed.path(), IDENTITY, testbed.disk.clone()).unwrap();
+        testbed
     }
 
     fn path(&self) -> &Path {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::super::identity::{IDENTITY_FILE, Identity, STORE_DIR, create};
 use super::super::load::OpenError;
 use super::super::{Table, Write, key};
-use super::{Bed, IDENTITY, all, answered, append, close, mark, on_both, record};
+use super::{IDENTITY, Testbed, all, answered, append, close, mark, on_both, record};
 use crate::engine::NodeId;
 
 on_both!(
@@ -22,12 +22,12 @@ on_both!(
     damage_anywhere_in_the_file_is_refused_or_harmless,
 );
 
-fn filled<T: Table>() -> Bed<T> {
-    let bed = Bed::<T>::new();
-    let log = bed.open();
+fn filled<T: Table>() -> Testbed<T> {
+    let testbed = Testbed::<T>::new();
+    let log = testbed.open();
     append(&log, 1, 0..40);
     close(log);
-    bed
+    testbed
 }
 
 fn damaged(error: &OpenError, what: &str) {
@@ -37,104 +37,104 @@ fn damaged(error: &OpenError, what: &str) {
 }
 
 fn a_second_opener_is_kept_out<T: Table>() {
-    let bed = filled::<T>();
-    let log = bed.open();
-    assert!(matches!(bed.refusal(), OpenError::Locked { .. }));
+    let testbed = filled::<T>();
+    let log = testbed.open();
+    assert!(matches!(testbed.refusal(), OpenError::Locked { .. }));
     close(log);
-    bed.open();
+    testbed.open();
 }
 
 fn a_store_that_is_gone_is_not_replaced<T: Table>() {
-    let bed = filled::<T>();
-    let store = bed.path().join(STORE_DIR);
+    let testbed = filled::<T>();
+    let store = testbed.path().join(STORE_DIR);
     for part in ["snapshots", "tail", if T::NAME == "sled" { "sled/db" } else { "log.redb" }] {
-        let aside = bed.path().join("aside");
+        let aside = testbed.path().join("aside");
         std::fs::rename(store.join(part), &aside).unwrap();
-        let refused = bed.refusal();
+        let refused = testbed.refusal();
         assert!(matches!(refused, OpenError::Lost { .. }), "{part}: {refused:?}");
         std::fs::rename(&aside, store.join(part)).unwrap();
     }
     std::fs::remove_dir_all(&store).unwrap();
-    let refused = bed.refusal();
+    let refused = testbed.refusal();
     assert!(matches!(refused, OpenError::Lost { .. }), "{refused:?}");
     assert!(refused.to_string().contains("pkgctl cluster join"));
-    let made = create::<T>(bed.path(), IDENTITY, bed.disk.clone());
+    let made = create::<T>(testbed.path(), IDENTITY, testbed.disk.clone());
     assert!(matches!(made, Err(OpenError::Exists { .. })), "{made:?}");
 }
 
 fn a_store_without_its_name_is_not_replaced<T: Table>() {
-    let bed = filled::<T>();
-    std::fs::remove_file(bed.path().join(IDENTITY_FILE)).unwrap();
-    assert!(matches!(bed.refusal(), OpenError::NoNode { .. }));
-    let made = create::<T>(bed.path(), IDENTITY, bed.disk.clone());
+    let testbed = filled::<T>();
+    std::fs::remove_file(testbed.path().join(IDENTITY_FILE)).unwrap();
+    assert!(matches!(testbed.refusal(), OpenError::NoNode { .. }));
+    let made = create::<T>(testbed.path(), IDENTITY, testbed.disk.clone());
     assert!(matches!(made, Err(OpenError::Exists { .. })), "{made:?}");
 }
 
 fn a_store_made_and_never_used_is_replaced<T: Table>() {
-    let bed = Bed::<T>::new();
-    std::fs::remove_file(bed.path().join(IDENTITY_FILE)).unwrap();
+    let testbed = Testbed::<T>::new();
+    std::fs::remove_file(testbed.path().join(IDENTITY_FILE)).unwrap();
     let other = Identity { node: NodeId(9), ..IDENTITY };
-    create::<T>(bed.path(), other, bed.disk.clone()).unwrap();
-    assert_eq!(bed.try_open().unwrap().identity, other);
+    create::<T>(testbed.path(), other, testbed.disk.clone()).unwrap();
+    assert_eq!(testbed.try_open().unwrap().identity, other);
 }
 
 fn another_nodes_store_is_refused<T: Table>() {
-    let (bed, other) = (filled::<T>(), tempfile::tempdir().unwrap());
-    create::<T>(other.path(), Identity { node: NodeId(4), ..IDENTITY }, bed.disk.clone()).unwrap();
-    std::fs::copy(other.path().join(IDENTITY_FILE), bed.path().join(IDENTITY_FILE)).unwrap();
-    damaged(&bed.refusal(), "created for node 3");
-    std::fs::write(bed.path().join(IDENTITY_FILE), "{\"version\":1").unwrap();
-    damaged(&bed.refusal(), IDENTITY_FILE);
+    let (testbed, other) = (filled::<T>(), tempfile::tempdir().unwrap());
+    create::<T>(other.path(), Identity { node: NodeId(4), ..IDENTITY }, testbed.disk.clone()).unwrap();
+    std::fs::copy(other.path().join(IDENTITY_FILE), testbed.path().join(IDENTITY_FILE)).unwrap();
+    damaged(&testbed.refusal(), "created for node 3");
+    std::fs::write(testbed.path().join(IDENTITY_FILE), "{\"version\":1").unwrap();
+    damaged(&testbed.refusal(), IDENTITY_FILE);
 }
 
 fn a_gap_in_the_log_is_refused<T: Table>() {
-    let bed = filled::<T>();
-    bed.tamper(&[Write::Delete(key::entry(17, 0))]);
-    damaged(&bed.refusal(), "entries 17 to 17 are missing");
+    let testbed = filled::<T>();
+    testbed.tamper(&[Write::Delete(key::entry(17, 0))]);
+    damaged(&testbed.refusal(), "entries 17 to 17 are missing");
 }
 
 fn a_forgotten_vote_is_refused<T: Table>() {
-    let bed = filled::<T>();
-    bed.tamper(&[Write::Delete(key::VOTE.to_vec())]);
-    damaged(&bed.refusal(), "vote");
+    let testbed = filled::<T>();
+    testbed.tamper(&[Write::Delete(key::VOTE.to_vec())]);
+    damaged(&testbed.refusal(), "vote");
 }
 
 fn a_log_that_lost_its_end_is_refused<T: Table>() {
-    let bed = filled::<T>();
-    bed.tamper(&[Write::Delete(key::entry(39, 0)), Write::Delete(key::entry(38, 0))]);
-    damaged(&bed.refusal(), "the last entry was 39 (term 1) and is now 37");
+    let testbed = filled::<T>();
+    testbed.tamper(&[Write::Delete(key::entry(39, 0)), Write::Delete(key::entry(38, 0))]);
+    damaged(&testbed.refusal(), "the last entry was 39 (term 1) and is now 37");
 }
 
 fn a_log_purged_beyond_its_snapshots_is_refused<T: Table>() {
-    let bed = filled::<T>();
-    let log = bed.open();
-    bed.snapshot_at(mark(1, 30));
+    let testbed = filled::<T>();
+    let log = testbed.open();
+    testbed.snapshot_at(mark(1, 30));
     answered(|done| log.purge(mark(1, 30), done)).unwrap();
     close(log);
-    close(bed.open());
-    let snapshots = bed.path().join(STORE_DIR).join("snapshots");
+    close(testbed.open());
+    let snapshots = testbed.path().join(STORE_DIR).join("snapshots");
     for file in std::fs::read_dir(snapshots).unwrap() {
         std::fs::remove_file(file.unwrap().path()).unwrap();
     }
-    damaged(&bed.refusal(), "no snapshot covers the earlier entries");
+    damaged(&testbed.refusal(), "no snapshot covers the earlier entries");
 }
 
 fn a_flipped_bit_in_an_entry_is_refused<T: Table>() {
-    let bed = filled::<T>();
+    let testbed = filled::<T>();
     let (writes, _) = key::put(&record(1, 20));
     let Write::Put(key, mut value) = writes[0].clone() else { panic!() };
     value[30] ^= 4;
-    bed.tamper(&[Write::Put(key, value)]);
-    damaged(&bed.refusal(), "entry 20");
+    testbed.tamper(&[Write::Put(key, value)]);
+    damaged(&testbed.refusal(), "entry 20");
 }
 
 /// A bad sector anywhere in the engine's file: the store is refused, or everything it promised is still there.
 fn damage_anywhere_in_the_file_is_refused_or_harmless<T: Table>() {
-    let bed = filled::<T>();
-    let whole = all_of(&bed);
-    let file: PathBuf = bed.path().join(STORE_DIR).join(if T::NAME == "sled" { "sled/db" } else { "log.redb" });
+    let testbed = filled::<T>();
+    let whole = all_of(&testbed);
+    let file: PathBuf = testbed.path().join(STORE_DIR).join(if T::NAME == "sled" { "sled/db" } else { "log.redb" });
     let backup = tempfile::tempdir().unwrap();
-    copy_tree(bed.path(), backup.path());
+    copy_tree(testbed.path(), backup.path());
     let bytes = std::fs::read(&file).unwrap();
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let mut refused = 0;
@@ -144,19 +144,19 @@ fn damage_anywhere_in_the_file_is_refused_or_harmless<T: Table>() {
         let end = (at + 64).min(used);
         bad[at..end].iter_mut().for_each(|byte| *byte = !*byte);
         std::fs::write(&file, bad).unwrap();
-        match bed.try_open() {
+        match testbed.try_open() {
             Ok(store) => assert_eq!(all(&store.log), whole, "after damage at byte {at}"),
             Err(OpenError::Damaged { .. } | OpenError::Lost { .. }) => refused += 1,
             Err(other) => panic!("damage at byte {at}: {other:?}"),
         }
-        std::fs::remove_dir_all(bed.path().join(STORE_DIR)).unwrap();
-        copy_tree(backup.path(), bed.path());
+        std::fs::remove_dir_all(testbed.path().join(STORE_DIR)).unwrap();
+        copy_tree(backup.path(), testbed.path());
     }
     assert!(refused > 5, "{refused} of about 60 damages were noticed");
 }
 
-fn all_of<T: Table>(bed: &Bed<T>) -> Vec<crate::raft::record::LogRecord> {
-    let log = bed.open();
+fn all_of<T: Table>(testbed: &Testbed<T>) -> Vec<crate::raft::record::LogRecord> {
+    let log = testbed.open();
     let records = all(&log);
     close(log);
     records

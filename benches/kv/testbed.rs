@@ -24,7 +24,7 @@ const GAP_SECONDS: u64 = 5;
 const KILL_AFTER: Duration = Duration::from_secs(1);
 
 /// Both clusters.
-pub struct Bed {
+pub struct Testbed {
     lab: Lab,
     binary: PathBuf,
     own: PathBuf,
@@ -49,7 +49,7 @@ fn is_installed(program: &str) -> bool {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join(program).exists())
 }
 
-impl Bed {
+impl Testbed {
     /// Builds both clusters and waits until both answer.
     pub fn build() -> Result<Self> {
         for program in ["etcd", "etcdctl"] {
@@ -57,17 +57,17 @@ impl Bed {
         }
         let binary = PathBuf::from(env!("CARGO_BIN_EXE_pkgctl"));
         let spec = LabSpec::new(binary.clone(), &NODES).command(command).powered_off();
-        let bed = Self { lab: Lab::build(spec)?, binary, own: std::env::current_exe()? };
+        let testbed = Self { lab: Lab::build(spec)?, binary, own: std::env::current_exe()? };
         for node in NODES {
-            let place = bed.lab.place(node);
+            let place = testbed.lab.place(node);
             let dir = place.disk.join("etc/pkgctl");
             std::fs::create_dir_all(&dir)?;
             let text = format!("http_listen = \"{}:{}\"\n", place.address, Target::Pkgctl.port());
             std::fs::write(dir.join("agent.toml"), text)?;
-            bed.lab.power_on(node)?;
+            testbed.lab.power_on(node)?;
         }
-        bed.form()?;
-        Ok(bed)
+        testbed.form()?;
+        Ok(testbed)
     }
 
     fn form(&self) -> Result<()> {

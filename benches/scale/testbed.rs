@@ -24,7 +24,7 @@ const WATCHED: Duration = Duration::from_secs(10);
 /// The longest interval of an agent's periodic checks. A shorter window would miss them or overweight them.
 const IDLE: Duration = Duration::from_secs(60);
 
-pub struct Bed {
+pub struct Testbed {
     cluster: DemoCluster,
     packages: usize,
 }
@@ -47,7 +47,7 @@ pub struct Measured {
     pub start_cost: BTreeMap<String, f64>,
 }
 
-impl Bed {
+impl Testbed {
     pub fn build(packages: usize) -> Result<Self> {
         let binary = PathBuf::from(env!("CARGO_BIN_EXE_pkgctl"));
         let say = |text: &str| eprintln!("{packages} packages: {text}");

@@ -15,28 +15,28 @@ use crate::api::failure::ApiError;
 use crate::net::http::{ApiSocket, serve_unix};
 
 /// The open socket.
-pub(super) struct Doorway {
+pub(super) struct LocalApi {
     behind: Arc<RwLock<Router>>,
     serving: tokio::task::JoinHandle<()>,
 }
 
-impl Doorway {
+impl LocalApi {
     /// Opens the socket with nothing behind it yet.
     pub(super) fn open(path: PathBuf) -> Result<Self> {
-        let door = ApiSocket::bind(path)?;
+        let socket = ApiSocket::bind(path)?;
         let behind = Arc::new(RwLock::new(Router::new().fallback(starting)));
         let current = behind.clone();
         let router = Router::new().fallback(move |request: Request| pass(current.clone(), request));
-        Ok(Self { behind, serving: tokio::spawn(serve_unix(door, router)) })
+        Ok(Self { behind, serving: tokio::spawn(serve_unix(socket, router)) })
     }
 
     /// Puts something else behind it; requests under way end as they began.
-    pub(super) fn lead_to(&self, router: Router) {
+    pub(super) fn set_router(&self, router: Router) {
         *self.behind.write().unwrap_or_else(PoisonError::into_inner) = router;
     }
 }
 
-impl Drop for Doorway {
+impl Drop for LocalApi {
     fn drop(&mut self) {
         self.serving.abort();
     }

@@ -153,7 +153,7 @@ impl Disk for FailingDisk {
 }
 
 /// The cluster.
-pub struct Bed<Rt: AsyncRuntime> {
+pub struct Testbed<Rt: AsyncRuntime> {
     root: tempfile::TempDir,
     net: Arc<Net<Rt>>,
     disk_time: DiskTime,
@@ -173,7 +173,7 @@ fn digest_of(client: u8) -> String {
     format!("{client:02x}").repeat(32)
 }
 
-impl<Rt: AsyncRuntime> Bed<Rt> {
+impl<Rt: AsyncRuntime> Testbed<Rt> {
     pub fn new(seed: u64, delay_max: Duration, disk_time: DiskTime) -> Self {
         let net = Net {
             up: Mutex::default(),
