@@ -5,6 +5,7 @@ use super::primitive::Primitive;
 use super::values::{duration, role, score, truth};
 use crate::import::draft::Part;
 use crate::package::Millis;
+use crate::package::kind::KINDS;
 use crate::package::kind::program::{RESTART_WINDOW_MAX, RESTART_WINDOW_MIN, RESTARTS_MAX};
 
 /// Operations that pcs adds by default, and that have no setting of their own in pkgctl.
@@ -33,6 +34,9 @@ pub fn apply(primitive: &Primitive<'_>, mut part: Part) -> Part {
     report_unmanaged(primitive);
     let default = cib.settings(cib.section("op_defaults"), "meta_attributes").read("timeout", duration);
     let (mut start, mut stop, mut monitors) = (None, None, Vec::new());
+    let (mut promote, mut demote) = (None, None);
+    let is_replicated =
+        matches!(part.kind, "drbd" | "postgresql") || part.keys.iter().any(|(key, _)| *key == "replication");
     let lists = primitive.sources.iter().flat_map(|source| children(*source, "operations"));
     for op in lists.filter_map(|list| cib.resolve(list)).flat_map(|list| children(list, "op")) {
         let is_known = |name: &&str| matches!(*name, "start" | "stop" | "monitor") || OTHERS.contains(name);
@@ -46,6 +50,8 @@ pub fn apply(primitive: &Primitive<'_>, mut part: Part) -> Part {
         match (name, cib.read(op, "interval", duration), cib.read(op, "timeout", duration)) {
             ("start", _, timeout) => start = start.or(timeout),
             ("stop", _, timeout) => stop = stop.or(timeout),
+            ("promote", _, timeout) if is_replicated => promote = promote.or(timeout),
+            ("demote", _, timeout) if is_replicated => demote = demote.or(timeout),
             ("monitor", Some(every), timeout) if every.0 > 0 => monitors.push(Monitor { element: op, every, timeout }),
             _ => {}
         }
@@ -54,8 +60,12 @@ pub fn apply(primitive: &Primitive<'_>, mut part: Part) -> Part {
     if has_processes || part.kind == "postgresql" {
         part = restarts(primitive, part);
     }
-    for (key, timeout) in [("start_timeout", start), ("stop_timeout", stop)] {
-        part = part.with_some(key, timeout.or(default).map(|time| time.to_string()));
+    // A role change has no timeout of its own: `start_timeout` limits each one, and a stop includes the demotion.
+    let of_kind = KINDS.iter().find(|schema| schema.word == part.kind).map(|schema| schema.timeout);
+    for (key, own, role_change) in [("start_timeout", start, promote.max(demote)), ("stop_timeout", stop, demote)] {
+        let own = own.or(default);
+        let timeout = if role_change > own.or(of_kind) { role_change } else { own };
+        part = part.with_some(key, timeout.map(|time| time.to_string()));
     }
     // pkgctl watches the other kinds continuously.
     monitors.sort_by_key(|monitor| monitor.every);

@@ -278,6 +278,25 @@ fn a_device_that_might_fence_the_wrong_machine_is_not_imported() {
 }
 
 #[test]
+fn the_timeouts_of_a_promotable_clone_cover_promotion_and_demotion() {
+    let timeouts = |wrapper: &str, given: &[(&str, &str)]| {
+        let ops = given.iter().map(|(name, timeout)| format!("<op name=\"{name}\" timeout=\"{timeout}\"/>"));
+        let db = primitive(
+            "db",
+            "heartbeat:redis",
+            &format!("<operations>{}</operations>", ops.collect::<Vec<_>>().concat()),
+        );
+        let imported = cib(&format!("<{wrapper} id=\"dbs\">{db}</{wrapper}>"), "");
+        package(&imported, "dbs").lines().filter(|line| line.contains("_timeout")).collect::<Vec<_>>().join("; ")
+    };
+    let slow = [("start", "20s"), ("stop", "20s"), ("promote", "600s"), ("demote", "90s")];
+    assert_eq!(timeouts("master", &slow), "start_timeout = \"600s\"; stop_timeout = \"90s\"");
+    assert_eq!(timeouts("group", &slow), "start_timeout = \"20s\"; stop_timeout = \"20s\"");
+    assert_eq!(timeouts("master", &[("start", "120s"), ("promote", "30s")]), "start_timeout = \"120s\"");
+    assert_eq!(timeouts("master", &[("promote", "30s")]), "", "the default is longer");
+}
+
+#[test]
 fn a_copy_that_may_not_be_promoted_is_reported_as_lost() {
     let clone = format!("<master id=\"dbs\">{}</master>", primitive("db", "heartbeat:redis", ""));
     let imported =
