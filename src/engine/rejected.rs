@@ -220,10 +220,10 @@ pub enum Rejected {
         needed: usize,
     },
     /// There are two unretired lease sets (rule 15).
-    #[error("the previous change of lease voters is still in progress")]
+    #[error("the previous change of voters is still in progress")]
     TooManySets,
     /// The newest lease set is another one than expected, or cannot be retired.
-    #[error("the leader's change of lease voters was outdated and was ignored; no action is needed")]
+    #[error("an outdated request to change which voters renew leases was ignored; no action is needed")]
     SetMoved {
         /// The newest in the state.
         newest: Option<SetId>,
