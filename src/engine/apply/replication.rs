@@ -160,7 +160,10 @@ impl Draft<'_> {
         self.primary()?;
         let copy = self.group.copy(node);
         if copy.state != SyncState::Joining || self.group.mode != ReplicationMode::Sync {
-            return Err(format!("the copy on {} is not joining", self.name(node)));
+            return Err(format!(
+                "cannot mark the copy on {} as in sync: it is not a synchronous copy in the state `joining`",
+                self.name(node)
+            ));
         }
         self.stored.copies.insert(node, Replica { state: SyncState::InSync, ..copy });
         Ok(Some(("in_sync", node, format!("the copy on {} is in sync", self.name(node)))))
