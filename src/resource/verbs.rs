@@ -6,6 +6,7 @@ use crate::engine::SessionId;
 use crate::engine::event::FORCED;
 use crate::package::Millis;
 use crate::package::kind::{Verb, Verbs};
+use crate::package::secret::variables;
 
 /// This program, as the leash's init runs it, whatever was installed over its file since; see `keeper::unit`.
 const ANCHOR: [&str; 2] = ["/proc/self/exe", "anchor"];
@@ -79,7 +80,10 @@ pub async fn stop<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Resu
 /// the command could kill an unrelated process: a pid file written in the old leash holds an id of that namespace.
 pub(crate) async fn stop_without_lease<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<(), Trouble> {
     let target = &Target { session: SessionId::NONE, ..target.clone() };
-    host.program_up(target.place(), spec(host, target, verbs, Verb::Stop, ANCHOR.map(str::to_owned).to_vec())).await?;
+    let mut anchor = spec(host, target, verbs, Verb::Stop, ANCHOR.map(str::to_owned).to_vec());
+    // A start needs readable secret files, which may be on a filesystem that is gone. The stop command can use cached values.
+    anchor.environment.retain(|_, value| variables::file(value).is_none());
+    host.program_up(target.place(), anchor).await?;
     let stopped = run(host, target, verbs, Verb::Stop, target.resource.stop_timeout).await;
     host.program_down(target.place(), SIGKILL, Millis(0)).await?;
     stopped.map(drop)
