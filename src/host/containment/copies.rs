@@ -32,7 +32,14 @@ pub(super) async fn in_systemd(
         }
         None => return Ok(Vec::new()),
     };
-    Ok(messages.into_iter().map(|message| hazard(listed, class, message)).collect())
+    let mut hazards: Vec<_> = messages.into_iter().map(|message| hazard(listed, class, message)).collect();
+    // A duplicate blocks starts only while its node is up, so the takeover from such an owner must wait for fencing.
+    if class == HazardClass::Duplicate && !hazards.is_empty() && !was_standby && !listed.resource.is_unfenced() {
+        let message =
+            format!("systemd can start {unit} after the lease has expired: disable the unit that activates it");
+        hazards.push(hazard(listed, HazardClass::Uncontained, message));
+    }
+    Ok(hazards)
 }
 
 /// Searches a standby for processes that resemble those of the resource.
