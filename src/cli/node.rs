@@ -36,8 +36,8 @@ const QUORUM_LOST: &str =
 pub enum NodeArgs {
     /// Start pkgctl's two daemons on this node: the agent (consensus and API) and the keeper (resources and lease)
     ///
-    /// Uses systemd if the units are installed. Otherwise, starts the node whose files are in --root or the current
-    /// directory.
+    /// With --root, starts the node in that directory. Otherwise uses systemd or, if the units are not installed, the
+    /// current directory.
     Start,
     /// Move packages off this node, stop those that cannot move, then stop pkgctl's daemons
     Stop,

@@ -210,7 +210,7 @@ pub enum Rejected {
         live: SessionId,
     },
     /// Agreements that are current are no majority of an unretired lease set (rule 12).
-    #[error("no quorum to expire the lease: {have} of the required {needed} voters agreed (lease set {set})")]
+    #[error("no quorum to expire the lease: {have} of the required {needed} lease voters agreed")]
     NoMajority {
         /// The set.
         set: SetId,

@@ -29,7 +29,7 @@ pub struct Apply {
     /// Allow updates to restart running resources
     #[arg(long)]
     pub restart: bool,
-    /// Delete stored packages that have no file in the directory; stop them with `halt` first
+    /// Delete stored packages that have no file in the directory; you must `halt` them first
     #[arg(long)]
     pub prune: bool,
     /// Update running packages even if they or dependent packages are not expected to run afterwards

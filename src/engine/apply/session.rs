@@ -78,7 +78,7 @@ pub(super) fn retime(step: &mut Step, session: SessionId, ttl: Millis, after: Lo
         )));
     }
     if step.state.timed(session) != after {
-        return Err(Rejected::Invalid(format!("the lease duration was changed concurrently (session {session})")));
+        return Err(Rejected::Invalid(format!("the lease duration was changed concurrently (lease {session})")));
     }
     let nonce = {
         let Some(live) = step.state.sessions.get_mut(&session) else {

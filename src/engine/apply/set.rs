@@ -35,7 +35,7 @@ pub(super) fn add(step: &mut Step, members: &BTreeSet<NodeId>, after: Option<Set
 
 fn check_members(step: &Step, members: &BTreeSet<NodeId>) -> Result<(), Rejected> {
     if members.is_empty() || members.len() > LEASE_SET_MAX {
-        let why = format!("a lease set has 1 to {LEASE_SET_MAX} members, not {}", members.len());
+        let why = format!("there must be 1 to {LEASE_SET_MAX} lease voters, not {}", members.len());
         return Err(Rejected::Invalid(why));
     }
     for member in members {

@@ -87,7 +87,7 @@ impl Cause {
                 "the kernel blocked the address because renewing the guard took {transaction:.0?}, longer than the \
                  guard's timeout (longest renewal so far: {longest:.0?}): another nftables transaction on this node \
                  delayed it, or a CPU stalled; load large nftables sets in smaller batches, or choose a profile with \
-                 a longer ttl"
+                 a longer lease"
             ),
             Cause::Paused { pause } => format!(
                 "the keeper did not run for {pause:.0?} (stopped, or starved of CPU), so the kernel blocked the \
@@ -129,6 +129,6 @@ mod tests {
     #[test]
     fn another_transaction_is_named_with_how_long_it_took_and_what_to_do() {
         let text = cause(640, 630, 800).sentence();
-        assert!(text.contains("630ms") && text.contains("700ms") && text.contains("longer ttl"), "{text}");
+        assert!(text.contains("630ms") && text.contains("700ms") && text.contains("longer lease"), "{text}");
     }
 }

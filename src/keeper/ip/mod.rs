@@ -230,7 +230,7 @@ pub enum IpError {
     #[error("the address worker is busy ({ORDERS_MAX} requests are queued) and rejected the request; try again")]
     Busy,
     /// Its thread has ended.
-    #[error("the address worker has exited, so floating addresses will expire; restart the keeper")]
+    #[error("the address worker has exited, so floating addresses will be blocked; restart the keeper")]
     Ended,
 }
 

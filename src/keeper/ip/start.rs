@@ -185,7 +185,7 @@ impl Worker {
         let prefix = host_prefix(ip.address);
         self.record.add(ip.address, prefix).map_err(|e| {
             format!(
-                "cannot record {} in the run directory: {e}; nothing was started. Free disk space in that directory",
+                "cannot record {} in the runtime directory (normally /run/pkgctl): {e}; nothing was started. Check its free space",
                 ip.address
             )
         })?;

@@ -121,7 +121,7 @@ impl Worker {
         if let Some(Err(e)) = ip.map(|ip| self.record.remove(ip, host_prefix(ip))) {
             self.note(
                 Some(&place.package),
-                format!("cannot update the address record: {e}; free disk space in the run directory"),
+                format!("cannot update the address record: {e}; check the free space in the runtime directory (normally /run/pkgctl)"),
             );
         }
         self.revoke_with_last();

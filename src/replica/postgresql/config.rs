@@ -147,7 +147,7 @@ impl Postgresql {
     /// Stores the password, and keeps the distribution from starting the cluster.
     pub(super) fn take_over(&self, orders: &Orders) -> Result<()> {
         self.directory.create_work_directory()?;
-        let password = orders.password.as_ref().context("the package has not been seeded")?;
+        let password = orders.password.as_ref().context("`pkgctl replica seed` has not been run")?;
         let (passfile, line) = (self.directory.work.join("pgpass"), format!("*:*:*:{ROLE}:{}\n", password.0));
         // The package was defined anew, or the cluster was restored, so the marker names an entry of another log.
         if fs::read_to_string(&passfile).is_ok_and(|old| old != line) {
