@@ -78,8 +78,8 @@ pub struct Drain {
     /// Do not wait for the packages to move
     #[arg(long)]
     pub no_wait: bool,
-    /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that no
-    /// other node can take; these may then displace lower-priority packages on other nodes
+    /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that
+    /// cannot move; each may then start on another node by displacing lower-priority packages
     #[arg(long)]
     pub force: bool,
 }
@@ -108,8 +108,8 @@ pub struct Leave {
 pub struct Evacuate {
     #[command(flatten)]
     leave: Leave,
-    /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that no
-    /// other node can take; these may then displace lower-priority packages on other nodes
+    /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that
+    /// cannot move; each may then start on another node by displacing lower-priority packages
     #[arg(long)]
     force: bool,
 }

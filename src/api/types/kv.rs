@@ -345,7 +345,7 @@ impl KvInterval {
     fn read(self) -> Result<Range, String> {
         match (&self.from, &self.to) {
             (None, None) => Err("`delete` has neither `from` nor `to`; use / to delete all keys".to_owned()),
-            (Some(from), Some(to)) if from >= to => Err(format!("the key range from '{from}' to '{to}' is empty")),
+            (Some(from), Some(to)) if from >= to => Err(format!("invalid key range: '{from}' must sort before '{to}'")),
             _ => Ok(Range::Between { from: self.from, to: self.to }),
         }
     }

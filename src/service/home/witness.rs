@@ -111,8 +111,8 @@ async fn perform(args: &Args, verb: &WitnessArgs, home: &Home) -> Result<(), Fai
         Ok(_serving) => run(home, &node, joining).await,
         Err(_) if !joining.tokens.is_empty() && holder(home).exists() => joining.run().await,
         Err(pid) => Err(Failed::rejected(format!(
-            "{} is already in use by process {pid}; nothing was started. Use --join TOKEN to add a cluster, or \
-             --list to show its clusters",
+            "{} is already in use by process {pid}; nothing was started. If that is a witness, add a cluster to it \
+             with --join TOKEN, or show its clusters with --list",
             home.dir.display()
         ))),
     }
