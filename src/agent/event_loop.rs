@@ -618,7 +618,7 @@ impl<P: Platform> EventLoop<P> {
         keeper.lease.session.filter(in_log)
     }
 
-    /// Puts a command into the log as a flight of its own; one flight per key at a time.
+    /// Proposes a command in the background, unless one with the same key is still in progress.
     pub(super) fn propose(&mut self, key: String, command: Command) {
         if !self.in_flight.begin(&key, self.platform.now()) {
             return;
@@ -629,6 +629,10 @@ impl<P: Platform> EventLoop<P> {
             let result = consensus.submit(entry, PROPOSAL_WITHIN).await;
             let well = landed_well(&key, &result);
             let _ = back.send(AgentEvent::Log { answers: result.is_ok() }).await;
+            // Until this node has applied the entry, the command still appears due, and a lagging node would flood the log.
+            if let Ok(committed) = result {
+                let _ = consensus.applied(committed.index, PROPOSAL_WITHIN).await;
+            }
             let _ = back.send(AgentEvent::Finished { key, well }).await;
         });
     }
