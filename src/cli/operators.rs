@@ -19,7 +19,7 @@ use crate::package::PackageName;
 /// `pkgctl cluster client`.
 #[derive(Debug, Parser)]
 pub struct ClusterClient {
-    /// The remote user's name: a-z 0-9 -
+    /// The remote user's name: a-z, 0-9 and hyphens, but no hyphen at either end
     pub name: ClientName,
     /// The directory to create for the certificate, its key and client.toml [default: ./pkgctl-NAME]
     #[arg(long, value_name = "DIR")]

@@ -36,7 +36,8 @@ impl ClientName {
         } else {
             let shown: String = given.chars().take(80).collect();
             Err(format!(
-                "'{shown}' is not a valid remote user name: use 1 to {CLIENT_NAME_MAX_BYTES} characters from a-z 0-9 -"
+                "'{shown}' is not a valid remote user name: use 1 to {CLIENT_NAME_MAX_BYTES} characters from a-z 0-9 -, \
+                 with no leading or trailing hyphen"
             ))
         }
     }
