@@ -28,9 +28,10 @@ Examples:
   pkgctl maintenance on --all --keep-running
                                          survive a planned network outage
 
-Without --keep-running, leases still apply: a node that loses its lease kills
-its packages. Exit code 5 from `on --keep-running` means that an owner has not
-confirmed yet, so its packages may still be killed if quorum is lost.";
+Without --keep-running, leases and fencing still apply: a node that loses its
+lease kills its packages. Exit code 5 from `on --keep-running` means that an
+owner has not confirmed yet, so its packages may still be killed if quorum is
+lost.";
 
 const KEEP_RUNNING: &str = "/v1/maintenance/keep-running";
 /// The longest single request for a change of the state.
@@ -51,8 +52,8 @@ pub struct MaintenanceArgs {
 pub enum MaintenanceVerb {
     /// Enter maintenance mode: keep monitoring, but do not start, stop, restart, move or fail over anything
     ///
-    /// Without --keep-running, a node that loses its lease still kills its packages, and they stay down until
-    /// maintenance ends.
+    /// Without --keep-running, a node that loses its lease still kills its packages and may be fenced. The packages
+    /// stay down until maintenance ends.
     On(Begin),
     /// Leave maintenance mode, and wait for the package updates that it deferred
     ///

@@ -71,7 +71,8 @@ pub static FIELDS: &[Field] = &[
         "`true` or `false`",
         "`true`",
         "start again without `pkgctl run` after an outage. With `false`, the package still fails over, but is halted \
-         if its owner fails and either no standby is up or the owner restarts before a standby takes over; a clean shutdown does not halt it",
+         if its owner fails and either no standby is up or the owner restarts before a standby takes over; \
+         a clean shutdown does not halt it",
     ),
 ];
 
