@@ -75,7 +75,7 @@ pub struct Drain {
     /// Undrain the node automatically after this time [default: stay drained until `undrain`]
     #[arg(long = "for", value_name = "TIME")]
     pub time: Option<Millis>,
-    /// Do not wait for the packages to move
+    /// Do not wait for the packages to move; one that fails to start on its target returns to this node
     #[arg(long)]
     pub no_wait: bool,
     /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that

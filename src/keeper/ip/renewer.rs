@@ -34,7 +34,7 @@ pub(super) enum GrantError {
     Paused,
     #[error("{0}")]
     Kernel(BatchError),
-    #[error("the guard renewal thread has exited")]
+    #[error("cannot update the address guard: its renewal thread has exited")]
     Ended,
 }
 
