@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use tokio::time::{sleep, timeout};
@@ -34,7 +34,7 @@ use self::table::{LEASH_INIT, Table};
 use super::clock::monotonic_us;
 use super::process::signal_all;
 use super::procfs;
-use super::units::Services;
+use super::units::{Services, sessions};
 use crate::blocking;
 use crate::resource::inspector::{Inspection, Inspector, Instances, Listed};
 use crate::resource::instance::{Instance, Observation, service_unit};
@@ -78,19 +78,24 @@ impl HostInspector {
                 .extend(ask(copies::in_systemd(&self.services, &self.instances, resource)).await.unwrap_or_default());
         }
         let (clients, all) = (self.clients.clone(), self.instances.clone());
-        scan(move |table| {
+        let scanned = scan(move |table| {
             clients.refresh();
             hazards.extend(listed.iter().filter_map(|resource| copies::in_table(table, &all, resource)));
             let mounts = writes::NetworkMounts::read();
+            let mut scopes = BTreeSet::new();
             let observe = |(units, main, instance): (_, Option<Pid>, Instance)| {
                 let members = Members::of(table, &instance, main);
+                scopes.extend(members.contained.iter().copied().filter_map(sessions::of));
                 let network_mounts = mounts.written_by(&members.contained);
                 let seen = Observation { units, network_mounts, ..members.observation(table, &instance) };
                 (instance, seen)
             };
-            Inspection { observations: asked.into_iter().map(observe).collect(), hazards, process_count: table.count() }
-        })
-        .await
+            let observations = asked.into_iter().map(observe).collect();
+            (Inspection { observations, hazards, process_count: table.count() }, scopes)
+        });
+        let (inspection, scopes) = scanned.await?;
+        join_all(scopes.iter().map(|scope| ask(self.services.order_session(scope)))).await;
+        Ok(inspection)
     }
 
     /// The services that systemd runs for an instance outside any lease.

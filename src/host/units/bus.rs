@@ -8,7 +8,7 @@ use futures::StreamExt;
 use tokio::sync::broadcast::{self, Receiver, error::RecvError};
 use tokio::task::JoinHandle;
 use zbus::proxy::CacheProperties;
-use zbus::{Connection, OwnedObjectPath, proxy};
+use zbus::{Connection, OwnedObjectPath, Variant, proxy};
 
 use crate::package::parse::resource::TIMEOUT_MAX;
 
@@ -26,6 +26,13 @@ pub(super) trait Units {
     fn load_unit(&self, name: &str) -> zbus::Result<OwnedObjectPath>;
     fn start_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
     fn stop_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
+    fn start_transient_unit(
+        &self,
+        name: &str,
+        mode: &str,
+        properties: &[Property<'_>],
+        auxiliary: &[(&str, &[Property<'_>])],
+    ) -> zbus::Result<OwnedObjectPath>;
     fn reload(&self) -> zbus::Result<()>;
     fn get_unit_file_state(&self, name: &str) -> zbus::Result<String>;
     #[zbus(property(emits_changed_signal = "false"))]
@@ -81,6 +88,9 @@ pub(super) trait Service {
     #[zbus(property(emits_changed_signal = "false"), name = "TimeoutStopUSec")]
     fn timeout_stop_us(&self) -> zbus::Result<u64>;
 }
+
+/// A setting of a transient unit.
+type Property<'a> = (&'a str, Variant<'a>);
 
 /// An entry of `ExecStart`: path, arguments, and the status of its last run.
 type ExecCommand = (String, Vec<String>, bool, u64, u64, u64, u64, u32, i32, i32);

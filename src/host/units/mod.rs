@@ -2,6 +2,7 @@
 //!
 //! - `bus`: the connection. `bond`: what binds a service to its lease. `binding`: when that is written and removed.
 //! - `container`: the units that pkgctl generates for containers.
+//! - `sessions`: the shutdown order of servers started through `su`.
 //! - `stop`: graceful stops. `inspect`, `dependencies`: facts for containment checks.
 
 mod binding;
@@ -11,6 +12,7 @@ pub mod cgroup;
 pub(crate) mod container;
 mod dependencies;
 pub(crate) mod inspect;
+pub(crate) mod sessions;
 mod stop;
 pub(crate) mod tag;
 
