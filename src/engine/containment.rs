@@ -53,7 +53,7 @@ pub enum HazardClass {
     Uncontained,
     /// The service runs without the package: guarantee `none`, and the resource does not start.
     Duplicate,
-    /// A process on a standby has the service's command line: guarantee `none`. It may be unrelated, so starts proceed.
+    /// A process or unit on a standby resembles the service: guarantee `none`. It may be unrelated, so starts proceed.
     Suspected,
     /// A configuration problem. It is only reported.
     Warning,

@@ -4,18 +4,31 @@ use super::table::{Table, fingerprint};
 use crate::engine::containment::{Hazard, HazardClass};
 use crate::host::procfs;
 use crate::host::units::Services;
-use crate::package::PackageName;
-use crate::package::kind::Hold;
+use crate::package::kind::{Hold, Verb};
+use crate::package::{Millis, PackageName, Resource};
 use crate::resource::inspector::{Instances, Listed};
 use crate::resource::instance::service_unit;
 
-/// Checks the unit of a systemd resource or of an init script.
+/// OCF agents whose command lines differ from those of the distributions' units: the agent, its parameter for the configuration
+/// file, the files that the units use, and the units.
+const STOCK_UNITS: [(&str, &str, &[&str], &[&str]); 3] = [
+    ("mysql", "config", &["/etc/mysql/my.cnf", "/etc/my.cnf"], &["mariadb.service", "mysql.service", "mysqld.service"]),
+    ("nginx", "configfile", &["/etc/nginx/nginx.conf"], &["nginx.service"]),
+    (
+        "apache",
+        "configfile",
+        &["/etc/apache2/apache2.conf", "/etc/apache2/httpd.conf", "/etc/httpd/conf/httpd.conf"],
+        &["apache2.service", "httpd.service"],
+    ),
+];
+
+/// Checks the unit of a systemd resource, of an init script or of an OCF agent's server.
 pub(super) async fn in_systemd(
     services: &Services,
     instances: &Instances,
     listed: &Listed,
 ) -> Result<Vec<(PackageName, Hazard)>, String> {
-    let Some(unit) = service_unit(&listed.resource) else { return Ok(Vec::new()) };
+    let Some(unit) = service_unit(&listed.resource) else { return in_stock_units(services, instances, listed).await };
     let was_standby = is_standby(instances, listed);
     let running = services.running_unbound(&unit, 0).await?;
     if let Some(copy) = running.first().filter(|_| was_standby && is_standby(instances, listed)) {
@@ -40,6 +53,35 @@ pub(super) async fn in_systemd(
         hazards.push(hazard(listed, HazardClass::Uncontained, message));
     }
     Ok(hazards)
+}
+
+/// Checks whether a standby runs the distribution's unit for the server of an OCF agent.
+async fn in_stock_units(
+    services: &Services,
+    instances: &Instances,
+    listed: &Listed,
+) -> Result<Vec<(PackageName, Hazard)>, String> {
+    for unit in stock_units(&listed.resource).iter().filter(|_| is_standby(instances, listed)) {
+        if let Some(copy) = services.running_unbound(unit, 0).await?.first() {
+            let message = format!(
+                "{copy} appears to be this service, running outside pkgctl's control: run `systemctl disable --now {copy}` there"
+            );
+            return Ok(vec![hazard(listed, HazardClass::Suspected, message)]);
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// The units that would run a resource's server with the same configuration file.
+fn stock_units(resource: &Resource) -> &'static [&'static str] {
+    let Hold::Verbs(verbs) = resource.kind.hold() else { return &[] };
+    let environment = verbs.environment(resource.name.as_str(), Verb::Start, Millis(0));
+    let get = |name: &str| environment.get(name).map(String::as_str);
+    let found = STOCK_UNITS.iter().find(|(agent, parameter, files, _)| {
+        get("OCF_RESOURCE_TYPE") == Some(agent)
+            && get(&format!("OCF_RESKEY_{parameter}")).is_none_or(|file| files.contains(&file))
+    });
+    found.map_or(&[], |(.., units)| units)
 }
 
 /// Searches a standby for processes that resemble those of the resource.
@@ -68,4 +110,23 @@ fn is_standby(instances: &Instances, listed: &Listed) -> bool {
 
 fn hazard(listed: &Listed, class: HazardClass, message: String) -> (PackageName, Hazard) {
     (listed.package.clone(), Hazard { class, resource: listed.resource.name.clone(), message })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::stock_units;
+    use crate::package::parse;
+
+    #[test]
+    fn an_agent_with_its_own_configuration_is_not_the_stock_unit() {
+        let units = |agent: &str, parameters: &str| {
+            let text = format!(
+                "name = 'p'\nnodes = ['n1']\n[[resource]]\nkind = 'ocf'\nagent = 'heartbeat:{agent}'\nparameters = {{ {parameters} }}"
+            );
+            stock_units(&parse("p", &text).unwrap().resources[0])
+        };
+        assert_eq!(units("nginx", ""), ["nginx.service"]);
+        assert_eq!(units("nginx", "configfile = '/etc/nginx/nginx.conf'"), ["nginx.service"]);
+        assert!(units("nginx", "configfile = '/srv/shop/nginx.conf'").is_empty() && units("Dummy", "").is_empty());
+    }
 }
