@@ -51,6 +51,7 @@ pub enum NodeArgs {
     /// Move packages off a node and place no new ones on it
     ///
     /// Without --force, a package that no other node can take keeps running on the node, and the command exits with 1.
+    /// A package that fails to start on its target returns to the drained node.
     Drain(Drain),
     /// Allow a drained node to run packages again
     Undrain {
@@ -75,7 +76,7 @@ pub struct Drain {
     /// Undrain the node automatically after this time [default: stay drained until `undrain`]
     #[arg(long = "for", value_name = "TIME")]
     pub time: Option<Millis>,
-    /// Do not wait for the packages to move; one that fails to start on its target returns to this node
+    /// Do not wait for the packages to move
     #[arg(long)]
     pub no_wait: bool,
     /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that

@@ -32,19 +32,19 @@ pub enum MembersError {
     #[error("another membership change is in progress; wait for it to finish")]
     Busy,
     /// It is not a member.
-    #[error("node {node} is not a Raft member")]
+    #[error("the node with ID {node} is not a Raft member")]
     NotMember {
         /// Which one.
         node: NodeId,
     },
     /// It is not a voter.
-    #[error("node {node} is not a voter and cannot become the leader")]
+    #[error("the node with ID {node} is not a voter and cannot become the leader")]
     NotVoter {
         /// Which one.
         node: NodeId,
     },
     /// It has not caught up, or was not heard of lately.
-    #[error("node {node} has replicated {matched} of {last} log entries; wait until it has caught up")]
+    #[error("the node with ID {node} has replicated {matched} of {last} log entries; wait until it has caught up")]
     Behind {
         /// Which one.
         node: NodeId,
@@ -66,7 +66,7 @@ pub enum MembersError {
         nodes: String,
     },
     /// The target did not take over in time; a new election was brought about.
-    #[error("node {to} did not take over; the voters are holding a new election")]
+    #[error("the node with ID {to} did not take over; the voters are holding a new election")]
     NotTaken {
         /// Who was to lead.
         to: NodeId,

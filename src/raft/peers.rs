@@ -54,7 +54,7 @@ impl TryFrom<u8> for PeerCall {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// No connection could be made; the request was not sent.
-    #[error("node {node} at {address} cannot be reached: {why}")]
+    #[error("the node with ID {node} at {address} cannot be reached: {why}")]
     Unreachable {
         /// Whom.
         node: NodeId,
@@ -64,7 +64,7 @@ pub enum PeerError {
         why: String,
     },
     /// No answer in time.
-    #[error("node {node} did not answer within {within:?}")]
+    #[error("the node with ID {node} did not answer within {within:?}")]
     Timeout {
         /// Whom.
         node: NodeId,

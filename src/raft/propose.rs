@@ -96,7 +96,7 @@ fn fits(entry: &Entry) -> Result<(), ProposeError> {
 }
 
 fn leader_name(leader: Option<(NodeId, SocketAddr)>) -> String {
-    leader.map_or("unknown".to_owned(), |(id, address)| format!("node {id} at {address}"))
+    leader.map_or("unknown".to_owned(), |(id, address)| format!("the node with ID {id} at {address}"))
 }
 
 /// `PeerCall::Propose`.
@@ -220,7 +220,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let answer = match Rt::select2(asking, self.superseded(to)).await {
             Select2::First(answer) => answer,
             Select2::Second(()) => {
-                return Err(ProposeError::Unknown { why: format!("node {to} lost leadership during the request") });
+                return Err(ProposeError::Unknown { why: format!("the leader changed during the request") });
             }
         };
         let bytes = match answer {

@@ -209,7 +209,7 @@ async fn a_failed_sync_retires_the_node_and_the_others_go_on<Rt: AsyncRuntime>(t
     let failed = testbed.submit(&leader, 1, PATIENCE).await;
     assert!(matches!(failed, Err(ProposeError::Fatal { .. } | ProposeError::Unknown { .. })), "{failed:?}");
     let failure = leader.failed().await;
-    assert!(failure.disk && failure.why.contains("stops its packages gracefully"), "{failure:?}");
+    assert!(failure.disk && failure.why.contains("stops its packages, and kills any"), "{failure:?}");
     assert!(matches!(leader.fit(), Err(Unfit::Failed { .. })));
     assert_eq!(leader.status().role, Role::Down);
     assert!(leader.status().fatal.is_some());

@@ -411,7 +411,7 @@ impl KvCondition {
             }
             (None, Some(value), None) => Test::Value(sign, value),
             (None, None, Some(revision)) => Test::Revision(sign, revision),
-            _ => return Err("specify `exists` alone, or `op` with one of `value`, `base64` and `revision`".to_owned()),
+            _ => return Err("specify `exists` alone, or one of `value`, `base64` and `revision`".to_owned()),
         };
         Ok(Condition { key, test })
     }

@@ -70,7 +70,7 @@ impl<'d> Locations<'d> {
         cib.read(constraint, "resource-discovery", |mode| matches!(mode, "always" | "never").then_some(()));
         let mut found: Vec<(Option<Role>, Scores)> = Vec::new();
         if let Some(uname) = cib.text(constraint, "node") {
-            let node = cluster.find(uname).ok_or("no imported node has the name in this constraint: adjust `nodes`")?;
+            let node = cluster.find(uname).ok_or("its node was not imported: check the package key `nodes`")?;
             let score = cib.read(constraint, "score", score).ok_or("its score is missing or invalid")?;
             found.push((None, (0..cluster.hosts.len()).map(|index| (index == node).then_some(score)).collect()));
         }

@@ -9,7 +9,8 @@ use std::sync::{Arc, OnceLock};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the store in {} failed while {doing}: {why}. Acknowledged writes are safe; this node no longer writes, votes or \
-     leads, and stops its packages gracefully. {}", .dir.display(), self.remedy()
+     leads. It stops its packages, and kills any that still run when its lease expires. {}",
+    .dir.display(), self.remedy()
 )]
 pub struct StoreFailure {
     /// The store's directory.

@@ -205,7 +205,7 @@ impl Gathered {
         }
         let about: Option<Identity> = unseal("the store's metadata", self.about.as_deref())?;
         match about {
-            None => return Err("its log is empty and its metadata is missing".to_owned()),
+            None => return Err("its metadata is missing".to_owned()),
             Some(about) if about != identity => {
                 return Err(format!(
                     "it was created for node {} of cluster {}, but {IDENTITY_FILE} names node {} of cluster {}",

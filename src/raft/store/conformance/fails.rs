@@ -21,7 +21,7 @@ fn a_failed_sync_is_final<T: Table>() {
     append(&log, 1, 0..10);
     testbed.disk.sync_error.store(libc::EIO, Ordering::Relaxed);
     let failed = answered(|done| log.append(vec![record(1, 10)], done)).unwrap_err();
-    assert!(failed.to_string().contains("stops its packages gracefully"), "{failed}");
+    assert!(failed.to_string().contains("stops its packages, and kills any"), "{failed}");
 
     testbed.disk.sync_error.store(0, Ordering::Relaxed);
     assert!(answered(|done| log.append(vec![record(1, 11)], done)).is_err());
