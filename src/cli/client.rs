@@ -78,7 +78,9 @@ impl Client {
         if self.is_on_this_node() {
             return Ok(());
         }
-        Err(Failed::usage(format!("`pkgctl {verb}` must be run as root on the node itself; nothing was sent")))
+        Err(Failed::usage(format!(
+            "`pkgctl {verb}` must be run as root on the node itself, without --endpoint or --client; nothing was sent"
+        )))
     }
 
     /// Whether this machine's agent is the one asked, and no other.

@@ -36,8 +36,8 @@ const QUORUM_LOST: &str =
 pub enum NodeArgs {
     /// Start pkgctl's two daemons on this node: the agent (consensus and API) and the keeper (resources and lease)
     ///
-    /// With --root, starts the node in that directory. Otherwise uses systemd or, if the units are not installed, the
-    /// current directory.
+    /// Starts the systemd units. With --root, or if the units are not installed, starts the node whose files are in that
+    /// directory (default: the current one).
     Start,
     /// Move packages off this node, stop those that cannot move, then stop pkgctl's daemons
     Stop,

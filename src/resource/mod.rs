@@ -71,7 +71,7 @@ pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble
         Hold::Reservation(lun) => storage::reserve(host, target, lun).await,
         Hold::Volumes(group) => storage::activate(host, target, group).await,
         Hold::Mount(filesystem) => storage::mount(host, target, filesystem).await,
-        Hold::Replica(_) => Err(Trouble::Failed("only an agent can start a replicated resource".to_owned())),
+        Hold::Replica(_) => Err(Trouble::Failed("internal error: replica started as an ordinary resource".to_owned())),
     }
 }
 

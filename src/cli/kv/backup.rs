@@ -188,7 +188,7 @@ fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_b
     let first = next()?.map(|(_, line)| line).unwrap_or_default();
     let head: Head = serde_json::from_slice(&first).map_err(|e| format!("line 1 is not a backup header: {e}"))?;
     match head.format.as_str() {
-        FORMAT if expected != FORMAT => return Err("this backup has only keys; use `pkgctl kv load`".to_owned()),
+        FORMAT if expected != FORMAT => return Err("this is a key-value backup; use `pkgctl kv load`".to_owned()),
         CLUSTER_FORMAT if expected != CLUSTER_FORMAT => {
             return Err("this is a backup of a whole cluster; use `pkgctl cluster restore`".to_owned());
         }
