@@ -220,7 +220,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let answer = match Rt::select2(asking, self.superseded(to)).await {
             Select2::First(answer) => answer,
             Select2::Second(()) => {
-                return Err(ProposeError::Unknown { why: format!("the leader changed during the request") });
+                return Err(ProposeError::Unknown { why: "the leader changed during the request".to_owned() });
             }
         };
         let bytes = match answer {
