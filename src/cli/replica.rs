@@ -49,7 +49,8 @@ pub enum ReplicaArgs {
         /// The node whose data to keep
         #[arg(long, value_name = "NODE")]
         from: NodeName,
-        /// Choose a copy that is not in sync. The writes that it lacks are lost, and the other copies are replaced
+        /// Choose a copy that is not in sync. The writes that it lacks are lost, and other PostgreSQL or DRBD
+        /// copies are replaced
         #[arg(long)]
         accept_loss: bool,
         /// Do not wait for the package to start

@@ -160,7 +160,7 @@ fn gives_up(others: &[OtherMember]) -> Vec<String> {
         format!(
             "leases no longer protect against {names}: a package can run on two nodes (split-brain) unless each of \
              those nodes is powered off and stays off, or is no longer in any cluster. A node that was also forced \
-             standalone counts as running. No package starts until you confirm this for each node"
+             standalone counts as running. Only every-node resources run until you confirm this for each node"
         ),
         "the same applies to nodes that joined the old cluster without this node's knowledge".to_owned(),
         "certificates of the old cluster are not valid here: create new ones with `pkgctl cluster client NAME --role ROLE`"
