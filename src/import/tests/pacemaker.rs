@@ -124,7 +124,7 @@ fn a_node_that_pacemaker_forbids_is_not_listed() {
     let imported =
         cib(&group, &(at("cli-ban-shop", "shop", "east", "-INFINITY") + &at("old", "shop", "gone", "-INFINITY")));
     told(&imported, ImportOutcome::Differs, "cli-ban-shop", "move or ban");
-    told(&imported, ImportOutcome::LeftOut, "old", "no imported node");
+    told(&imported, ImportOutcome::LeftOut, "old", "its node was not imported");
 }
 
 #[test]
