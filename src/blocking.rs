@@ -2,6 +2,9 @@
 //!
 //! A timeout cannot cancel such a call. With the runtime's blocking pool, retries would occupy every thread of the pool and
 //! prevent the process from exiting. Here each subject occupies at most one detached thread.
+//!
+//! Only `/proc`, `/sys`, `/dev` and the run directory are assumed to respond. The agent also waits for its
+//! configuration and state directory when it starts or restarts itself, because it cannot run without them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

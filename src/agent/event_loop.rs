@@ -1,7 +1,8 @@
-//! The agent's one loop: events in, the pure machines stepped, their actions spawned.
+//! The agent's event loop. It steps the state machines in a fixed order, and spawns a task for anything that waits,
+//! such as a keeper operation, a proposal or a request to another node. Each result returns as an event.
 //!
-//! Everything that decides is pure and quick and runs here, in one task and one order; everything that waits (an
-//! operation of the keeper, a proposal, a question to another node) is a task of its own that comes back as an event.
+//! An agent acts only after catching up with a leader's commit index, because stale state could interrupt a healthy
+//! package.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Nothing here is authority: every decision is a command that `apply` checks, or a step that consensus checks. A new
 //! leader starts over with what it sees itself (rule 17).
+//!
+//! A leader whose keeper is partitioned cannot expire leases, so it steps down, at most every 30 s. A leader that is
+//! not a lease voter receives no renewals, so it treats a node as down only once the voters agree to its expiry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

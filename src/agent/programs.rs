@@ -1,5 +1,6 @@
-//! Which pkgctl each member runs, said outside of the log: the leader asks everybody and passes on what it knows, so that
-//! the next leader knows the last word of a member that is down by then.
+//! Tracks the release and level of each member. Agents report them outside the log, because an older member could not
+//! decode such an entry. The leader queries all members and shares the results, so that its successor knows the last
+//! report of a member that is down.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

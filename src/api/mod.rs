@@ -4,6 +4,8 @@
 //! - [`local`]: node status that is not part of the replicated state.
 //! - [`figures`]: measurements exported as metrics.
 //! - [`routes`], [`types`], [`failure`]: handlers, request and response bodies, and errors.
+//!
+//! `openapi.json` is maintained manually. Tests compare it with the routes and with a live node.
 
 pub mod backend;
 pub mod failure;

@@ -1,6 +1,6 @@
 //! The spellings of the programs that pkgctl grew out of: as verbs (`raft-status`, `kvget`), and by the name under which
 //! pkgctl is called (links `lite-raft`, `lite-raft-client`, `pkg`, `raftdb` and `raftd` to it).
-//! docs/guides/raft-stores.md has them all.
+//! tests/cluster/raft_stores.md has them all.
 
 use std::cell::LazyCell;
 use std::ffi::OsString;

@@ -1,5 +1,7 @@
 //! `pkgctl node leave`: planned moves of everything here, before this node goes down. `node drain`, `undrain` and `set` say what a
 //! node is for.
+//!
+//! Nodes that shut down together wait for each other, because graceful stops need quorum.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

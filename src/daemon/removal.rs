@@ -1,7 +1,9 @@
-//! A node that was removed knows it: it is told, keeps that in a file, and makes room for another life.
+//! Handles this node's removal from its cluster. The node learns of it from the first member that it contacts;
+//! non-voters poll every 5 s. It accepts the report only from a member, and only for its current cluster and id. It
+//! then re-executes to discard its in-memory state.
 //!
-//! The file (`removed.json` beside the store) names the identity that was removed; with another identity in `node.json`
-//! it says nothing. Nothing is ever deleted: what the node was is moved to `removed/CLUSTER-nID/`.
+//! `removed.json`, next to the store, names the removed identity, and is ignored if `node.json` has another one. The
+//! old store is moved to `removed/CLUSTER-nID/`, never deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! That this node is a witness: a mark beside its store, which agent and keeper read before there is any log.
+//! Marks a witness on disk, because its agent and keeper need the role before they have a log. A witness has no guard,
+//! fork server or watchdog.
 
 use anyhow::{Context, Result};
 

@@ -1,7 +1,16 @@
-//! How the key of the datagrams' MAC is replaced: added, then used, then alone, each step once whoever is there goes by the
-//! step before. Pure.
+//! Rotation of the datagram key. A rotation is three log entries: keepers first accept the new key, then sign with it,
+//! and finally drop the old one.
 //!
-//! No lease may lapse because of it (I5), so a key is used only once every keeper accepts it; see docs/internals/datagrams.md.
+//! Steps two and three wait until the previous one is confirmed by the current process of every keeper with a live
+//! session, and by a majority of every lease set. Keepers never revert to an earlier key, so rotation interrupts no
+//! lease.
+//!
+//! - Keepers that rotation did not wait for learn the keys from the log before they vote again.
+//! - A keeper whose agent is down cannot learn the key. Rotation waits until its session expires. From the second step
+//!   on, that keeper does not count toward quorum until its agent returns.
+//! - A keeper too old to be told which key to sign with blocks the rotation until it is restarted.
+//! - A removal during a rotation triggers another rotation.
+//! - Key ids only increase. If two leaders propose the same id, the first entry wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 

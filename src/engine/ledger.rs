@@ -1,6 +1,8 @@
 //! The ledger: the newest events, within a bound. What it drops is the oldest event of the subject (a package, or none) with
 //! the most events; of several with as many, that of the one whose oldest event is older. So nobody's history is lost to what
 //! somebody else keeps saying.
+//!
+//! Because events are dropped, they serve only as history. Each package stores why it is halted or unowned.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@
 //!
 //! A new entry, kind or key gets the next release's level in [`Command::level`], and a rule of `apply` that changes asks
 //! `state.level` which one is in force. The first of them in a release brings the level: its constant, [`Level::PROGRAM`],
-//! [`Level::release`], and a row in docs/guides/install.md.
+//! [`Level::release`], and its features in docs/guides/install.md.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Operators elsewhere: people and programs that use the API from machines that are no members.
+//! Remote API users and their roles. A revoked name is never reused, because the certificate contains only the name.
 
 use std::collections::BTreeSet;
 use std::fmt;

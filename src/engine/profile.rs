@@ -84,7 +84,8 @@ impl Profile {
         }
     }
 
-    /// Raft's election timeout, smallest and largest; 2·largest stays under 0.45·ttl.
+    /// Raft's minimum and maximum election timeout. openraft starts an election after the maximum *plus* a random timeout
+    /// (plus twice the maximum on a node that saw a longer log), so twice the maximum stays within 0.45·ttl.
     pub fn election(self) -> (Duration, Duration) {
         let (min, max) = match self {
             Profile::Default => (150, 300),

@@ -1,5 +1,6 @@
-//! When a node that failed a package may be tried again: after a short pause that doubles with each failure. Only an
-//! operator's word halts a package; what was missing may be there in a moment.
+//! The backoff before a package is retried on a node where it failed. It doubles with each failure, and uses the
+//! leader's clock because safety does not depend on it. Resource failures never halt a package, because their cause may
+//! be temporary.
 
 use serde::{Deserialize, Serialize};
 

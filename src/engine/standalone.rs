@@ -1,9 +1,11 @@
-//! A node of a minority goes on alone: what its state becomes, and what nobody may do before everybody else is known to
-//! be off (leases.md rules 18 and 19, docs/guides/standalone.md). Pure.
+//! The state of a node that is forced standalone (lease rules 18 and 19, docs/guides/standalone.md).
 //!
-//! The old cluster may go on elsewhere, with packages moved to anybody and with members that this node never heard of. So
-//! nothing is granted here before an operator or a fence agent has said of every former member that it is off, and an
-//! operator that there is nobody else.
+//! The old cluster may still be running, possibly with members that this node does not know. No package is therefore
+//! assigned until a fence agent or an operator has confirmed that each former member is off, and an operator that there
+//! are no others. This node's keeper restarts, and first waits until its predecessor's resources are gone (rule 5).
+//!
+//! The new cluster has its own id, CA and datagram key, so neither nodes nor clients can confuse the clusters. Its log
+//! starts 2^32 entries later.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

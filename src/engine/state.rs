@@ -1,4 +1,7 @@
 //! The replicated state: what the log adds up to. Equal logs give equal states (I6).
+//!
+//! Node ids are log indexes. The first node has id 1, because Raft needs an id before any entry exists. A node's
+//! address is fixed, because it cannot be changed atomically in Raft, the state, the keepers and the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

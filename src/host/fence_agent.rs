@@ -2,6 +2,9 @@
 //!
 //! It gets a process group and an environment of its own. When it has ended, or its time is over, whatever is left of the
 //! group is killed, and nothing of its pipes is waited for.
+//!
+//! A fence agent reads `name=value` lines on standard input, followed by `nodename=NODE` and `action=…`. The last 400
+//! bytes of its output are kept.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

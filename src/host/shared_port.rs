@@ -2,6 +2,8 @@
 //!
 //! Agent and keeper each connect to the holder's socket and say first what is to be handed to them. Connections come as
 //! descriptors, and so with their real other end; datagrams come and go with the address of theirs.
+//!
+//! Connections therefore survive the process that holds the port.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};

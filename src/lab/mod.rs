@@ -19,6 +19,13 @@
 //! - [`Database`] is a replicated PostgreSQL, and [`Writer`] (`pkgctl lab-writer`) is its outside client.
 //! - [`Stalls`] measures how long the machine itself stalled.
 //! - [`verdict`] computes outages and split-brain time from probes and heartbeats, without I/O.
+//!
+//! Design:
+//! - A separate, single-threaded process owns the namespaces, because a threaded process cannot create a user namespace
+//!   and PDEATHSIG follows the forking thread.
+//! - Partitions and packet loss are nftables chains on bridge ports, which need no root and leave the carrier up.
+//! - Split-brain is detected from heartbeats that the programs record, because a client may see only one of two nodes
+//!   that hold an address.
 
 mod beats;
 mod bridge;

@@ -4,8 +4,19 @@
 //! (`engine::codec`), HMAC-SHA-256 of all that truncated to 16 bytes.
 //!
 //! Sender, receiver and cluster are under the MAC, so a datagram cannot be reflected, redirected or carried into
-//! another cluster. A recorded datagram can be sent again; nothing here counts messages, because the lease rules tell it
-//! where it matters (rule 6a) and bear it where it does not (a seq names one t0, an incarnation one life).
+//! another cluster.
+//!
+//! Replays are handled by the lease rules, and docs/reference/security.md lists the remaining risks:
+//!
+//! - `Renew`, `Query`: Rule 6a rejects it. That also drops reordered datagrams and copies from a second network, so
+//!   replies use every network.
+//! - `Ack`: Its `seq` refers to the original send time (rule 3).
+//! - `Agreed`: It remains true for the incarnation that it names, and counts only while that is current (rule 12).
+//! - `Refuse`: A refusal for expiry stays true. The holder takes a voter's nonce (rule 6a) from the refusal with the
+//!   highest `seq`.
+//! - `Ping`, `AskSet`, `Pong`, `KnowsSet`: Replies count only for a pending request.
+//!
+//! A replayed `Ask` can fence a live session until rule 11 clears the fence.
 
 use std::collections::BTreeMap;
 use std::fmt;

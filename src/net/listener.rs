@@ -3,6 +3,12 @@
 //! Whoever has not proved anything yet gets little: a handshake must be done within [`HANDSHAKE_TIME_MAX`], one address
 //! may have [`HANDSHAKES_PER_SOURCE`] of them under way, and joins without a certificate are few at a time, in all and of one
 //! address; who comes when there is no place is told to ask again.
+//!
+//! A join or a failed proof of the shared secret holds its slot for at least a second, and clients retry a busy member
+//! for about 20 s. The first rejection is logged immediately, and later ones in a summary every ten seconds.
+//!
+//! Clients select the service with ALPN: `pkgctl-peer/1` (members), `http/1.1` (the API), `pkgctl-join/1` (join tokens)
+//! or `pkgctl-introduction/1` (the shared secret).
 
 use std::fmt;
 use std::io;

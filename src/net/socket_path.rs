@@ -1,4 +1,6 @@
 //! The name of a Unix socket in the file system: which socket it leads to, and whether a live process has it.
+//!
+//! The daemons rebind a deleted socket within a second, unless another live process serves the path.
 
 use std::fs;
 use std::io::{self, ErrorKind};

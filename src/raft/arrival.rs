@@ -1,4 +1,7 @@
-//! A snapshot on its way from the leader to this node's disk: one part after another, one snapshot at a time.
+//! Receives snapshots from the leader, one at a time.
+//!
+//! A snapshot is sent in 1 MiB chunks, on connections separate from heartbeats. The timeouts are 10 s per chunk and 60
+//! s for installation. The follower verifies the checksum before decoding, and briefly holds both states in memory.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

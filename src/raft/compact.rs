@@ -1,8 +1,18 @@
-//! When this node makes a snapshot, and which entries of its log it then drops.
+//! Decides when this node takes a snapshot, and which log entries it then drops.
 //!
-//! By entries, as configured, but never so often that snapshots of a large state cost more than the log itself, and
-//! never so seldom that the log outgrows memory. On a leader, members that can still be served from the log are waited
-//! for, above all one that a snapshot is on its way to: without what was written meanwhile it would be of no use.
+//! Snapshots follow the configured period, but are postponed while rewriting a large state would cost more than the
+//! log, and brought forward before the log outgrows memory. A member that is receiving a snapshot also needs the
+//! entries written meanwhile.
+//!
+//! | data | limit |
+//! |---|---|
+//! | log that a snapshot covers, retained for slightly lagging members | 1000 entries, 8 MiB |
+//! | log retained for a member that answered within 10 s or is receiving a snapshot | 128 MiB |
+//! | log in memory, counting 512 extra bytes per entry | 128 MiB, plus the writes during one snapshot |
+//! | on disk | the log, two snapshots and one incoming snapshot |
+//!
+//! Each commit deletes as many purged bytes as it writes, and at least 16 KiB, so the log stays bounded without extra
+//! syncs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

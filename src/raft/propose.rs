@@ -2,6 +2,10 @@
 //!
 //! A refusal that is certain ("not taken") and an outcome that is not known are different errors: only after the first
 //! may a command be sent again without thought.
+//!
+//! The leader serves a default key/value read locally if it has applied an entry of its term and heard from a majority
+//! within an election timeout. Followers first ask it for its position. Linearizable reads contact a majority. A member
+//! that forwards a write applies it before answering.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! Such a follower may also have forgotten a vote for a newer leader. Its answers are therefore withheld from openraft until
 //! the agent has confirmed its leadership without it. Openraft then sends it the missing entries.
+//!
+//! This usually takes less than a second. A leader elected after the rollback treats the node as merely behind.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,6 @@
 //! Asking a resource how it is. What an answer means is its supervisor's to judge.
+//!
+//! Check commands run in the program's leash, so they share its namespaces and die with it.
 
 use super::{Host, ProgramSpec, Target, Trouble, program, verbs};
 use crate::package::kind::{Hold, Verb};

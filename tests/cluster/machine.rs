@@ -1,4 +1,7 @@
-//! Labs that failed because the machine itself stood still.
+//! Retries of labs on a stalled machine.
+//!
+//! A hypervisor stall can expire leases, so a lab that fails after a stall of over 200 ms is retried, at most twice.
+//! Split-brain and data loss always fail the test. Long tests that allow no interruption use the `vm` profile.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

@@ -3,6 +3,9 @@
 //! Most assert ordering and the absence of split-brain, restarts and failed requests, and allow 120 s for recovery.
 //! Where namespaces are refused each test says so and passes. `#[lab]` is `#[test]`, and runs a lab
 //! again that failed while the machine itself stood still (`machine`).
+//!
+//! `.cargo/runner` runs four threads more than there are cores, unless `RUST_TEST_THREADS` is set. The reported
+//! time of an exclusive test includes waiting for the others.
 
 #[macro_use]
 extern crate lab_test;

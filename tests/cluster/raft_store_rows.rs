@@ -1,6 +1,6 @@
-//! The tables of docs/guides/raft-stores.md as lines to be typed.
+//! The tables of tests/cluster/raft_stores.md as lines to be typed.
 
-const PAGE: &str = include_str!("../../docs/guides/raft-stores.md");
+const PAGE: &str = include_str!("raft_stores.md");
 
 /// A line of a table.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub fn rows(heading: &str) -> Vec<Row> {
 fn row(line: &str) -> Row {
     let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
     let [original, on, typed, answers, _] = cells[..] else {
-        panic!("docs/guides/raft-stores.md: {} cells in {line}", cells.len())
+        panic!("tests/cluster/raft_stores.md: {} cells in {line}", cells.len())
     };
     let quoted: Vec<&str> = answers.split('`').skip(1).step_by(2).collect();
     let line = if typed == "same" { original } else { typed }.trim_matches('`').to_owned();
@@ -49,7 +49,7 @@ fn row(line: &str) -> Row {
         (false, [code]) => (code.parse().expect("an exit code"), String::new()),
         (false, [code, words]) => (code.parse().expect("an exit code"), (*words).to_owned()),
         (false, []) if on == "-" => (0, String::new()),
-        _ => panic!("docs/guides/raft-stores.md: '{answers}' is not what a line answers"),
+        _ => panic!("tests/cluster/raft_stores.md: '{answers}' is not what a line answers"),
     };
     let typed = match on {
         "-" => Typed::Nothing,
@@ -59,6 +59,6 @@ fn row(line: &str) -> Row {
             None => Typed::Once { on: on.to_owned() },
         },
     };
-    assert_eq!(typed == Typed::Nothing, line.is_empty(), "docs/guides/raft-stores.md: {on} types '{line}'");
+    assert_eq!(typed == Typed::Nothing, line.is_empty(), "tests/cluster/raft_stores.md: {on} types '{line}'");
     Row { line, typed, code, words }
 }

@@ -1,4 +1,4 @@
-//! Types every line of docs/guides/raft-stores.md on real nodes, as the page says it: on which nodes, what it answers.
+//! Types every line of tests/cluster/raft_stores.md on real nodes, as the page says it: on which nodes, what it answers.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -67,7 +67,7 @@ impl Desk {
     /// Follows one document from its first line to its last; `between` is called before each line.
     fn follow(&mut self, seed: &str, mut between: impl FnMut(&mut Self, &Row)) {
         let rows = rows(seed);
-        assert!(rows.len() > 5, "docs/guides/raft-stores.md has no table for {seed}");
+        assert!(rows.len() > 5, "tests/cluster/raft_stores.md has no table for {seed}");
         for row in &rows {
             between(self, row);
             match &row.typed {

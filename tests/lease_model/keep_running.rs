@@ -2,6 +2,8 @@
 //!
 //! `exhaustive` shows that a session expires only after its promised lease has ended, so the voters are reduced to that
 //! guarantee here. Any past order can reach the keeper at any time, and any past report can be committed at any time.
+//!
+//! The search covers two periods of the mode.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -5,6 +5,9 @@
 //! `PKGCTL_NEMESIS_SECONDS=3600 cargo test --release --test nemesis -- --ignored --nocapture`; it prints what is done as it is done
 //! and, last of what it prints itself, a summary in JSON. `PKGCTL_NEMESIS_SEED=S` begins with that seed: it draws the same
 //! faults again, though real processes never take them in quite the same way.
+//!
+//! Each round overlaps up to three faults from `fault.rs`, and each file in `check/` states one requirement. The suite
+//! does not inject `fdatasync` failures, and uses pauses in place of network delay because some kernels lack netem.
 
 mod asker;
 mod bell;

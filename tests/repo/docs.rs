@@ -32,15 +32,17 @@ fn row_of(key: &str, nth: usize) -> Vec<String> {
 }
 
 #[test]
-fn every_dependency_has_one_line_with_its_reason_and_what_was_rejected() {
+fn every_dependency_is_listed_once_with_its_purpose() {
     let manifest: toml::Table = CARGO.parse().unwrap();
     let used = ["dependencies", "dev-dependencies"].iter().flat_map(|part| manifest[*part].as_table().unwrap().keys());
-    let used: Vec<&String> = used.collect();
+    let mut used: Vec<&str> = used.map(String::as_str).collect();
     let rows = rows(DEPENDENCIES);
-    let told: Vec<&String> = rows.iter().map(|row| &row[0]).collect();
-    assert_eq!(told, used, "docs/internals/dependencies.md and Cargo.toml differ, or differ in their order");
+    let mut listed: Vec<&str> = rows.iter().flat_map(|row| row[0].split(", ")).collect();
+    used.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(listed, used, "docs/internals/dependencies.md and Cargo.toml differ");
     for row in &rows {
-        assert!(row.len() == 3 && row.iter().all(|cell| !cell.is_empty()), "{row:?} is not crate, reason, rejected");
+        assert!(row.len() == 2 && !row[1].is_empty(), "{row:?} has no purpose");
     }
 }
 
@@ -56,23 +58,25 @@ fn every_key_of_a_package_file_has_its_row_and_no_row_is_of_a_key_unknown() {
     assert!(unknown.is_empty() && untold.is_empty(), "rows of no key: {unknown:?}; keys without a row: {untold:?}");
 }
 
-/// The rows that several kinds share, and the sentence that replaces them in the manual.
+/// The rows that several kinds share. The manual lists them only for `program`.
 const SERVICE_ROWS: &str = "\
 | `restarts` | 0 to 1000 | `3` | local restarts allowed within `restart_window` before failover |
 | `restart_window` | duration, 1 s to 7 days | `\"10m\"` | sliding window for counting restarts |
 | `unfenced` | true or false | `false` | accept that the service can outlive the lease; its guarantee is `none` |
 ";
-const SERVICE_NOTE: &str =
-    "\nIt also has `restarts`, `restart_window` and `unfenced`, like a [`program`](#kind--program).\n";
 
 #[test]
 fn each_table_is_of_the_code() {
     let kinds = KINDS.iter().map(|kind| (format!("`kind = \"{}\"`", kind.word), kind.fields));
+    let mut sharing = vec![];
     for (title, fields) in kinds.chain([("`check`".to_owned(), check::FIELDS)]) {
         let heading = format!("\n## {title}\n");
         let rows = fields.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
         let rows: String = rows.collect();
-        let rows = if rows.contains(SERVICE_ROWS) { rows.replace(SERVICE_ROWS, "") + SERVICE_NOTE } else { rows };
+        if rows.contains(SERVICE_ROWS) {
+            sharing.push(title.replace("kind = ", "").replace('"', ""));
+        }
+        let rows = rows.replace(SERVICE_ROWS, "");
         let table = format!("| key | type | default | meaning |\n|---|---|---|---|\n{rows}");
         let chapter = PACKAGE_FILE.split_once(&heading).and_then(|(_, rest)| rest.split("\n## ").next());
         let is_told = chapter.is_some_and(|chapter| chapter.contains(&table));
@@ -81,6 +85,9 @@ fn each_table_is_of_the_code() {
             "docs/reference/package-file.md has no chapter with the code's fields, which is{heading}\n{table}"
         );
     }
+    let (last, others) = sharing.split_last().unwrap();
+    let note = format!("\n{} and {last} also accept `restarts`, `restart_window` and `unfenced`", others.join(", "));
+    assert!(PACKAGE_FILE.contains(&note), "docs/reference/package-file.md lacks:{note}");
 }
 
 #[test]
@@ -107,7 +114,7 @@ fn the_defaults_are_the_ones_told() {
     assert_eq!(row_of("stop_signal", 0)[2], format!("`\"{signal}\"`"));
 }
 
-/// What is typed in the four documents that docs/guides/raft-stores.md maps, line by line.
+/// What is typed in the four documents that tests/cluster/raft_stores.md maps, line by line.
 const SEED_LINES: &[&str] = &[
     "java -jar jsimpledb-cli.jar",
     "raft-status",
@@ -161,10 +168,10 @@ const SEED_LINES: &[&str] = &[
 #[test]
 fn every_line_of_the_peers_has_its_row() {
     let told: Vec<String> =
-        rows(include_str!("../../docs/guides/raft-stores.md")).into_iter().map(|row| row[0].clone()).collect();
+        rows(include_str!("../cluster/raft_stores.md")).into_iter().map(|row| row[0].clone()).collect();
     for line in SEED_LINES {
         let there = told.iter().any(|cell| cell.trim_start_matches('`').starts_with(line));
-        assert!(there, "docs/guides/raft-stores.md has no row for: {line}");
+        assert!(there, "tests/cluster/raft_stores.md has no row for: {line}");
     }
 }
 
@@ -185,10 +192,13 @@ fn agents() -> BTreeMap<String, (String, String)> {
 #[test]
 fn agents_are_refused_as_their_table_says() {
     let agents = agents();
-    let told = agents.iter().filter(|(_, (here, _))| here == "refused").map(|(name, (_, why))| (name.as_str(), why));
-    let told: BTreeMap<&str, String> = told.map(|(name, why)| (name, why.clone())).collect();
-    let refused: BTreeMap<&str, String> = NOT_HERE.iter().map(|(name, why)| (*name, why.replace('`', ""))).collect();
-    assert_eq!(told, refused, "docs/reference/ocf-agents.md differs from src/package/kind/ocf/not_here.rs");
+    let listed = agents.iter().filter(|(_, (here, _))| here == "refused").map(|(name, _)| name.as_str());
+    let refused: BTreeSet<&str> = NOT_HERE.iter().map(|(name, _)| *name).collect();
+    assert_eq!(listed.collect::<BTreeSet<_>>(), refused, "docs/reference/ocf-agents.md differs from not_here.rs");
+    for (name, why) in NOT_HERE {
+        let alternative = agents[*name].1.trim_start_matches("use ");
+        assert!(why.contains(alternative), "the manual recommends {alternative} for {name}, but init prints: {why}");
+    }
     for (name, _) in agents.iter().filter(|(_, (here, _))| here == "tested") {
         let lab = include_str!("../cluster/agents.rs");
         assert!(lab.contains(&format!("\"{name}\"")), "no test runs {name}");

@@ -1,4 +1,4 @@
-//! The items by key. Copies share what is the same, so a snapshot of the state costs nothing.
+//! The items by key, in a persistent map, which makes snapshots and transaction rollbacks cheap.
 
 use std::ops::Bound;
 

@@ -3,6 +3,8 @@
 //!
 //! A step is decided only when the step before it is complete, so that at any time the state alone says where a change
 //! stands, and a new leader goes on from there.
+//!
+//! A removal takes the node's votes last, so a stalled removal costs no redundancy.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
 //! Silent sessions expire and what they owned moves; what cannot stay where it is moves away; packages without an owner get
 //! one.
+//!
+//! A newly registered keeper receives no packages until it answers a probe or the failure detection time has passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,6 +14,9 @@
 //! One action is under way at a time, and beside it the openings of addresses: an address that is set is asked for on
 //! the network for a while before it may answer, and what comes after it in the order starts meanwhile. An outcome, an
 //! exit, a lapse or a new duty comes back as an [`Input`], and [`Supervisor::next`] says what to do now.
+//!
+//! A release first stops every resource (rule 20), because a previous agent's start may still be in progress. A start
+//! that a lease rule refuses is not a failure.
 
 mod course;
 mod duty;

@@ -7,6 +7,12 @@
 //! - `clients`: catches short-lived commands such as `systemctl start`. `writes`: open files on network filesystems.
 //! - `copies`: services that run without their package. `records`: instances saved for the next agent.
 //! - `preflight`: escapes that are visible before the first start. `at_jobs`: cleanup of queued jobs.
+//!
+//! If `su` or `runuser` opens a login session for a server, a transient `pkgctl-session-*` unit keeps it open during a
+//! shutdown until the package has stopped.
+//!
+//! If a service is stopped within 10 s of its start, pkgctl also stops any units that it is still launching, but not
+//! those that its stop command starts.
 
 mod at_jobs;
 mod clients;

@@ -9,6 +9,9 @@
 //! - `watchdog`: when the machine's watchdog is petted, and when on purpose not.
 //! - `snapshot`: all that, for the program that goes on in this process after an upgrade.
 //! - `messages`: what other keepers say. `due`: what time brings.
+//!
+//! The keeper repeats its reports of unresponsive nodes, because a restarted agent would otherwise miss them. It does
+//! not persist fencing tokens, because it listens only after its predecessor's resources are gone (rule 5).
 
 mod address;
 mod agent;

@@ -11,6 +11,12 @@
 //! - `waits`: what is said of a start that takes its time.
 //! - `lock`, `inits`: what one life leaves for the next to find.
 //! - [`command`]: `pkgctl keeper`. [`log`]: lines for people that never make the keeper wait.
+//!
+//! Nothing may delay a renewal, so the loop does bounded work between lease steps. It limits concurrent starts, reads
+//! at most 256 datagrams at a time, and logs dropped datagrams once per ten seconds.
+//!
+//! The main thread both starts the fork server and calls exec for an upgrade, because PDEATHSIG follows the parent
+//! thread. A trial leash at startup tests for SCHED_FIFO, which allows a shorter kill margin (rule 22).
 
 mod addresses;
 mod agent_end;

@@ -8,6 +8,8 @@
 //! - [`Pace`]: how long a slice is and how often it is renewed.
 //! - [`Permit`]: the first grant.
 //! - [`Slice`]: an open element.
+//!
+//! While the voters do not answer, an element is renewed only when its timeout is below half the remaining lease.
 
 mod permit;
 mod slice;

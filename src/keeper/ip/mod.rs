@@ -16,6 +16,10 @@
 //! - `announcing`: when an address is announced. `voice`: that it is not after the lease's end.
 //! - `closer`: closes packet sockets, and `connections` ends those of an address: what takes long, on threads of their own.
 //! - `record`: the addresses set by this keeper life, for the next one.
+//!
+//! Addresses are /32 or /128, with a lower-priority subnet route, so deleting one removes no secondary addresses. IPv6
+//! addresses are marked deprecated so that they are not chosen as a source. On Linux 5.18 and later they are tagged
+//! with IFA_PROTO, so that a new keeper can find leftovers.
 
 mod adopt;
 mod announcing;

@@ -19,6 +19,8 @@
 //! - `launch`: from init's fork to the program's exec.
 //! - `wire`: what the three say to each other.
 //! - [`fault`]: what can go wrong, in words.
+//!
+//! No program runs untracked: init runs nothing until the leash has passed its descriptor to the keeper.
 
 mod init;
 mod launch;

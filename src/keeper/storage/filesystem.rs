@@ -1,5 +1,7 @@
-//! Mounting a filesystem and unmounting it. It has stopped when it is unmounted *and* its device is free: a mount that
-//! another namespace keeps, or a frozen filesystem, would go on being written.
+//! Mounts and unmounts a filesystem. It counts as stopped only when its device opens exclusively: another namespace may
+//! keep the mount, and unmounting a frozen ext4 succeeds but leaves the superblock active.
+//!
+//! Private mount points are made shared, so that an unmount reaches every leash.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,5 @@
-//! Taking a LUN and giving it up.
+//! Acquires and releases a LUN. A failed unregistration does not block a release if the device is unused, because the
+//! next owner preempts the registration.
 
 use std::io;
 use std::path::Path;

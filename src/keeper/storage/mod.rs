@@ -10,6 +10,8 @@
 //! - [`mounted`]: whether a mount is still where it was made.
 //! - [`claims`]: whose a device or a mount point is, whatever it is called.
 //! - [`record`]: what one keeper's life may leave, for the next to undo.
+//!
+//! A failed start is undone, because it may have partly succeeded.
 
 mod bind;
 pub mod child;

@@ -1,10 +1,14 @@
-//! What both sides of an introduction prove, as pure functions of the connection and of what was said on it.
+//! Mutual proof of the shared secret, over TLS 1.3 with a server certificate that is not yet trusted.
 //!
-//! A proof is an HMAC-SHA-256 under the shared secret over a label that names the purpose and the side, the connection's
-//! TLS exporter, and both sides' nonces. The exporter is known to the two ends of one TLS connection only: who stands in
-//! between has two connections, and a proof made on the one is worth nothing on the other. No two labels are alike, so a
-//! proof that is sent back proves nothing. The one who connects proves first: whoever reaches the port without the secret
-//! gets a nonce and a refusal, and nothing that was made with the secret.
+//! 1. The client sends `join` or `invite` and a 32-byte nonce. The server answers with its own.
+//! 2. The client sends an HMAC-SHA-256, keyed with the secret, of a label, the TLS exporter (RFC 8446, 7.5), its nonce
+//!    and the server's nonce.
+//! 3. The server does the same with a different label. The join token follows only after both proofs.
+//!
+//! The exporter prevents relaying, separate labels for each purpose and side prevent reflection, and nonces prevent
+//! replay. The client proves first, so a false client receives nothing that is derived from the secret. A false server
+//! gets one proof, against 2^256 possible secrets. Only the named node accepts an invitation. Each step is limited to 5
+//! s and 4 KiB.
 
 use ring::hmac;
 use serde::{Deserialize, Serialize};

@@ -12,6 +12,8 @@
 //! Asking again with the same request nonce and key is safe: the log gives the same node id.
 //!
 //! - `client`: the joiner's side. `server`: the member's. `ports`: the proofs.
+//!
+//! The member's agent signs the ping as the reserved node 0. Of the certificate request, it uses only the public key.
 
 use std::net::SocketAddr;
 use std::time::Duration;

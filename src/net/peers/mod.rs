@@ -5,6 +5,13 @@
 //!
 //! - `link`: the pool of connections to one node.
 //! - `serve`: the other end.
+//!
+//! A node id beyond the applied log is admitted on the CA's signature. A lagging node would otherwise reject a newly
+//! joined leader.
+//!
+//! Connection attempts outlive their callers, because a handshake can take longer than a heartbeat timeout. A TCP
+//! attempt is limited to between 250 and 900 ms, depending on the profile, because the kernel resends a lost SYN only
+//! after a second.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -7,6 +7,43 @@
 //! - `schema`: a kind's word and keys. `spec`: the questions. `hold`: what there is to hold.
 //! - `verbs`: what commands start, stop and ask.
 //! - `named`: what the resources of one file are to each other, read before anything else of them.
+//!
+//! # Adding a resource kind
+//!
+//! ## Choose the mechanism
+//!
+//! Decide what stops the resource if its lease expires while no pkgctl process is running. The answer is a variant of
+//! [`Hold`]; docs/reference/guarantees.md covers the existing kinds. A kind that only directs clients to the owner also
+//! implements `Spec::steering`, which makes it start last.
+//!
+//! `Hold::Verbs` (start, stop and status commands in a leash) suits only processes. State in the kernel or another
+//! daemon, such as a route or an NFS export, would outlive the lease and needs a cleanup mechanism like that of
+//! `Hold::Mount`.
+//!
+//! ## Add the kind
+//!
+//! 1. Add a file without I/O to this directory, modelled on `script.rs`. Define the settings type, `read`, `SCHEMA` and
+//!    `Spec`.
+//! 2. Choose the guarantee. `Guarantee::Nothing` is for resources whose leftovers could act for the package. Make the
+//!    kind require the `unfenced` key. Failovers wait for the owner's fence device, if any. A kind with harmless
+//!    leftovers needs its own guarantee.
+//! 3. Register the kind below, and add a table to `all.toml`.
+//! 4. Set its minimum cluster level in `src/engine/level.rs`, because the previous release cannot decode it.
+//! 5. Add a proptest strategy to `src/package/parse/properties.rs`, and a failover test like `tests/cluster/verbs.rs`.
+//!    `cargo check --lib --tests --keep-going` and unit tests report omissions, except in `prop_oneof!`.
+//! 6. Update package-file.md (`cargo test --test repo docs::` prints the table), guarantees.md, install.md and the
+//!    changelog.
+//! 7. Search `docs`, `src/import` and `ocf/not_here.rs` for statements that the feature is unsupported.
+//!
+//! ## Add a mechanism
+//!
+//! If the resource needs explicit cleanup, add variants to `resource::Storage` and `keeper::storage::Task`, even if it
+//! involves no disk. They provide the record of the operation, its deadline and cleanup after a keeper crash.
+//!
+//! Any other mechanism touches every layer: `Hold`, then `resource::start`, `stop` and `check`, an operation in
+//! `keeper_protocol`, `keeper::core`, and the keeper code that executes it. The compiler finds most of these places.
+//! Also check which resources `engine::supervisor` restarts in place, and declare which keepers support the mechanism
+//! in `why_too_old` in `agent::runner`.
 
 mod bind_mount;
 mod cloud_ip;

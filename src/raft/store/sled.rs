@@ -3,6 +3,8 @@
 //! `flush()` of this version hands pages to the kernel with `sync_file_range` and never calls fsync, so every durable
 //! commit is followed by our own fdatasync of sled's one data file. Values stay small enough (`key::PART_BYTES`) that
 //! sled never spills a page into its `blobs` directory, which it does not sync either; should one appear, we sync it.
+//!
+//! Removing sled's own `sync_file_range` would gain nothing, because `fdatasync` waits for the same bytes.
 
 use std::fs::File;
 use std::io;

@@ -1,7 +1,17 @@
-//! The driver for DRBD 8.4. docs/internals/replication.md explains how its states map to the rules.
+//! The driver for DRBD 8.4. Rule numbers refer to docs/internals/replication.md.
 //!
-//! A primary that loses its peer freezes I/O. No fence-peer handler is configured, so only `resume-io` ends that, and the
-//! driver runs it only while the wait set is empty (R5).
+//! A primary that loses its peer freezes I/O. No fence-peer handler is configured, so only `resume-io` ends that, and
+//! the driver runs it only while the wait set is empty (R5).
+//!
+//! - A takeover runs `disconnect --force`, verifies the disk's state, and promotes. An orderly disconnect would outdate
+//!   the candidate and let the former primary continue. A switchover keeps the connection.
+//! - A new controller that finds a frozen primary detaches the disk before it resumes I/O, so that the pending writes
+//!   fail.
+//! - When the secondary stops gracefully, the primary continues without a freeze. The secondary is then `Outdated` on
+//!   disk, which prevents its promotion (R2).
+//! - A failed disk is attached again only if its copy is not in sync.
+//! - A secondary connects only while a primary is running, so DRBD never chooses the direction of a resynchronization.
+//! - A copy is admitted when the primary sees protocol C and `UpToDate/UpToDate` after the `Join` (R6).
 
 mod config;
 mod status;

@@ -3,6 +3,16 @@
 //! - `directory`: the data directory and its identity. `config`: settings and credentials. `access`: `pg_hba.conf`.
 //! - `process`: the postmaster. `sql`: sessions.
 //! - `standby`: the passes of a replica. `rebuild`: rewinding and cloning. `primary`: promotion and the wait set.
+//!
+//! # Design
+//!
+//! - `sync_state = 'sync'` does not prove that commits wait, because the checkpointer switches waiting on. If the wait
+//!   set was empty, two checkpoints therefore precede the barrier (R6), which is a logical WAL message.
+//! - A diverged replica can appear to stream, so it joins only once it streams on the primary's current timeline.
+//! - Two promoted siblings can get the same timeline number. After `--accept-loss`, copies are therefore cloned and
+//!   never rewound.
+//! - The copy's id includes the inode and birth time of `pkgctl.id`, so a copied directory has another id (R2).
+//! - Permanent replication slots can fill a disk, so WAL is kept by size.
 
 mod access;
 mod config;

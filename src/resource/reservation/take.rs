@@ -1,13 +1,22 @@
-//! Taking a LUN for an ownership: every step one command to the device, so that it can be stopped between any two.
+//! Acquires a LUN with a reservation of the type "write exclusive, registrants only". Each step is one command to the
+//! device, so the process can be paused between any two (rule 23).
 //!
-//! Look who is registered → register every path that answers → look again → preempt everybody else by the keys just read →
-//! reserve → read back that only this node is registered and that it holds. Rule 23: a preemption names the key that it read, and
-//! none is attempted while a newer ownership of ours is registered. So a taker that was paused anywhere can never end a
-//! newer one's registration: it would have to name a key that makes it withdraw.
+//! To acquire a LUN with token t, a node reads the registered keys, registers a key containing t on every path that
+//! responds, reads them again, preempts the others, and reserves. It mounts only after verifying that its key is the
+//! only one and holds the reservation. It *withdraws* (gives up, and unregisters unless it has preempted a key) on
+//! seeing another key of this cluster with a token of t or higher, or a foreign key unless `preempt_foreign` is set.
 //!
-//! Who finds others registered takes the LUN as their heir ([`ReservationKey::heir`]), and what an heir has stays reserved
-//! when it is given up. So: no registration of ours means that no older owner can still write, and every preempted one is
-//! refused for good.
+//! 1. *A former owner that resumes cannot write.* Its registration was removed before the new owner mounted. It
+//!    registers only during an acquisition, which requires a lease and withdraws on finding a newer key.
+//! 2. *A paused acquisition cannot steal the LUN back.* To preempt the newer key it must first read it, and then it
+//!    withdraws. After a late `REGISTER` it is briefly registered, but has nothing mounted.
+//! 3. *Concurrent acquisitions terminate.* If the older one preempts a previous owner's key first, the newer one's
+//!    PREEMPT fails and it reads the keys again. The older one then sees the newer key and withdraws.
+//! 4. *Protection outlasts the new owner.* Without any reservation, a frozen former owner could write again. A node
+//!    that finds other registrations therefore sets the *heir* bit ([`ReservationKey::heir`]) in its key, and stays
+//!    registered and reserved when it stops. The next owner is then an heir too. A node that has preempted another
+//!    never unregisters. Only a node that found no registrations releases everything, because all earlier owners have
+//!    unmounted and unregistered.
 
 use super::{Abort, PrFault, Reservation, ReservationKey, ReservationKind, Reservations};
 use crate::engine::Token;

@@ -1,7 +1,18 @@
-//! The rules of docs/internals/leases.md, checked exhaustively: with all of them no two hosts ever act, without any one they do.
+//! Model check of the rules in docs/internals/leases.md.
 //!
-//! Here within bounds that take seconds. `cargo test --release --test lease_model -- --ignored --nocapture` goes
-//! further. docs/internals/leases.md says how the model and the shipped machines correspond.
+//! It explores every reachable state of up to four voters, one holder, the log and a network that can replay any
+//! message. Time is unbounded; some configurations limit restarts. Disabling rule 1, 3, 4a, 5, 6, 7, 8, 9, 10, 12, 17
+//! or 20 produces a split-brain. Rules 6a and 8a and the new `VoterUp` of rule 11 serve liveness, and rules 14 and 15
+//! availability. Without replays, the model shows that leases can still be acquired and expire.
+//!
+//! The model omits MACs, the leader and additional sessions, and keeps only the order of sequence numbers and nonces.
+//! Sessions share only the log, knowledge and restarts, which are modelled. New owners act immediately, which is the
+//! worst case. `lockstep.rs` compares the model with `Holder`, `Promiser`, `Retirement` and `apply` after every step of
+//! random walks. The model's steps `Longer` and `SayShorter` (rule 4a) and `Supersede` (rule 5) correspond to
+//! `keeper::core::tenure`.
+//!
+//! The default bounds take seconds. `cargo test --release --test lease_model -- --ignored --nocapture` uses larger
+//! ones, and is slow and memory-intensive.
 
 mod lockstep;
 mod model;

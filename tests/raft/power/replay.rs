@@ -11,7 +11,7 @@ use super::{writer, writing_process};
 const ROUNDS: u64 = 16;
 /// Power losses replayed without being told otherwise.
 const REPLAYS: usize = 80;
-/// How many power losses are replayed; more take longer and find more. docs/internals/storage.md names it.
+/// How many power losses are replayed; more take longer and find more. `PKGCTL_POWER_REPLAYS` overrides it.
 const REPLAYS_VARIABLE: &str = "PKGCTL_POWER_REPLAYS";
 
 /// Replays power losses; answers the calls of the recorded run, or none when it cannot be done here.

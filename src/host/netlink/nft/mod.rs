@@ -14,6 +14,9 @@
 //! - [`element`]: the lease element and its permit.
 //! - [`watch`]: notices when someone else may have changed our tables.
 //! - `look`: what the kernel has of them.
+//!
+//! Addresses are set elements, so their number is unlimited and a saved ruleset can be reloaded. One element per table
+//! represents the lease, so renewal has a constant cost.
 
 pub mod batch;
 mod compat;

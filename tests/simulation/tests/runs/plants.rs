@@ -1,5 +1,8 @@
 //! The simulation finds each planted bug within a given number of seeds. For a bug that needs a plot, that plot is played in
 //! every seed.
+//!
+//! `Unawaited` is detectable only together with `Orphans`; `OrphansUnawaited` plants both. `LogRefuse` and `QueryMode`
+//! are masked by other safeguards, and only the `lease_model` suite detects them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
