@@ -97,7 +97,7 @@ impl<P: Platform> EventLoop<P> {
         let inspection = match result {
             Ok(inspection) => inspection,
             Err(why) => {
-                tracing::warn!("cannot verify containment: {why}");
+                tracing::warn!("cannot check whether services would be killed when this node's lease expires: {why}");
                 return self.inspections.by(now + INTERVAL_MIN);
             }
         };

@@ -124,7 +124,7 @@ fn compare_images(nodes: &mut [Examined]) {
         findings.retain_mut(|finding| {
             let Some(id) = finding.image_id().map(str::to_owned) else { return true };
             let (other, expected) = first.entry(finding.resource.clone()).or_insert_with(|| (node.clone(), id.clone()));
-            finding.what = format!("the image has ID {id:.12}, but {expected:.12} on {other}");
+            finding.what = format!("the image has ID {id:.12} on this node, but {expected:.12} on {other}");
             "pull or load the same image on every node".clone_into(&mut finding.remedy);
             id != *expected
         });

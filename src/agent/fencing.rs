@@ -67,7 +67,8 @@ impl<P: Platform> EventLoop<P> {
         if self.fencing.contains(&node) || !self.in_flight.begin(&key, self.platform.now()) {
             return;
         }
-        tracing::warn!(why, "fencing node {node}");
+        let name = self.consensus.read(|state| state.name_of(node));
+        tracing::warn!(why, "fencing node {name}");
         self.fencing.insert(node);
         let begin = self.entry(Command::BeginFence { node, after, why: why.to_owned() });
         let by = begin.by.clone();
@@ -76,7 +77,7 @@ impl<P: Platform> EventLoop<P> {
         spawn::<P>(async move {
             if let Some(begun) = fencer.begun(begin).await {
                 let outcome = fencer.attempt(node, action, begun, executors).await;
-                tracing::warn!(?outcome, "attempt to fence node {node} finished");
+                tracing::warn!(?outcome, "attempt to fence node {name} finished");
                 fencer.say(Command::EndFence { node, begun, outcome }, &by).await;
             }
             let _ = back.send(AgentEvent::FenceEnded(node)).await;
@@ -197,7 +198,10 @@ impl<P: Platform> Fencer<P> {
         }
         for (index, LeveledDevice { device, .. }) in level.iter().enumerate() {
             if let Err(why) = self.run(device, name, status, device.timeout).await.expect(status, CODE_OFF) {
-                let why = format!("the power-off succeeded but could not be verified: {why}");
+                let why = format!(
+                    "the fence agent reported success, but its status check did not confirm that the node is off: \
+                     {why}"
+                );
                 return (index, FenceSaid::Failed { why });
             }
         }

@@ -200,7 +200,7 @@ impl<P: Platform> EventLoop<P> {
         {
             self.deaf_at = Some(now);
             self.hand_over(
-                "this node's keeper cannot reach a majority of voters, whose agents responded recently",
+                "this node's keeper cannot reach a majority of voters over UDP, although they respond over TCP",
                 now,
             );
         }

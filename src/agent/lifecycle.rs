@@ -87,7 +87,10 @@ impl<P: Platform> Hands<P> {
         let is_wanted = inspector.instances().update(&target.place(), |one| one.operation == Some(Verb::Start));
         match result {
             Err(Trouble::Failed(why)) if was_killed && is_wanted == Some(true) && !left.is_zero() => {
-                let line = format!("{}: retrying the first start after a kill; {why}", target.resource.name);
+                let line = format!(
+                    "{}: the first start since the service was killed has failed, retrying once: {why}",
+                    target.resource.name
+                );
                 self.platform.log_line(&target.package, &line);
                 let mut retry = target.clone();
                 retry.resource.start_timeout = left.into();
@@ -168,8 +171,15 @@ impl<P: Platform> Hands<P> {
             }
             let instance = if instance.is_verified() { instance } else { reinspect(inspector, instance).await.0 };
             if instance.outlives_leash() {
-                let (name, why) = (&instance.resource.name, instance.escape().unwrap_or("it is unfenced".to_owned()));
-                self.platform.log_line(package, &format!("{name}: stopping the service after its leash exited; {why}"));
+                let (name, why) =
+                    (&instance.resource.name, instance.escape().unwrap_or("it has `unfenced = true`".to_owned()));
+                self.platform.log_line(
+                    package,
+                    &format!(
+                        "{name}: stopping the service, which is no longer permitted to run and is not killed \
+                         automatically: {why}"
+                    ),
+                );
                 let forced = self.clean_up(inspector, instance.clone(), true).await?;
                 forced.inspect(|forced| self.platform.log_line(package, &format!("{name}: {forced}")));
             }
@@ -202,7 +212,7 @@ impl<P: Platform> Hands<P> {
             return Err(Trouble::Failed(why));
         }
         let killed = inspector.stop_escaped(instance).await.map_err(Trouble::Failed)?;
-        let why = failure.or(killed.then(|| "processes outside the lease ignored SIGTERM".to_owned()));
+        let why = failure.or(killed.then(|| "leftover processes of the service ignored SIGTERM".to_owned()));
         Ok(why.map(|why| format!("{FORCED}{why}")))
     }
 

@@ -71,7 +71,7 @@ impl<P: Platform> Hands<P> {
             }
             known = Some(seen);
         }
-        Err(Trouble::Failed("the copy was not promoted in time".to_owned()))
+        Err(Trouble::Failed("the copy was not promoted to primary in time; see `pkgctl logs`".to_owned()))
     }
 
     /// Stops the copy, or demotes it. A demotion is complete only when the copy is untied or dead.

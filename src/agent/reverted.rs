@@ -19,8 +19,8 @@ impl<P: Platform> EventLoop<P> {
             tracing::warn!(
                 "{name} has lost log entries that it acknowledged, probably because it booted from an older disk \
                  snapshot. It counts as a voter again when the other voters have confirmed this leader and it has \
-                 caught up. To restore a node's disk safely, run `pkgctl cluster remove {name}` first and join it again \
-                 afterwards"
+                 caught up. Next time, run `pkgctl cluster remove {name}` before restoring the disk, and rejoin the \
+                 node afterwards"
             );
             // With two voters, no other node can have been elected without this one's vote.
             let is_certain = status.voters.len() <= 2;

@@ -13,7 +13,7 @@ pub const PREFIX_BYTES: usize = 4;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Longer than the protocol allows.
-    #[error("a frame of {bytes} bytes exceeds the limit of {limit}; the peer does not use this protocol")]
+    #[error("a message of {bytes} bytes exceeds the limit of {limit} bytes")]
     TooLong {
         /// Its length.
         bytes: usize,
@@ -21,7 +21,7 @@ pub enum FrameError {
         limit: usize,
     },
     /// Not a value that this program knows.
-    #[error("cannot decode a frame ({0}); the peer uses a different protocol version")]
+    #[error("cannot decode a message ({0}); the sender may run a different version of pkgctl")]
     Form(#[from] DecodeError),
 }
 

@@ -96,7 +96,7 @@ impl<'s> Preflight<'_, 's> {
             && copy.lag_bytes > Some(REPLAY_LAG_MAX_BYTES)
         {
             let lag = copy.lag().unwrap_or_default();
-            return Err(Obstacle::Unfit { why: format!("still has {lag} of the log to replay") });
+            return Err(Obstacle::Unfit { why: format!("still has {lag} of replication lag") });
         }
         // A new definition that fails would fail again on the target, and delay the rollback.
         let is_unproven = |one: &&PackageEntry| {
@@ -127,7 +127,9 @@ impl<'s> Preflight<'_, 's> {
         };
         if let Some(companion) = companions(state, entry).iter().copied().find(is_left_behind) {
             let name = &companion.definition.name;
-            return Err(Obstacle::Unfit { why: format!("would separate it from '{name}', which is in maintenance") });
+            return Err(Obstacle::Unfit {
+                why: format!("cannot take over: '{name}' would have to move too, but is in maintenance"),
+            });
         }
         let occupancy = with_restarting(state, occupancy);
         occupancy.on(node).bears(entry, state.capacities.get(&node))?;

@@ -126,7 +126,10 @@ pub enum Rejected {
         why: String,
     },
     /// The node is not in the package's list.
-    #[error("node '{node}' is not in the node list of package '{package}'")]
+    #[error(
+        "node '{node}' is not in the node list of package '{package}'; choose a listed node, or add this one to \
+         `nodes` in the package file"
+    )]
     NodeNotListed {
         /// The package.
         package: PackageName,
@@ -292,7 +295,8 @@ pub enum Rejected {
     },
     /// It lives.
     #[error(
-        "{node} still holds a lease, and fencing would kill anything that runs on it; move its packages first, or add --force"
+        "{node} still holds a lease, so it appears to be up; add --force to fence it anyway, which kills anything \
+         that runs on it"
     )]
     FenceLives {
         /// The node.

@@ -72,7 +72,7 @@ pub enum MembersError {
         to: NodeId,
     },
     /// It may or may not have changed.
-    #[error("the outcome of the membership change is unknown: {why}")]
+    #[error("the outcome of the Raft operation is unknown: {why}; check `pkgctl raft status`")]
     Unknown {
         /// What happened.
         why: String,

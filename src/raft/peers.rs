@@ -72,7 +72,7 @@ pub enum PeerError {
         within: Duration,
     },
     /// The connection broke after the request was sent.
-    #[error("lost the connection to node {node}: {why}")]
+    #[error("lost the connection to the node with ID {node}: {why}")]
     Broken {
         /// Whom.
         node: NodeId,

@@ -66,7 +66,10 @@ pub enum ProposeError {
         within: Millis,
     },
     /// The command was not taken.
-    #[error("the change needs a log entry of {bytes} bytes; the maximum is {ENTRY_MAX_BYTES}. Nothing was changed")]
+    #[error(
+        "the change is too large to replicate: it has {bytes} bytes, and the maximum is {ENTRY_MAX_BYTES}. Nothing \
+         was changed"
+    )]
     TooLarge {
         /// Its length.
         bytes: usize,

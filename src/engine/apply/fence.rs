@@ -21,7 +21,8 @@ pub(super) fn set(step: &mut Step, node: &NodeName, device: &FenceDevice) -> Res
     let first = LeveledDevice { level: 1, device: device.clone() };
     if step.state.added_fence_devices.get(&id).is_some_and(|all| all.iter().any(|added| added.is_same_device(&first))) {
         return Err(Rejected::Invalid(format!(
-            "{node} has this device from `pkgctl fence add`; use that command to change its secrets or timeout"
+            "this fence device was already added to {node} with `pkgctl fence add`; use that command to change the \
+             device's secrets or timeout"
         )));
     }
     step.state.fence_devices.insert(id, device.clone());
@@ -57,7 +58,7 @@ pub(super) fn add(step: &mut Step, node: &NodeName, added: &LeveledDevice) -> Re
         None => devices.insert(devices.partition_point(|known| known.level <= added.level), added.clone()),
         Some(0) => {
             return Err(Rejected::Invalid(format!(
-                "that is the first device of {node}; change it with `pkgctl fence set`"
+                "this is already the first fence device of {node}; change it with `pkgctl fence set`"
             )));
         }
         Some(index) if devices[index] == *added => return Ok(Reply::Already),

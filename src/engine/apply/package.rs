@@ -132,8 +132,7 @@ fn check_nodes(step: &Step, definition: &Package, problems: &mut Vec<String>) {
     if !unknown.is_empty() {
         let known: Vec<NodeName> = known.into_iter().cloned().collect();
         let (unknown, known) = (listed(&unknown), listed(&known));
-        problems
-            .push(format!("package '{name}' lists {unknown}, not in this cluster; the cluster's nodes are {known}"));
+        problems.push(format!("package '{name}' lists unknown nodes: {unknown}; the cluster's nodes are {known}"));
     }
     let witnesses = step.state.nodes.values().filter(|node| node.witness && definition.nodes.contains(&node.name));
     for witness in witnesses {

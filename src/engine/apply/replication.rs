@@ -110,7 +110,10 @@ impl Draft<'_> {
         }
         let has_data = |node: NodeId| group.stored.reports.get(&node).is_some_and(|it| it.content != Content::Empty);
         if group.stored.reports.contains_key(&node) && !has_data(node) && group.listed().any(has_data) {
-            return Err(format!("{name} has no data, but another node does; see `pkgctl replica status {package}`"));
+            return Err(format!(
+                "cannot seed: {name} has no data, but another node does; see `pkgctl replica status \
+                 {package}`"
+            ));
         }
         // Two promoted siblings can share a timeline number, so a rewind could not tell them apart.
         let replaced = Replica { rebuild: Some(Rebuild { index: self.index, replace: true }), ..Replica::default() };
@@ -189,7 +192,10 @@ impl Draft<'_> {
         }
         match self.group.in_sync().any(|other| other != node) {
             true => Ok(()),
-            false => Err(format!("the copy on {} is the only one that is in sync", self.name(node))),
+            false => Err(format!(
+                "the copy on {} is the only one that is in sync; wait until another copy is in sync",
+                self.name(node)
+            )),
         }
     }
 
@@ -221,7 +227,10 @@ pub(super) fn check_definition(state: &State, new: &Package, problems: &mut Vec<
     }
     if let Some((_, service)) = new.replicated().filter(|(_, it)| it.min_copies() as usize > new.nodes.len()) {
         let copies = service.min_copies();
-        problems.push(format!("min_copies is {copies}, but '{name}' lists fewer nodes, so no commit would complete"));
+        problems.push(format!(
+            "min_copies is {copies}, but '{name}' lists fewer nodes, so no write could complete; lower min_copies or \
+             list more nodes"
+        ));
     }
     if matches!(new.replicated(), Some((_, Replicated::Drbd(_)))) && (new.nodes.len() != 2 || new.wishes.all_nodes) {
         problems.push(format!("DRBD replicates between exactly two nodes; list those two in 'nodes' of '{name}'"));

@@ -23,7 +23,7 @@ impl LeveledDevice {
     pub(crate) fn problems(&self) -> Vec<String> {
         let mut problems = self.device.problems();
         if !(1..=LEVEL_MAX).contains(&self.level) {
-            problems.push(format!("the level must be between 1 and {LEVEL_MAX}, not {}", self.level));
+            problems.push(format!("the fencing level must be between 1 and {LEVEL_MAX}, not {}", self.level));
         }
         if self.device.action != super::FenceAction::Off || self.device.delay != Millis(0) {
             problems

@@ -94,7 +94,10 @@ impl FenceDevice {
         for (name, value) in &self.options {
             let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
             if name.is_empty() || name.len() > OPTION_MAX_BYTES || !name.chars().all(plain) {
-                problems.push(format!("'{}' is not a valid option name", name.escape_debug()));
+                problems.push(format!(
+                    "'{}' is not a valid option name: use letters, digits, _ and -",
+                    name.escape_debug()
+                ));
             }
             if value.len() > OPTION_MAX_BYTES || value.contains(['\n', '\r', '\0']) {
                 problems.push(format!("the value of '{name}' must be one line of at most {OPTION_MAX_BYTES} bytes"));

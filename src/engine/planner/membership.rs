@@ -38,8 +38,9 @@ fn waits(state: &State, seen: &Observations) -> Option<Waits> {
         Sets::Two { old, .. } if seen.retirable != Some(old) => {
             let keepers = state.lease_sets.get(&old).map(names).unwrap_or_default();
             let why = format!(
-                "waiting until a majority of the previous lease voters ({keepers}) has known the new voters for the \
-                 longest lease duration; check that their keepers are running and that UDP is open between them"
+                "waiting until a majority of the previous lease voters ({keepers}) has learned of the change of \
+                 voters and earlier leases have expired; check that their keepers are running and that UDP is open \
+                 between them"
             );
             (ChangeStep::Retire, why)
         }

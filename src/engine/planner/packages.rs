@@ -33,8 +33,8 @@ const WAITING_AFTER: Millis = Millis(5_000);
 /// How many packages at least have to leave nodes for want of answers, and within which time, before others wait.
 const BRAKE_MIN: usize = 4;
 const BRAKE: Millis = Millis(60_000);
-const BRAKED: &str = "more than half of all packages moved within a minute because their nodes could not serve clients, which \
-     suggests a network fault; such moves are suspended until a minute has passed without one";
+const BRAKED: &str = "more than half of all packages moved within a minute because their nodes could not serve \
+     clients, which suggests a network fault; such moves are suspended for up to a minute";
 
 /// A session that is silent is asked about; once enough voters agreed it expires, and its packages move in that entry.
 pub(super) fn expire_silent(draft: &mut Draft<'_>, plan: &mut Plan) {
@@ -272,7 +272,11 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
         }
         match placement.candidates.first() {
             Some(to) if yields_to_switchover(draft, entry, to.node) => {
-                let why = format!("waiting for a switchover from {} to complete before starting there", to.name);
+                let why = format!(
+                    "waiting to start on {}: another package is moving off that node and returns there if its \
+                     switchover fails",
+                    to.name
+                );
                 plan.notes.push(Note { package: name.clone(), why });
             }
             Some(to) => {

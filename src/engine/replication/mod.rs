@@ -236,7 +236,7 @@ impl<'s> Group<'s> {
             (SyncState::Joining, ReplicationMode::Sync) => "has a copy that is not in sync yet",
             (_, ReplicationMode::Sync) if self.is_replaced(node, content) => "has lost its in-sync copy of the data",
             (_, ReplicationMode::Async) if self.is_replaced(node, content) && self.has_better_copy(node) => {
-                "has restarted its copy, and another one is more recent"
+                "has a copy that restarted and may have lost data, so another node's copy is preferred"
             }
             _ if content == Content::Damaged || (content == Content::Empty && !self.may_create(node)) => "has no data",
             _ => return None,
@@ -264,7 +264,10 @@ impl<'s> Group<'s> {
         let seed = format!("pkgctl replica seed {package} --from NODE");
         if !self.is_seeded() {
             if self.manages_files && self.lacks_nodes() && self.is_new() {
-                return Some(format!("no member has data; restore it, or create an empty database with `{seed}`"));
+                return Some(format!(
+                    "no member has data; restore the database from a backup, or create an empty database with \
+                     `{seed}`"
+                ));
             }
             let has_data = |node| matches!(self.content(node), Content::Data { .. } | Content::Damaged);
             let is_undecidable = !self.manages_files || self.listed().any(|node| has_data(node) || !self.is_up(node));
@@ -283,8 +286,8 @@ impl<'s> Group<'s> {
         Some(match self.stored.claim {
             None => format!("{problems}; choose another node with `{seed}`"),
             Some(_) => format!(
-                "no current copy is available ({problems}); restore that node, or give up the writes that other copies \
-                 lack with `{seed} --accept-loss`"
+                "no current copy is available ({problems}); bring back a node with current data, or run `{seed} \
+                 --accept-loss` to use an older copy and lose the writes that it lacks"
             ),
         })
     }

@@ -132,8 +132,8 @@ impl Group<'_> {
         };
         let problem = match status {
             ReplicaStatus::Foreign => Some(format!(
-                "it holds other data; `pkgctl replica rebuild {package} --node {node}` sets that aside and clones the \
-                 primary"
+                "this copy holds data unrelated to the primary's; `pkgctl replica rebuild {package} --node {node}` \
+                 replaces it with a clone of the primary"
             )),
             _ if !self.is_up(id) => Some("the node is down".to_owned()),
             _ => report.and_then(|report| report.problem.clone()),

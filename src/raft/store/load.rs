@@ -19,10 +19,10 @@ use super::writer::{Purged, Writer};
 use crate::engine::codec;
 use crate::raft::record::{LogMark, LogRecord, Vote};
 
-const REJOIN: &str = "Any other voters still hold every committed write. Do not start this node empty under its old \
-     id. To rejoin as a new node, stop the agent and keeper here, move the state directory away, run `pkgctl cluster \
-     remove` for this node on another member, then start pkgctl here and run `pkgctl cluster join` with a token from \
-     that member. If this was the only member, restore the directory from a backup";
+const REJOIN: &str = "Any other voters still hold every committed write. Do not reuse this node's ID with an empty \
+     store. To rejoin as a new node, stop the agent and keeper here, move the state directory away, run `pkgctl \
+     cluster remove` for this node on another member, then start pkgctl here and run `pkgctl cluster join` with a \
+     token from that member. If this was the only member, restore the directory from a backup";
 
 /// Why a store is not opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -76,8 +76,8 @@ pub enum OpenError {
     },
     /// Another build made it.
     #[error(
-        "the store in {} was created with {made_by}, but this program was built with {this}. Nothing was changed; \
-         install the build that created it", .dir.display()
+        "the store in {} was created with the storage engine {made_by}, but this program was built with {this}. \
+         Nothing was changed; install the build that created it", .dir.display()
     )]
     Engine {
         /// The state directory.
@@ -130,7 +130,7 @@ pub fn open<T: Table>(dir: &Path, disk: Arc<dyn Disk>) -> Result<OpenStore<T>, O
     }
     let (snapshots, newest) =
         SnapshotFiles::open(&store, disk.clone(), health.clone()).map_err(because("the snapshots"))?;
-    let (tail_file, tail) = TailFile::open(&store, disk.clone()).map_err(because("the tail mark"))?;
+    let (tail_file, tail) = TailFile::open(&store, disk.clone()).map_err(because("the end-of-log marker"))?;
     let table = T::open(&store, disk).map_err(because("the log"))?;
 
     let damaged = |what: String| OpenError::Damaged { dir: dir.into(), what };

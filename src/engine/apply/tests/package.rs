@@ -30,7 +30,7 @@ fn a_definition_is_new_or_replaces_the_revision_it_names() {
 fn unknown_nodes_are_refused_with_those_that_are_known() {
     let mut log = Log::three();
     let why = log.refused(define(package("p2", "10.0.0.102", &[0, 7, 8]), None)).to_string();
-    assert_eq!(why, "package 'p2' lists n8, n9, not in this cluster; the cluster's nodes are n1, n2, n3");
+    assert_eq!(why, "package 'p2' lists unknown nodes: n8, n9; the cluster's nodes are n1, n2, n3");
 }
 
 #[test]
