@@ -18,8 +18,8 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "No node can reach a leader: no changes are possible, and packages stop if the keepers also lose quorum"
-          action: "Run `pkgctl status` on any node to see which voters are down"
+          summary: "No node reports contact with a leader: without one, no changes are possible, and packages stop if the keepers also lose quorum"
+          action: "Run `pkgctl status` on any node to see which voters are down. If none is, check that Prometheus can scrape the agents"
 
       - alert: PkgctlPackageNotServed
         expr: max by (cluster, package) (pkgctl_package_missed and on (instance) pkgctl_leader_heard == 1) == 1
@@ -43,7 +43,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The copy of {{ $labels.package }} on {{ $labels.node }} could not take over"
+          summary: "The replica of {{ $labels.package }} on {{ $labels.node }} cannot be promoted if the primary fails"
           action: "Run `pkgctl replica status {{ $labels.package }}` to see the cause"
 
       - alert: PkgctlSurvivesNoFailure
@@ -52,7 +52,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The loss of one more voter would stop the cluster and its packages"
-          action: "Restore or replace the voters that `pkgctl status` lists as down"
+          action: "Restore or replace the voters that `pkgctl status` lists as down. With fewer than three voters, add a node or a witness"
 
       - alert: PkgctlNodeDown
         expr: min by (cluster, node) (pkgctl_node_up{role!="witness"} and on (instance) pkgctl_leader_heard == 1) == 0
@@ -75,7 +75,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} nearly lost its lease, which would have stopped all its packages"
-          action: "Check the node's CPU load and network at that time. A profile with a longer lease tolerates longer delays"
+          action: "Check the node's CPU load and network at that time. A longer lease tolerates longer delays; see `pkgctl tune`"
 
       - alert: PkgctlDiskSlow
         expr: histogram_quantile(0.99, rate(pkgctl_store_sync_seconds_bucket[5m])) > 0.1
@@ -90,7 +90,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The clocks of {{ $labels.instance }} differ in rate by {{ $value | humanizePercentage }}"
+          summary: "The NTP-adjusted and raw clocks of {{ $labels.instance }} differ in rate by {{ $value | humanizePercentage }}"
           action: "Check time synchronization with `chronyc tracking`. The node's leases may expire early"
 
       - alert: PkgctlNeedsALook

@@ -103,7 +103,7 @@ impl<P: Platform> Tokens for Admission<P> {
         self.agent.read(|state| room(state, wall_now()))?;
         let offer = self.agent.new_token(INTRODUCED_VALID_S).map_err(|e| e.to_string())?;
         let command = Command::IssueToken { digest: offer.digest, expires: offer.expires };
-        let by = format!("the secret, from {}", there.ip());
+        let by = format!("shared-secret join from {}", there.ip());
         let (_, reply) = self.agent.submit(command, by).await.map_err(|e| e.to_string())?;
         reply.accepted().map(|_| offer.token).map_err(|rejected| rejected.to_string())
     }

@@ -40,7 +40,7 @@ pub(super) async fn collect(places: &Places, packages: Vec<Package>, logs: bool)
     let (free_bytes, settings, files, logs) = tokio::join!(
         attempt("the free disk space", move || Ok(dirs.iter().filter_map(|dir| free_bytes(dir)).collect())),
         attempt("agent.toml", move || settings(&config)),
-        attempt("the files of packages", move || Ok(checksums(&packages))),
+        attempt("the files that packages use", move || Ok(checksums(&packages))),
         async { if logs { daemon_logs(places).await } else { BTreeMap::new() } },
     );
     let errors = [free_bytes.as_ref().err(), settings.as_ref().err(), files.as_ref().err()];

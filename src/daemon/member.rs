@@ -60,9 +60,9 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
     let state_dir = start.places.state_dir();
     let Some(identity) = crate::raft::identity(&state_dir)? else {
         bail!(
-            "{} contains this node's certificate but not its store. Starting empty under the old id could lose \
-             acknowledged writes: move the directory away, run `pkgctl cluster remove` for this node on another \
-             member, and join again with `pkgctl cluster join`",
+            "{} contains this node's certificate but not its store of cluster state. Starting empty under the old id \
+             could lose acknowledged writes: move the directory away, run `pkgctl cluster remove` for this node on \
+             another member, and join again with `pkgctl cluster join`",
             state_dir.display()
         );
     };
@@ -132,7 +132,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
         tokio::spawn(history::follow(agent.consensus.clone(), state_dir.join(HISTORY_DIR), keep, figures));
     let telling = tokio::spawn(notify::follow(agent.clone(), targets, state_dir.clone()));
     start.systemd.ready();
-    tracing::info!(node = %start.name, id = %me, listen = %start.listen, "member of the cluster");
+    tracing::info!(node = %start.name, id = %me, listen = %start.listen, "started as a member of the cluster");
     let outcome = tokio::select! {
         told = until_told(&agent) => told.map(|()| None),
         record = removal::learned(&agent, &peers_too, &state_dir) => Ok(Some(Order::Leave(record))),
@@ -179,8 +179,8 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
         }
         Some(Order::Alone(_)) => {
             tracing::warn!(
-                "cancelled the switch to standalone: a leader contacted this node in the meantime. The old store \
-                 remains in use"
+                "cancelled the switch to standalone: a leader contacted this node in the meantime. This node stays in \
+                 its original cluster"
             );
             standalone::discard(&state_dir)?;
         }

@@ -193,8 +193,10 @@ fn own_directories(places: &Places) -> Result<()> {
     match checked.recv_timeout(LOG_DIR_WAIT) {
         Ok(Ok(())) => {}
         Ok(Err(error)) if error.downcast_ref().is_some_and(is_unsafe) => return Err(error),
-        Ok(Err(error)) => tracing::warn!("{error:#}; starting without it"),
-        Err(_) => tracing::warn!("{} does not respond; starting without it", places.log_dir().display()),
+        Ok(Err(error)) => tracing::warn!("{error:#}; starting without the log directory"),
+        Err(_) => {
+            tracing::warn!("the log directory {} does not respond; starting without it", places.log_dir().display());
+        }
     }
     Ok(())
 }

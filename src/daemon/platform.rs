@@ -214,7 +214,9 @@ impl Platform for HostPlatform {
 
     async fn ask_replica(&self, package: &PackageName, pid: i32, request: Request) -> Result<Observation, String> {
         let answer = replica::exchange(self.replica_paths(package).1.as_ref(), pid, &request).await;
-        answer.map_err(|error| format!("the copy's controller does not answer: {error}"))
+        answer.map_err(|error| {
+            format!("the pkgctl process that manages this node's copy of the data does not answer: {error}")
+        })
     }
 
     fn handles_signal(&self, pid: i32, signal: i32) -> bool {

@@ -77,7 +77,7 @@ impl Record {
         let Self { cluster, name, node, index, how, by, since: _, turn: _ } = self;
         let (what, goes_on) = match how {
             How::Removed => (
-                format!("was removed from cluster {name} ({cluster}) at entry {index}, according to {by}"),
+                format!("was removed from cluster {name} ({cluster}) at log entry {index}, according to {by}"),
                 "the cluster continues without it. Its old store is kept. To rejoin as a new node, run ",
             ),
             How::Left => (

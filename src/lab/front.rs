@@ -30,9 +30,12 @@ const TESTBED_LIMIT: Duration = Duration::from_secs(60);
 #[derive(Debug, Error)]
 pub enum LabError {
     /// The machine does not allow a lab to this user: a reason to skip a test, not to fail it.
-    #[error("cannot create a lab on this machine: {reason}")]
+    #[error("cannot create a lab (test cluster) on this machine: {reason}")]
     NotPermitted { reason: String },
-    #[error("another lab has been running on this machine for half an hour ({holder}); stop it, then try again")]
+    #[error(
+        "another lab (demo or test cluster) has been running on this machine for half an hour ({holder}); stop it, \
+         then try again"
+    )]
     Busy { holder: String },
     #[error("the lab has no running node {node}; power it on first")]
     NotRunning { node: String },
@@ -274,7 +277,7 @@ impl Testbed {
                     return Err(LabError::NotPermitted { reason });
                 }
                 Ok(TestbedResponse::Waiting { holder }) => {
-                    eprintln!("waiting for another lab on this machine to finish ({holder})");
+                    eprintln!("waiting for another lab (demo or test cluster) on this machine to finish ({holder})");
                     waiting = Some(holder);
                 }
                 Ok(answer @ TestbedResponse::Done { .. }) => return Err(out_of_turn(&answer)),

@@ -46,5 +46,5 @@ fn refused(errno: Errno) -> String {
     if fs::read_to_string("/proc/sys/kernel/apparmor_restrict_unprivileged_userns").is_ok_and(|v| v.trim() == "1") {
         reason.push_str("; kernel.apparmor_restrict_unprivileged_userns is 1");
     }
-    reason + "; run as root, or outside the container, or change that setting"
+    reason + "; run as root, or outside the container, or enable unprivileged user namespaces"
 }

@@ -159,11 +159,11 @@ impl Listener {
                 accepted = self.connections.accept() => match accepted {
                     Ok((stream, there)) => {
                         let Some(pass) = port.entrance.enter(there.ip()) else {
-                            port.refusals.add(there, "dropped, too many handshakes in progress");
+                            port.refusals.add(there, "connection dropped, too many handshakes in progress");
                             continue;
                         };
                         if open.len() >= CONNECTIONS_MAX {
-                            port.refusals.add(there, &format!("dropped, {CONNECTIONS_MAX} connections are open"));
+                            port.refusals.add(there, &format!("connection dropped, {CONNECTIONS_MAX} are already open"));
                             continue;
                         }
                         open.spawn(port.clone().take_in(stream, there, pass));

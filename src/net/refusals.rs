@@ -54,7 +54,8 @@ impl Refusals {
         let unsaid = std::mem::take(&mut state.unsaid);
         state.said = unsaid > 0;
         let last = std::mem::take(&mut state.last);
-        (unsaid > 0).then(|| format!("{unsaid} more were refused within {interval:?}; the last one, {last}"))
+        (unsaid > 0)
+            .then(|| format!("{unsaid} more connections were refused within {interval:?}; the last was from {last}"))
     }
 }
 

@@ -48,7 +48,7 @@ fn a_package_follows_its_gateway_and_stays_if_the_gateway_answers_no_node() {
     let first = token();
     treat_pings(&bench, "drop", "drop");
     assert!(bench.ctl("n3", &["check", "gateway"]).contains("no address in 'ping' answers"));
-    assert!(bench.ctl("n3", &["status"]).contains("10.0.0.1 does not answer the pings of n1, n2"));
+    assert!(bench.ctl("n3", &["status"]).contains("10.0.0.1 does not answer pings from n1, n2"));
     bench.ctl("n3", &["run", "gateway"]);
     treat_pings(&bench, "accept", "accept");
     assert!(token() == first && serves("n1"), "{}", bench.ctl("n3", &["status", "gateway"]));

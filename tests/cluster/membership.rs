@@ -102,7 +102,7 @@ fn a_node_that_was_cut_off_while_it_was_removed_is_told_and_comes_back_as_a_new_
             code == 0 && said.contains(&format!("this node (id {old}) was removed from cluster test"))
         });
         let said = told(node);
-        assert!(said.contains("pkgctl cluster join TOKEN") && said.contains("at entry"), "{said}");
+        assert!(said.contains("pkgctl cluster join TOKEN") && said.contains("at log entry"), "{said}");
         let (code, said) = bench.try_ctl(node, &["run", "testpkg1"]);
         assert!(code == 4 && said.contains("was removed from cluster test"), "{code}: {said}");
         // That its keeper has let its port go is shown by the join below, which binds it.

@@ -137,7 +137,7 @@ fn a_start_that_fails_is_undone_and_a_failing_companion_moves_with_its_base() {
     fs::write(&flag, "").unwrap();
     fails(&bench, &["move", "db"], 1, "on n2: program");
     fails(&bench, &["doctor"], 1, "'db' has failed on n2");
-    bench.until("why shows the backoff", || bench.ctl("n1", &["why", "db"]).contains("automatic moves avoid it"));
+    bench.until("why shows the backoff", || bench.ctl("n1", &["why", "db"]).contains("automatic moves avoid"));
     fs::remove_file(&flag).unwrap();
     bench.ctl("n1", &["run", "db"]);
     assert!(!bench.try_ctl("n1", &["doctor"]).1.contains("has failed on"));

@@ -115,7 +115,7 @@ async fn a_server_of_another_cluster_under_the_same_authority_is_found_out() {
     let restored = Cluster { authority: copied.unwrap() };
     let served = Served::node(&restored, 2);
     let refused = why(ask(&peers(ours.node(1)), &served, 2, b"x").await);
-    assert!(refused.contains("it belongs to cluster 000000000000dead"), "{refused}");
+    assert!(refused.contains("the peer belongs to cluster 000000000000dead"), "{refused}");
     // And the other way round, when only the server looks.
     let served = Served::node(&ours, 2);
     assert!(knock(&served, Service::Peer, Some(&restored.node(1))).await.is_err());

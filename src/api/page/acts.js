@@ -168,7 +168,7 @@ export function outcome({ majority, survives, packages }) {
       ),
     packages.length === 0 && h("p", {}, "No packages are affected."),
     packages.length > NAMED_MAX &&
-      h("p", {}, `${count(packages.length, "package")} would move or stop; ${nowhere} would have no eligible node.`),
+      h("p", {}, `${count(packages.length, "package")} would move or stop; ${nowhere} would not run on any node.`),
     h("ul", {}, named, rest > 0 && h("li", {}, `and ${rest} more`)),
     majority && h("p", {}, h("small", {}, spare)),
   );

@@ -18,7 +18,7 @@ const LOG_TAIL = 4096;
 /** @type {Record<string, string>} What ends a resource when its node's lease does. */
 const GUARANTEES = {
   kernel: "stopped by the kernel when the lease expires",
-  storage: "the storage rejects its writes after the lease expires",
+  storage: "the storage rejects the old owner's writes after a takeover",
   systemd: "stopped by systemd when the lease expires",
   none: "not guaranteed to stop when the lease expires",
 };

@@ -73,7 +73,8 @@ fn warnings(settings: &Settings, state: &ClusterState) -> Vec<String> {
     let profile = (cluster.profile != settings.profile).then(|| {
         let (old, new) = (settings.profile.word(), cluster.profile.word());
         format!(
-            "the old cluster used the profile {old}, this one uses {new}; to change it, run `pkgctl tune --apply {old}`"
+            "the old cluster used the profile {old}, this one uses {new}; to switch to {old}, run `pkgctl tune \
+             --apply {old}`"
         )
     });
     let new = settings.packages.iter().filter(|package| !state.packages.contains_key(&package.name));
@@ -81,8 +82,8 @@ fn warnings(settings: &Settings, state: &ClusterState) -> Vec<String> {
         new.filter(|package| package.resources.iter().any(|one| matches!(one.kind.hold(), Hold::Reservation(_))));
     let luns = with_lun.map(|package| {
         format!(
-            "package '{}' has a LUN that the old cluster may have left reserved. If it does not start, verify that the \
-             old nodes are off and set preempt_foreign = true in the lun resource",
+            "package '{}' has a LUN that the old cluster may have left reserved. If the package does not start, \
+             verify that the old nodes are off and set preempt_foreign = true in the lun resource",
             package.name
         )
     });

@@ -108,7 +108,8 @@ pub async fn test_notices<D: Backend>(State(backend): State<D>) -> Json<Vec<Noti
 /// `POST /v1/cluster/init` and `…/join` on a node that is in a cluster.
 pub async fn member_already() -> ApiError {
     let text = "this node is already in a cluster; nothing was changed. Show the cluster with `pkgctl cluster status`, or \
-         leave it with `pkgctl cluster leave`";
+         take this node out with `pkgctl cluster remove NODE` (`pkgctl cluster leave` if it is the only voter or \
+         quorum is lost)";
     ApiError::new(StatusCode::CONFLICT, "in_a_cluster", text)
 }
 

@@ -107,7 +107,7 @@ async fn validate<D: Backend>(
             Some(metadata) => problems.extend(metadata.problems(device)),
             None => {
                 let each: Vec<String> = missing.iter().map(|(member, why)| format!("{member}: {why}")).collect();
-                problems.push(format!("no member can run {}: {}", device.agent, each.join("; ")));
+                problems.push(format!("no member can run the fence agent {}: {}", device.agent, each.join("; ")));
             }
         }
     }

@@ -98,7 +98,9 @@ async fn leave<L: LocalBackend>(
 /// `POST /v1/raft/unlisted-off`: an operator answers for nobody else acting under the old cluster.
 pub async fn confirm_unlisted<D: Backend>(State(backend): State<D>, Root(by): Root) -> Result<Json<Changed>, ApiError> {
     let changed = change(&backend, Command::ConfirmUnlisted, By(by.clone())).await?;
-    tracing::warn!("{by} confirmed that no unlisted node is active in the old cluster");
+    tracing::warn!(
+        "{by} confirmed that no node that joined the old cluster without this cluster's knowledge is running"
+    );
     Ok(changed)
 }
 

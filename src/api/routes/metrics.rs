@@ -123,7 +123,12 @@ fn own(overview: &Overview, local: &Local, raft: &RaftStatus, figures: &Figures,
     number(&mut all, "raft_applied_index", "Index of the last Raft log entry applied on this node", applied);
     let kept = raft.last_log.unwrap_or_default().0.saturating_sub(raft.snapshot.unwrap_or_default().0);
     number(&mut all, "raft_log_entries", "Number of Raft log entries since the latest snapshot", kept);
-    all.register_with_unit("store", "Size of the store", Unit::Bytes, ConstGauge::new(signed(figures.store_bytes)));
+    all.register_with_unit(
+        "store",
+        "Size of this node's store of cluster state",
+        Unit::Bytes,
+        ConstGauge::new(signed(figures.store_bytes)),
+    );
     all.register_with_unit("store_sync", "Time taken to sync a write to disk", Unit::Seconds, figures.syncs.clone());
     seconds(&mut all, "lease", "Lease duration of the cluster's profile", ttl);
     seconds(&mut all, "lease_left", "Time remaining on this node's lease; 0 if it has none", local.lease.left);
@@ -134,7 +139,11 @@ fn own(overview: &Overview, local: &Local, raft: &RaftStatus, figures: &Figures,
         late,
     );
     let skew = f64::from(local.lease.skew_ppm.unwrap_or_default()) / 1e6;
-    all.register("clock_skew_ratio", "Relative rate difference between this node's two clocks", ConstGauge::new(skew));
+    all.register(
+        "clock_skew_ratio",
+        "Relative rate difference between this node's NTP-adjusted and raw clocks",
+        ConstGauge::new(skew),
+    );
     let help = "Package downtime observed by this node, by kind of incident";
     all.register_with_unit("outage", help, Unit::Seconds, figures.outages.clone());
     all
@@ -196,10 +205,10 @@ fn of_replicas(all: &mut Registry, copies: &[ReplicaView]) {
             lag.get_or_create(&labels).set(signed(bytes));
         }
     }
-    all.register("replica_primary", "Whether the copy is the primary", primary);
-    all.register("replica_in_sync", "Whether the copy has every acknowledged write", in_sync);
-    all.register("replica_promotable", "Whether the copy's data permits a failover to it", promotable);
-    all.register_with_unit("replica_lag", "How far the copy's replay is behind the primary", Unit::Bytes, lag);
+    all.register("replica_primary", "Whether the node's copy of the data is the primary", primary);
+    all.register("replica_in_sync", "Whether the node's copy of the data has every acknowledged write", in_sync);
+    all.register("replica_promotable", "Whether the node's copy of the data is eligible for promotion", promotable);
+    all.register_with_unit("replica_lag", "How far replay on the replica is behind the primary", Unit::Bytes, lag);
 }
 
 /// What ClusterLabs' exporter says of Pacemaker, where it has a meaning here, so that its dashboards show something.

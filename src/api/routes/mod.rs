@@ -148,7 +148,13 @@ pub async fn no_such_method() -> ApiError {
 /// With an answer to everything that is no route, and a limit on bodies where a route has none of its own.
 fn closed<D: Backend>(routes: Router<D>) -> Router<D> {
     routes
-        .fallback(async || ApiError::new(StatusCode::NOT_FOUND, "no_such_route", "there is no such route"))
+        .fallback(async || {
+            ApiError::new(
+                StatusCode::NOT_FOUND,
+                "no_such_route",
+                "there is no such route in the API; see GET /v1/openapi.json",
+            )
+        })
         .method_not_allowed_fallback(no_such_method)
         .layer(DefaultBodyLimit::max(BODY_MAX_BYTES))
 }

@@ -237,7 +237,8 @@ pub(super) fn choose(
     let entry = state.packages.get(package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })?;
     let owner = entry.owner.as_ref().ok_or_else(|| {
         ApiError::conflict(format!(
-            "cannot move package '{package}': it has no owner; start it with `pkgctl run {package}`"
+            "cannot move package '{package}': it has no owner node; see `pkgctl status {package}`, and if it is \
+             halted, start it with `pkgctl run {package}`"
         ))
     })?;
     let from = node_name(state, owner.node);
@@ -266,7 +267,7 @@ fn why_not(from: &NodeName, to: Option<&NodeName>, listed: &[NodeName], placemen
             Some(ruled) => format!("stays on {from}: {to} {}", ruled.obstacle),
             None => {
                 let listed: Vec<&str> = listed.iter().map(NodeName::as_str).collect();
-                format!("stays on {from}: {to} is not in its list of nodes: {}", listed.join(", "))
+                format!("stays on {from}: {to} is not in the package's list of nodes: {}", listed.join(", "))
             }
         },
         None if listed.len() == 1 => format!("stays on {from}, the only node in its list"),
@@ -304,7 +305,7 @@ mod tests {
         let said = |to: Option<&str>| why_not(&n1, to.map(name).as_ref(), &listed, &placement);
         assert_eq!(said(Some("n1")), "is already on n1");
         assert_eq!(said(Some("n2")), "stays on n1: n2 is unresponsive");
-        assert_eq!(said(Some("n9")), "stays on n1: n9 is not in its list of nodes: n1, n2, n3");
+        assert_eq!(said(Some("n9")), "stays on n1: n9 is not in the package's list of nodes: n1, n2, n3");
         assert_eq!(said(None), "stays on n1: no other node can run it (n2 is unresponsive, n3 was disabled by root)");
         assert_eq!(why_not(&n1, None, &listed[..1], &placement), "stays on n1, the only node in its list");
     }

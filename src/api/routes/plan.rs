@@ -105,8 +105,8 @@ pub async fn why<D: Backend>(State(backend): State<D>, Called(given): Called) ->
                 Some(why) => format!("last resort: {why}"),
                 None if has => "current owner".to_owned(),
                 None if state.is_backing_off(entry, &candidate.name, now) => format!(
-                    "can run the package, but automatic moves avoid it after a failed switchover; `pkgctl run \
-                     {package}` ends the wait"
+                    "can run the package, but automatic moves avoid this node for a while after a failed switchover; \
+                     `pkgctl run {package}` ends the wait"
                 ),
                 None => "can run the package".to_owned(),
             };

@@ -45,7 +45,7 @@ fn silent_gateways(state: &State) -> Vec<String> {
         let silent =
             state.interfaces.iter().filter(|(id, dead)| dead.is_silent(*target) && state.session_of(**id).is_some());
         let nodes: Vec<String> = silent.map(|(id, _)| state.name_of(*id)).collect();
-        (!nodes.is_empty()).then(|| format!("{target} does not answer the pings of {}", nodes.join(", ")))
+        (!nodes.is_empty()).then(|| format!("ping target {target} does not answer pings from {}", nodes.join(", ")))
     };
     targets.collect::<BTreeSet<_>>().into_iter().filter_map(warning).take(NAMED_MAX).collect()
 }
@@ -60,7 +60,11 @@ fn hazards(state: &State) -> Vec<String> {
         );
     }
     if let Some(&next) = affected.peek() {
-        all.push(format!("more packages have containment warnings: {}; see `pkgctl status {next}`", named(affected)));
+        all.push(format!(
+            "more packages have containment warnings (pkgctl may be unable to kill their services): {}; see `pkgctl \
+             status {next}`",
+            named(affected)
+        ));
     }
     all
 }
@@ -75,7 +79,10 @@ fn unready(state: &State) -> Vec<String> {
         .collect();
     let rest: BTreeSet<&PackageName> = current.map(|(name, _)| name).collect();
     if let Some(&next) = rest.first() {
-        all.push(format!("more nodes cannot start {}; see `pkgctl why {next}`", named(rest.into_iter())));
+        all.push(format!(
+            "further warnings omitted: some nodes cannot start {}; see `pkgctl why {next}`",
+            named(rest.into_iter())
+        ));
     }
     all
 }

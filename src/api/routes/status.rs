@@ -108,22 +108,22 @@ pub(super) fn cluster_status(
     let unreached = (!apart.is_empty()).then(|| {
         let who = names(state, &apart.iter().copied().collect::<Vec<_>>());
         format!(
-            "{who}: reachable only over `links`; the `listen` network is down at one end. A node that the others \
-             cannot reach on that network releases its packages"
+            "{who}: reachable only over `links` (the backup networks); the `listen` network is down there or on this \
+             node. A node that the others cannot reach on the `listen` network releases its packages"
         )
     });
     let told = told.chain(unreached).chain(mute.difference(&apart).map(|id| {
         let name = state.name_of(*id);
         format!(
-            "{name}'s agent is not responding: its packages keep running for a limited time, but the node cannot \
-             vote or start packages (run `systemctl status pkgctl-agent` on {name})"
+            "{name}'s agent is not responding: its packages keep running for a limited time (`agent_grace`), but the \
+             node cannot vote or start packages (run `systemctl status pkgctl-agent` on {name})"
         )
     }));
     let told = told.chain(reverted.iter().map(|id| {
         let name = state.name_of(*id);
         format!(
-            "{name} has lost log entries, probably by booting from an older disk snapshot, and does not count as a \
-             voter. It catches up automatically while a majority of the voters is up without it"
+            "{name} has lost log entries, probably by booting from an older disk snapshot, and does not count as \
+             a voter. It catches up automatically while a majority of the voters is up without it"
         )
     }));
     let told = super::standby::warnings(state, local, survives).into_iter().chain(told);
@@ -323,21 +323,25 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
         let (name, Directive { by, since, until }) = (state.name_of(*id), drained);
         let until = until.map(|until| format!(" until {}", at(until))).unwrap_or_default();
         format!(
-            "{name} was drained by {by} at {}{until}: no packages are assigned to it (`pkgctl node undrain {name}`)",
+            "{name} was drained by {by} at {}{until}: no packages are assigned to it (undo with `pkgctl node undrain \
+             {name}`)",
             at(*since)
         )
     }));
     all.extend(state.worked_on().into_iter().map(|(scope, Directive { by, since, until })| {
         let until = until.map(|until| format!(" until {}", at(until))).unwrap_or_default();
         format!(
-            "{scope} is in maintenance, set by {by} at {}{until}: nothing is started, stopped or moved (`pkgctl \
-             maintenance off {}`)",
+            "{scope} is in maintenance, set by {by} at {}{until}: nothing is started, stopped or moved (end \
+             maintenance with `pkgctl maintenance off {}`)",
             at(*since),
             scope.arguments()
         )
     }));
     if state.lease_sets.len() > 1 {
-        all.push("the voters are changing: the previous set of voters is being retired".to_owned());
+        all.push(
+            "the voters are changing: a node is gaining or losing its vote, and the change is not complete yet"
+                .to_owned(),
+        );
     }
     if raft.leader.is_none() && !state.coverage.is_on() {
         all.push(
@@ -349,14 +353,16 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
     let is_witness = state.nodes.get(&local.node).is_some_and(|node| node.witness);
     if local.scheduling.as_deref() == Some("best-effort") && !is_witness {
         all.push(
-            "scheduling is best-effort on this node: programs are killed 150 ms before the lease expires".to_owned(),
+            "scheduling is best-effort on this node, not real-time: under heavy load the node may lose its lease and \
+             stop its packages; check `scheduling` in agent.toml and that the keeper has CAP_SYS_NICE"
+                .to_owned(),
         );
     }
     all.extend(local.lease.skew_ppm.map(|ppm| {
         let percent = f64::from(ppm.unsigned_abs()) / 10_000.0;
         format!(
-            "this node's clocks differ in rate by {percent:.1} %: its leases may expire early; check time \
-             synchronization (chronyc tracking, timedatectl)"
+            "this node's NTP-adjusted and raw clocks differ in rate by {percent:.1} %: its leases may expire early; \
+             check time synchronization (chronyc tracking, timedatectl)"
         )
     }));
     all.extend(local.keeper_waits.iter().map(|what| format!("this node's keeper is not ready yet: {what}")));
@@ -365,7 +371,10 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
     }
     let lapsed = !local.lease.is_live() || local.lease.left == Millis(0);
     if local.keeper_version.is_some() && lapsed {
-        all.push("this node's keeper holds no lease: any packages that ran here have been stopped".to_owned());
+        all.push(
+            "this node's keeper holds no lease: the node cannot run packages until a majority of voters grants it one"
+                .to_owned(),
+        );
     }
     all.extend(local.keeper_version.iter().filter(|v| **v != local.agent_version).map(|v| {
         format!(

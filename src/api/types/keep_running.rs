@@ -37,8 +37,8 @@ impl KeepRunning {
         let names = self.names();
         let text = match (self.on, self.waiting_for.len()) {
             (false, 0) => return None,
-            (true, 0) => ": packages keep running without quorum, and no node takes over from a failed owner (`pkgctl \
-                          maintenance off --all`)"
+            (true, 0) => ": packages keep running without quorum, and no node takes over from a failed owner (restore \
+                          failover with `pkgctl maintenance off --all`)"
                 .to_owned(),
             (true, _) => format!(
                 ", but the packages on {names} may still stop if quorum is lost: --keep-running is not confirmed there. \
@@ -47,9 +47,9 @@ impl KeepRunning {
             (false, count) => {
                 let node = if count == 1 { names.as_str() } else { "NODE" };
                 format!(
-                    " for the packages on {names}: the end of --keep-running is not acknowledged, so they may still be \
-                     running there. Reconnect {node}, or verify that it is powered off and run `pkgctl fence confirm \
-                     {node}`"
+                    " for the packages on {names}: the end of --keep-running is not acknowledged there, so the \
+                     packages may still be running. Reconnect {node}, or verify that it is powered off and run `pkgctl \
+                     fence confirm {node}`"
                 )
             }
         };

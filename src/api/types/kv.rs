@@ -411,7 +411,10 @@ impl KvCondition {
             }
             (None, Some(value), None) => Test::Value(sign, value),
             (None, None, Some(revision)) => Test::Revision(sign, revision),
-            _ => return Err("specify `exists` alone, or one of `value`, `base64` and `revision`".to_owned()),
+            _ => return Err(
+                "a condition needs either `exists` (without `op`) or exactly one of `value`, `base64` and `revision`"
+                    .to_owned(),
+            ),
         };
         Ok(Condition { key, test })
     }
@@ -531,7 +534,7 @@ mod tests {
             (r#"{"then":[{"delete":"a","value":"x"}]}"#, "then[0]"),
             (r#"{"then":[{"delete":""}]}"#, "then[0]: `delete` is empty"),
             (r#"{"else":[{"delete":"a//b"}]}"#, "else[0]: 'a//b' is not a valid key"),
-            (r#"{"when":[{"key":"a"}]}"#, "when[0]: specify `exists` alone"),
+            (r#"{"when":[{"key":"a"}]}"#, "when[0]: a condition needs either `exists`"),
             (r#"{"when":[{"key":"a","exists":true,"op":"="}]}"#, "when[0]"),
             (r#"{"when":[{"key":"a","value":"1","base64":"MQ=="}]}"#, "not both"),
             (r#"{"then":[{"put":"a","base64":"%"}]}"#, "is not valid base64"),

@@ -71,7 +71,9 @@ async fn post(webhook: &Webhook, cluster: &str, alert: &Alert) -> Result<(), Und
 }
 
 async fn run(words: &[String], cluster: &str, notice: &Notice) -> Result<(), String> {
-    let Some((program, arguments)) = words.split_first() else { return Err("there is no command".to_owned()) };
+    let Some((program, arguments)) = words.split_first() else {
+        return Err("the notification target's `command` is empty".to_owned());
+    };
     let list = |all: Vec<String>| all.join(" ");
     // A NUL ends a variable, and would keep the program from being started.
     let plain =

@@ -63,7 +63,9 @@ async fn missing(agent: &Agent<HostPlatform>) -> Option<&'static str> {
     if agent.linearize().await.is_err() {
         return Some(match agent.read(|state| state.coverage.is_on()) {
             true => "it cannot reach a majority of the voters; packages keep running because of `--keep-running`",
-            false => "it cannot reach a majority of the voters; without one, packages stop when their leases expire",
+            false => {
+                "it cannot reach a majority of the voters; without a majority, packages stop when their leases expire"
+            }
         });
     }
     // If most keepers are down, including this one, its session cannot expire and the state shows its packages as running.

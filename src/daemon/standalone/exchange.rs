@@ -173,7 +173,8 @@ fn step(state_dir: &Path, marker: &Marker) -> Result<bool> {
         }
         let to = state_dir.join(part);
         if aside.join(part).exists() || !to.exists() {
-            std::fs::rename(new.join(part), &to).with_context(|| format!("cannot put {} in place", to.display()))?;
+            std::fs::rename(new.join(part), &to)
+                .with_context(|| format!("cannot move the standalone cluster's data to {}", to.display()))?;
             sync(&new)?;
         } else {
             make_aside(&aside)?;

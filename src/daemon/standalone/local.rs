@@ -110,7 +110,9 @@ impl Local {
     /// Makes the new store; aside, because it writes all of the state.
     async fn make(&self, request: &StandaloneRequest, by: String) -> Result<Going, BackendError> {
         let failed = |e: anyhow::Error| {
-            BackendError::Fatal(format!("cannot create the new store, so the old one remains in use: {e:#}"))
+            BackendError::Fatal(format!(
+                "cannot create the standalone cluster's store, so this node stays in its original cluster: {e:#}"
+            ))
         };
         let identity = self.agent.consensus.identity();
         let cluster = identity.cluster.of_the_family(random::cluster_id());
@@ -160,9 +162,10 @@ fn gives_up(others: &[OtherMember]) -> Vec<String> {
         format!(
             "leases no longer protect against {names}: a package can run on two nodes (split-brain) unless each of \
              those nodes is powered off and stays off, or is no longer in any cluster. A node that was also forced \
-             standalone counts as running. Only every-node resources run until you confirm this for each node"
+             standalone counts as running. Only every-node resources run until each node is fenced or confirmed off \
+             with `pkgctl fence confirm`"
         ),
-        "the same applies to nodes that joined the old cluster without this node's knowledge".to_owned(),
+        "the same risk applies to nodes that joined the old cluster without this node's knowledge".to_owned(),
         "certificates of the old cluster are not valid here: create new ones with `pkgctl cluster client NAME --role ROLE`"
             .to_owned(),
         "the other nodes can rejoin only as new nodes (run `pkgctl cluster leave` on each, then `pkgctl cluster \

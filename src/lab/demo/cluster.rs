@@ -93,7 +93,8 @@ impl DemoCluster {
         let lab = Lab::build(LabSpec::new(binary.clone(), nodes).command(command))?;
         if profile.needs_real_time() && !lab.realtime() {
             bail!(
-                "the {} profile needs SCHED_FIFO, which is not permitted here (not root, or in a container)",
+                "the {} profile needs SCHED_FIFO (real-time scheduling), which is not permitted here (not root, or in \
+                 a container); run as root on the host, or omit --profile",
                 profile.word()
             );
         }
@@ -287,7 +288,7 @@ impl DemoCluster {
         let all = self.lab.processes(node)?;
         let mut of_role = all.iter().filter(|p| p.argv.iter().any(|w| w == word)).peekable();
         of_role.peek().with_context(|| format!("no {word} runs on {node}"))?;
-        of_role.try_for_each(|process| process.send(Signal::SIGKILL).map(|_| ())).context("cannot kill it")?;
+        of_role.try_for_each(|process| process.send(Signal::SIGKILL).map(|_| ())).context("cannot kill the process")?;
         Ok(at)
     }
 }

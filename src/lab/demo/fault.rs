@@ -94,7 +94,7 @@ impl Fault {
             Fault::PowerOff => format!("{owner} loses power"),
             Fault::PowerOffLeader => format!("{owner}, which is also the leader, loses power"),
             Fault::LeaderKill => format!("the leader, {leader}, loses power"),
-            Fault::ProgramKill => "its program is killed".to_owned(),
+            Fault::ProgramKill => "the package's program is killed".to_owned(),
             Fault::AgentKill => format!("the agent on {owner} is killed"),
             Fault::Freeze => format!("all pkgctl processes on {owner} are frozen"),
             Fault::LinkCut => format!("the network link of {owner} is cut"),

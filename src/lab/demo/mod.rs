@@ -33,10 +33,10 @@ pub struct DemoArgs {
     /// Inject only this fault [default: several faults, in under a minute]
     #[arg(long, value_enum)]
     pub fault: Option<Fault>,
-    /// Timing profile of the cluster; `fast` and `fastest` need SCHED_FIFO
+    /// Timing profile of the cluster; `fast` and `fastest` need real-time scheduling (SCHED_FIFO)
     #[arg(long, value_enum, default_value_t = DemoProfile::Default)]
     pub profile: DemoProfile,
-    /// Keep the cluster running until Ctrl-C, and print how to enter its nodes
+    /// After the faults, keep the cluster running until Ctrl-C, and print how to enter its nodes
     #[arg(long)]
     pub keep: bool,
     /// Cut the owner's link with leases disabled, to verify that the observer detects split-brain
@@ -114,7 +114,7 @@ fn show(args: &DemoArgs, json: bool) -> Result<bool> {
     teller.say("building three nodes and a client in network namespaces");
     let cluster = DemoCluster::build(binary, &NODES, profile, &|text| teller.say(text))?;
     let (owner, token, reason) = cluster.owner()?;
-    teller.say(&format!("testpkg1 runs on {owner} (token {token}): {reason}"));
+    teller.say(&format!("testpkg1 runs on {owner} (fencing token {token}): {reason}"));
     let faults = args.fault.map_or_else(|| Fault::HANDFUL.to_vec(), |one| vec![one]);
     let mut outcomes: Vec<FaultOutcome> = Vec::new();
     for fault in faults {

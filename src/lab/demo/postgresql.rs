@@ -56,7 +56,7 @@ impl DatabaseCluster {
             Database::trust_client(&cluster.lab, &Database::directory(cluster.lab.place(node)))?;
         }
         cluster.verb("n3", &["reload", PACKAGE])?;
-        until("the client is admitted", || database.sql(&cluster.lab, Database::address(), "SELECT").is_ok())?;
+        until("PostgreSQL accepts the client", || database.sql(&cluster.lab, Database::address(), "SELECT").is_ok())?;
         let writer = database.start_writer(&cluster.lab, &[Database::address()]).map_err(|why| anyhow!(why))?;
         Ok(Self { writer, cluster, database })
     }

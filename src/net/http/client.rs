@@ -57,7 +57,8 @@ impl Call {
 
     fn request(&self) -> Result<Request<Full<Bytes>>, HttpError> {
         let unsent = |why: String| HttpError::Unreachable { why };
-        let uri: Uri = self.path.parse().map_err(|e| unsent(format!("'{}' is not a path: {e}", self.path)))?;
+        let uri: Uri =
+            self.path.parse().map_err(|e| unsent(format!("'{}' is not a valid request path: {e}", self.path)))?;
         let mut builder = Request::builder().method(self.method.clone()).uri(uri);
         let typed = self.headers.iter().any(|(name, _)| CONTENT_TYPE == *name);
         if self.body.is_some() && !typed {

@@ -50,8 +50,8 @@ async fn bound(address: SocketAddr) -> TcpListener {
         match TcpListener::bind(address).await {
             Ok(listener) => {
                 tracing::info!(
-                    "serving plain HTTP on {address}: anyone who can connect has access to the key/value store \
-                     (docs/reference/security.md)"
+                    "serving plain HTTP on {address}: anyone who can connect can read the cluster status and, if this \
+                     is http_listen, read and write the key/value store (docs/reference/security.md)"
                 );
                 return listener;
             }

@@ -84,14 +84,17 @@ impl ApiSocket {
         let (socket, (finished, done)) = (path.clone(), channel());
         let lookup = std::thread::Builder::new().name("pkgctl-group".into()).spawn(move || {
             if let Some(Err(e)) = group().filter(|_| file.is_at(&socket)).map(|gid| share(&socket, gid)) {
-                tracing::warn!("cannot give group {GROUP} access to the local socket: {e}; only this user can use it");
+                tracing::warn!(
+                    "cannot give group {GROUP} access to the local socket: {e}; only the agent's user can connect"
+                );
             }
             let _ = finished.send(());
         });
         lookup.map_err(fail("look up the group for"))?;
         if done.recv_timeout(GROUP_WAIT).is_err() {
             tracing::warn!(
-                "the lookup of group {GROUP} is slow; until it returns only this user can use the local socket"
+                "the lookup of group {GROUP} is slow; until it finishes, only the agent's user can use the local \
+                 socket"
             );
         }
         Ok(Self { listener, path, file })

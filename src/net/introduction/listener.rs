@@ -125,7 +125,7 @@ async fn prove(
     };
     if !transcript.proves(&secret, Side::Caller, &mac) {
         say(stream, &ToCaller::Refused { why: OTHER_SECRET.to_owned() }).await?;
-        return Ok(Some("it does not have this node's secret".to_owned()));
+        return Ok(Some("the peer does not have this node's secret".to_owned()));
     }
     say(stream, &ToCaller::Proof { mac: transcript.prove(&secret, Side::Listener) }).await?;
     Ok(None)
@@ -149,16 +149,16 @@ fn usable(
     match (purpose, serves) {
         (Purpose::Join, Purpose::Join) | (Purpose::Invite, Purpose::Invite) => {}
         (Purpose::Join, Purpose::Invite) => return Err(both(IN_NO_CLUSTER.to_owned())),
-        (Purpose::Invite, Purpose::Join) => return Err(both("that node is already in a cluster".to_owned())),
+        (Purpose::Invite, Purpose::Join) => return Err(both("the invited node is already in a cluster".to_owned())),
     }
     match secret {
         Ok(Some(secret)) => Ok(secret),
         Ok(None) => Err(both(
-            "that node has no secret: copy /etc/pkgctl/secret to it (DIR/etc/pkgctl/secret with `pkgctl serve DIR`; \
-             `pkgctl cluster secret` creates the file), or use a join token: run `pkgctl cluster token` on a member, \
-             then `pkgctl cluster join TOKEN` on the new node"
+            "the contacted node has no secret: copy /etc/pkgctl/secret to it (DIR/etc/pkgctl/secret with `pkgctl \
+             serve DIR`; `pkgctl cluster secret` creates the file), or use a join token: run `pkgctl cluster token` on \
+             a member, then `pkgctl cluster join TOKEN` on the new node"
                 .to_owned(),
         )),
-        Err(why) => Err(("that node cannot use its secret; see its log".to_owned(), why)),
+        Err(why) => Err(("the contacted node cannot use its secret file; see the agent's log there".to_owned(), why)),
     }
 }

@@ -167,7 +167,7 @@ async fn invitation<I: Invitee>(
                 let Ok((stream, there)) = accepted else { sleep(LOOK_EVERY).await; continue };
                 let pass = entrance.enter(there.ip()).filter(|_| open.len() < CONNECTIONS_MAX);
                 let Some(pass) = pass else {
-                    refusals.add(there, "dropped: too many connections are open");
+                    refusals.add(there, "connection dropped: too many connections are open");
                     continue;
                 };
                 let (tls, secret, places) = (tls.clone(), invitee.secret(), places.clone());

@@ -53,8 +53,8 @@ impl Connection {
         frame::write(&mut self.stream, call as u8, body).await.map_err(|e| e.to_string())?;
         match frame::read(&mut self.stream, BODY_MAX_BYTES).await {
             Ok((reply::OK, answer)) => Ok(answer),
-            Ok((kind, why)) => Err(format!("it refused: {}", ear.refused(there, kind, &why))),
-            Err(FrameError::CutOff) => Err("it closed the connection without an answer".into()),
+            Ok((kind, why)) => Err(format!("the peer refused: {}", ear.refused(there, kind, &why))),
+            Err(FrameError::CutOff) => Err("the peer closed the connection without an answer".into()),
             Err(e) => Err(e.to_string()),
         }
     }

@@ -335,7 +335,7 @@ pub fn explain(error: &io::Error) -> String {
         rustls::Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRequired => "the peer requires a certificate issued by the cluster".into(),
             AlertDescription::UnknownCA | AlertDescription::DecryptError | AlertDescription::BadCertificate => {
-                "the peer does not accept our certificate: it belongs to another cluster".into()
+                "the peer does not accept our certificate: the peer belongs to another cluster".into()
             }
             AlertDescription::CertificateExpired => "our certificate has expired, or the peer's clock is wrong".into(),
             AlertDescription::NoApplicationProtocol => {

@@ -77,7 +77,7 @@ fn check_name(bearer: &Bearer, expect: Option<Expect>) -> Result<(), Error> {
         Some(Expect::Node(cluster, node)) => (cluster, node),
     };
     if bearer.cluster != cluster {
-        return Err(Error::General(format!("it belongs to cluster {}, not {cluster}", bearer.cluster)));
+        return Err(Error::General(format!("the peer belongs to cluster {}, not {cluster}", bearer.cluster)));
     }
     if id != node {
         return Err(Error::General(format!(
@@ -107,7 +107,7 @@ impl ServerCertVerifier for MemberVerifier {
             }
             Trust::Fingerprint(wanted) => {
                 let shown = intermediates.iter().find(|c| fingerprint(c) == *wanted).ok_or_else(|| {
-                    Error::General("it does not belong to the cluster that the join token is for".into())
+                    Error::General("the peer does not belong to the cluster that the join token is for".into())
                 })?;
                 check(&store(shown)?)?;
                 None
