@@ -41,7 +41,7 @@ pub(crate) async fn receive(socket: &AsyncFd<Packets>) -> io::Result<Option<Pack
 pub(crate) async fn exchange(socket: &Path, pid: i32, request: &Request) -> io::Result<Observation> {
     let connection = by_short_name(socket, Packets::connect)?;
     if getsockopt(&connection, PeerCredentials)?.pid() != pid {
-        return Err(io::Error::other("the socket belongs to another process"));
+        return Err(io::Error::other("another process is listening on the replica's control socket"));
     }
     connection.send(&codec::encode(request), &[], None, Wait::No)?;
     let connection = watched(connection)?;
@@ -57,7 +57,10 @@ fn tie_leash(pipe: &OwnedFd, controller: Pid) -> io::Result<()> {
     let parent = |pid: Pid| procfs::stat(pid).map(|stat| stat.parent);
     let is_leash = |pid: &Pid| procfs::arguments(*pid).get(1).is_some_and(|word| word == "leash");
     let leash = parent(controller).filter(is_leash).and_then(parent).filter(is_leash);
-    kill_on_close(pipe.as_fd(), leash.ok_or_else(|| io::Error::other("the controller is not in a leash"))?.as_raw())
+    kill_on_close(
+        pipe.as_fd(),
+        leash.ok_or_else(|| io::Error::other("cannot find the replica's supervisor process (leash)"))?.as_raw(),
+    )
 }
 
 /// Has the kernel kill `owner`, a process or a negated process group, when the pipe's last writer is gone.

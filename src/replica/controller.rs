@@ -128,7 +128,7 @@ async fn control(driver: &mut impl Driver, shared: &Shared) -> Result<()> {
     loop {
         let now = inputs.borrow_and_update().clone();
         if now.is_orphaned {
-            bail!("the lease of the promoted copy has ended");
+            bail!("this copy may no longer run as the primary: the node's lease expired or the resource was killed");
         }
         if now.must_demote || now.must_stop {
             if leading.take().is_some() {

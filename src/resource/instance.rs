@@ -159,7 +159,10 @@ impl Instance {
                 true => "start the command directly instead of with systemd-run".to_owned(),
                 false => format!("define it as a resource of its own with kind = \"systemd\" and unit = \"{unit}\""),
             };
-            return Some(format!("systemd runs {all} for this resource, outside the lease: {remedy}, {ACCEPT}"));
+            return Some(format!(
+                "systemd runs {all} for this resource, so the service would keep running if the node lost its lease: \
+                 {remedy}, {ACCEPT}"
+            ));
         }
         if let Some((problem, remedy)) = launches.iter().find_map(Launch::client).map(daemon_problem) {
             return Some(format!("{problem}: {remedy}"));
@@ -169,8 +172,11 @@ impl Instance {
             None => "start the server directly, not through another daemon",
         };
         let all = list(processes);
-        (!all.is_empty())
-            .then(|| format!("processes of this resource ({all}) run outside the lease: {remedy}, {ACCEPT}"))
+        (!all.is_empty()).then(|| {
+            format!(
+                "processes of this resource ({all}) would keep running if the node lost its lease: {remedy}, {ACCEPT}"
+            )
+        })
     }
 
     /// The likely cause of a failed start command. Some versions of systemd-run cannot reach systemd from a leash.

@@ -121,7 +121,7 @@ pub fn daemon_problem(client: &str) -> (String, String) {
         "start the service directly"
     };
     (
-        format!("`{client}` hands the service to a daemon outside the lease"),
+        format!("`{client}` hands the service to a daemon, which would keep it running if the node lost its lease"),
         format!("{instead}, or set unfenced = true to accept the risk"),
     )
 }

@@ -35,7 +35,7 @@ pub async fn start<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Res
     if matches!(started, Err(Trouble::Refused(_))) {
         host.program_down(target.place(), SIGKILL, Millis(0)).await?;
     }
-    started.map(|_| format!("started, in the leash of pid {pid}"))
+    started.map(|_| format!("started, in the PID namespace of process {pid}"))
 }
 
 /// A leash that was ended by force has left pid files and the like, by which a start might find something running.

@@ -48,7 +48,10 @@ impl ClientWatch {
             std::io::Result::Ok(inotify)
         };
         let warn = |error: &std::io::Error| {
-            tracing::warn!("cannot detect `systemctl start` in scripts: {error}; check fs.inotify.max_user_instances");
+            tracing::warn!(
+                "cannot watch for resource scripts that run `systemctl start`: {error}; check \
+                 fs.inotify.max_user_instances"
+            );
         };
         let new = Self(start().inspect_err(warn).ok());
         new.refresh();

@@ -176,14 +176,19 @@ impl Inspector for HostInspector {
             }
             let units = instance.evidence.units.iter().map(String::as_str);
             for unit in instance.resource.kind.hold().unit().into_iter().chain(units) {
-                tracing::info!(package = %instance.place.package, "stopping {unit}, which runs outside the lease");
+                tracing::info!(package = %instance.place.package,
+                    "stopping {unit}, which would keep running if this node lost its lease");
                 self.services.stop(unit, within).await.map_err(|why| format!("{unit}: {why}"))?;
             }
             if let Ok(ended) = timeout(within, self.signal_escaped(&instance, Signal::SIGTERM)).await {
                 return ended.map(|()| false);
             }
             let killed = timeout(KILL_WITHIN, self.signal_escaped(&instance, Signal::SIGKILL)).await;
-            killed.map_err(|_| "processes outside the lease did not exit after SIGKILL".to_owned())?.map(|()| true)
+            killed
+                .map_err(|_| {
+                    "processes that the resource started outside pkgctl's control did not exit after SIGKILL".to_owned()
+                })?
+                .map(|()| true)
         })
     }
 

@@ -36,7 +36,10 @@ impl Services {
             if !existing.contains_key(unit) {
                 if before.contains(unit) {
                     // Stopping it is intended here: the package may be running on another node.
-                    tracing::warn!("{} was removed; binding {unit} to its package again", bond::path(unit).display());
+                    tracing::warn!(
+                        "the drop-in {} was removed; restoring it so that {unit} runs only on its package's owner",
+                        bond::path(unit).display()
+                    );
                 } else if loaded.is_active().await? {
                     is_complete = false;
                     continue;

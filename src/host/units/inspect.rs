@@ -36,7 +36,8 @@ pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Prefl
             "oneshot" => format!("set unit = \"{}\" instead", first.trim_end_matches(".service")),
             _ => format!("add a systemd resource for {first}"),
         };
-        let problem = format!("{unit} starts {}, which would run outside the lease", parts.join(", "));
+        let problem =
+            format!("{unit} starts {}, which would keep running if the node lost its lease", parts.join(", "));
         escape = Some((problem, format!("{remedy}, or set unfenced = true to accept the risk")));
     }
     Ok(Preflight { stop_timeout: Millis::from(loaded.stop_timeout().await?), escape })
@@ -136,7 +137,10 @@ impl Services {
             return Ok(found);
         }
         if bus.is_enabled(unit).await {
-            found.push(format!("{unit} is enabled, so its start fails at every boot: run `systemctl disable {unit}`"));
+            found.push(format!(
+                "{unit} is enabled, so systemd tries to start it at every boot and fails, because only its package \
+                 may start it: run `systemctl disable {unit}`"
+            ));
         }
         let restart = loaded.service.restart().await.map_err(said)?;
         if restart != "no" {

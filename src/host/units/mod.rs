@@ -80,7 +80,7 @@ impl Services {
                 can_be_held(&loaded, unit).await?.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
             }
             self.bind(&bus, &loaded, unit).await?;
-            open.await.map_err(|_| "the unit's leash did not start".to_owned())?;
+            open.await.map_err(|_| "the unit's supervisor process (leash) did not start".to_owned())?;
             begin(&bus, &loaded, unit).await
         };
         let (opened, begun) = futures::join!(leash, timeout(within, begin));

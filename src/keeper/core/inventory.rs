@@ -314,7 +314,8 @@ impl Inventory {
         };
         if item.place != *place {
             let why = format!(
-                "the resource is active on this node with fencing token {}, not {}",
+                "the request is for a different assignment of the package: the resource is active on this node with \
+                 fencing token {}, not {}",
                 item.place.token, place.token
             );
             out.answer(waiter, refused(why));
@@ -536,7 +537,11 @@ fn changing<'i>(
 }
 
 fn is_another(place: &Place, body: &Body) -> OperationOutcome {
-    refused(format!("resource '{}' is {} on this node", place.resource, body.word()))
+    refused(format!(
+        "resource '{}' is active on this node as a different kind of resource ({})",
+        place.resource,
+        body.word()
+    ))
 }
 
 fn refused(why: String) -> OperationOutcome {

@@ -116,7 +116,7 @@ impl Core {
         }
         let held = self.tenure.held().ok_or("this node holds no lease")?;
         if held != place.session {
-            return Err("the package was assigned under a different lease than this node holds".to_owned());
+            return Err("the package was assigned to this node under a lease that the node no longer holds".to_owned());
         }
         let deadline = self.leash_deadline().ok_or("this node has no lease yet")?;
         if deadline <= now.holder {

@@ -180,10 +180,10 @@ impl Leashes {
         self.asked.insert(self.last_number, Asked { place, program, ends, killed: false });
         let asked = match &self.server {
             Some(server) => server.fork(self.last_number, &whose, &leash_end, &init_end).map_err(Errno::desc),
-            None => Err("the leash launcher is not running"),
+            None => Err("the helper process that starts programs is not running; see the keeper's log"),
         };
         if let Err(why) = asked {
-            self.give_up(self.last_number, format!("cannot request a leash: {why}"));
+            self.give_up(self.last_number, format!("cannot start the resource's supervisor process (leash): {why}"));
         }
     }
 
@@ -283,7 +283,7 @@ impl Leashes {
     fn none_comes(&mut self, why: &str) {
         let waiting: Vec<u64> = self.asked.keys().copied().collect();
         for number in waiting {
-            self.give_up(number, format!("cannot start the leash: {why}"));
+            self.give_up(number, format!("cannot start the resource's supervisor process (leash): {why}"));
         }
     }
 
@@ -295,9 +295,12 @@ impl Leashes {
             Some(ForkServerEvent::Ended) => {
                 // Its leashes say themselves that they are gone; closing it takes it out of the poll set.
                 self.server = None;
-                self.none_comes("all leashes on this node have exited");
+                self.none_comes("the helper process that starts programs has exited");
                 if !self.is_past_deadline() {
-                    tracing::error!("the leash launcher exited, which killed all programs under it");
+                    tracing::error!(
+                        "the helper process that starts programs exited, which killed the programs that it had \
+                         started; restarting the helper"
+                    );
                     let armed = self.armed.unwrap_or_default();
                     self.start_server(armed).unwrap_or_else(|why| tracing::error!("{why}"));
                 }
@@ -313,13 +316,13 @@ impl Leashes {
         let Some(Asked { place, program, ends, killed, .. }) = self.asked.remove(&number) else { return };
         let leash = match process {
             Ok(process) => Leash::over(process, ends, self.armed.unwrap_or_default()).map_err(|why| why.to_string()),
-            Err(errno) => Err(format!("cannot start the leash: {}", errno.desc())),
+            Err(errno) => Err(format!("cannot start the resource's supervisor process (leash): {}", errno.desc())),
         };
         let watched = leash.and_then(|leash| {
             let event = EpollEvent::new(EpollFlags::EPOLLIN, number);
-            self.poll
-                .add(leash.events_fd(), event)
-                .map_err(|errno| format!("cannot monitor the leash: {}", errno.desc()))?;
+            self.poll.add(leash.events_fd(), event).map_err(|errno| {
+                format!("cannot monitor the resource's supervisor process (leash): {}", errno.desc())
+            })?;
             Ok(leash)
         });
         match watched {
@@ -376,8 +379,9 @@ impl Leashes {
     fn record(&mut self, number: u64, random_pids: bool) {
         let Some(live) = self.live.get_mut(&number) else { return };
         if !random_pids {
-            tracing::warn!(package = %live.place.package, "PIDs in the resource's namespace start at 1, so a program may mistake its stale PID file for a \
-                 running instance and refuse to start");
+            tracing::warn!(package = %live.place.package,
+                "PIDs in the resource's namespace start at 1, so a program may mistake its stale PID file for a \
+                 running instance and refuse to start; if that happens, delete the PID file");
         }
         let Some(program) = live.program.clone() else { return };
         let init = live.leash.gone_fd().map(|fd| fd.try_clone_to_owned());
@@ -456,7 +460,8 @@ impl Leashes {
             End::Unexpected { .. } if withheld.is_some() => false,
             End::Unexpected { leash } => {
                 let how = crate::host::process::ProcessExit::describe(*leash);
-                tracing::warn!(package = %place.package, resource = %place.resource, "the leash exited unexpectedly: {how}");
+                tracing::warn!(package = %place.package, resource = %place.resource,
+                    "the resource's supervisor process (leash) exited unexpectedly: {how}");
                 false
             }
         };

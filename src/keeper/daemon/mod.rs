@@ -84,7 +84,10 @@ pub enum KeeperError {
         path: PathBuf,
     },
     /// A file or directory cannot be used.
-    #[error("cannot {what} {}: {why}; nothing was started. Check the directory and its owner", path.display())]
+    #[error(
+        "cannot {what} {}: {why}; nothing was started. Check the directory, its owner and its free space",
+        path.display()
+    )]
     File {
         /// What was tried.
         what: &'static str,

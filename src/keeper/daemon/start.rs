@@ -182,7 +182,7 @@ fn privileges(wanted: config::Scheduling) -> Result<Scheduling, KeeperError> {
 fn raise_limit(resource: Resource) {
     let raised = getrlimit(resource).and_then(|(_, hard)| setrlimit(resource, hard, hard));
     if let Err(why) = raised {
-        tracing::warn!("cannot raise a resource limit: {why}");
+        tracing::warn!("cannot raise the keeper's {resource:?} to its hard limit: {why}");
     }
 }
 
@@ -194,7 +194,7 @@ fn await_inits(inits: &Inits, signals: &SignalFd, status: &StartupStatus<'_>) ->
         if left.is_empty() {
             return Ok(());
         }
-        let what = format!("{} namespaces with programs that have not exited", left.len());
+        let what = format!("the remaining processes of {} resource(s)", left.len());
         tracing::warn!("waiting for {what}");
         status.say(&format!("waiting for {what}, left by a previous keeper"));
         for init in &left {
@@ -243,7 +243,10 @@ fn addresses(run_dir: &Path, clock: &Arc<Clock>, fifo: bool, signals: &SignalFd)
     let worker = match IpWorker::start(address_setup(run_dir, clock, fifo)) {
         Ok(worker) => worker,
         Err(why) => {
-            tracing::warn!("{why}; packages with a floating address cannot run on this node");
+            tracing::warn!(
+                "{why}; packages with a floating address cannot run on this node. Check that the kernel supports \
+                 nftables, then restart the keeper"
+            );
             return Ok(Addresses::Unguarded { why: why.to_string() });
         }
     };
@@ -292,7 +295,9 @@ fn trial(signals: &SignalFd) -> Result<bool, KeeperError> {
                     fifo = leash.fifo();
                     leash.kill();
                 }
-                LeashEvent::Failed(why) => tracing::error!("programs cannot run on this node: {why}"),
+                LeashEvent::Failed(why) => tracing::error!(
+                    "programs cannot run on this node: {why}. Check that the kernel supports PID and mount namespaces"
+                ),
                 LeashEvent::Gone(_) => return Ok(fifo),
                 LeashEvent::Started { .. } | LeashEvent::Refused { .. } | LeashEvent::Exited { .. } => {}
             }

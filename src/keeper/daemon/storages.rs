@@ -222,7 +222,9 @@ impl Storages {
 
     fn strike_off(&mut self, task: &Task) {
         if let Err(why) = self.record.remove(task) {
-            tracing::warn!("cannot write the storage record: {why}");
+            tracing::warn!(
+                "cannot write the storage record: {why}; free space in the runtime directory (normally /run/pkgctl)"
+            );
         }
     }
 
@@ -296,7 +298,10 @@ impl Storages {
         let event = match (order.act, outcome) {
             (Act::Do, Ok(())) => {
                 if let Err(why) = self.record.succeeded(&order.task) {
-                    tracing::warn!("cannot write the storage record: {why}");
+                    tracing::warn!(
+                        "cannot write the storage record: {why}; free space in the runtime directory (normally \
+                         /run/pkgctl)"
+                    );
                 }
                 if let Some(mark) = mark
                     && let Err(why) = self.mounts.add(place.clone(), mark)
@@ -335,7 +340,10 @@ impl Storages {
 }
 
 fn unrecorded(why: &std::io::Error) -> String {
-    format!("cannot write the storage record: {why}. The storage was not acquired; free disk space on that filesystem")
+    format!(
+        "cannot write the storage record: {why}. The storage was not acquired; free space in the runtime directory \
+         (normally /run/pkgctl)"
+    )
 }
 
 /// Undoes what an earlier life has left, in reverse, however long it takes: until then nobody may say that the node is
@@ -361,7 +369,10 @@ pub fn clean(run_dir: &Path, signals: &SignalFd, status: &StartupStatus<'_>) -> 
                 }
                 Err(why) => {
                     let text = format!("{what}: {why}");
-                    tracing::error!("{text}; retrying. Nothing can start on this node until this cleanup succeeds");
+                    tracing::error!(
+                        "{text}; retrying. Nothing can start on this node until this cleanup succeeds; if it keeps \
+                         failing, unmount or release that storage manually"
+                    );
                     status.say(&text);
                     start::wait(signals, signals, CLEAN_RETRY, &text)?;
                 }

@@ -496,7 +496,7 @@ impl Daemon {
             // The old listening socket has left the poll set by being closed.
             Ok(true) => match self.watch(self.agent.listener(), Source::Listener) {
                 Ok(()) => {
-                    self.note(format!("recreated {path}, which had been removed so that no agent could connect"));
+                    self.note(format!("recreated {path}, which had been removed; the agent can connect again"));
                     None
                 }
                 Err(why) => Some(why.to_string()),

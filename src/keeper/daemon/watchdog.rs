@@ -115,14 +115,18 @@ fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sende
             WatchdogOrder::Pet => pet(&mut dog),
             WatchdogOrder::Stretch { timeout } => {
                 let took = dog.stretch(timeout);
-                tracing::info!("the watchdog timeout is now {took} (twice the cluster's lease duration is {timeout})");
+                tracing::info!(
+                    "the watchdog timeout is now {took} (requested: {timeout}, twice the cluster's lease duration)"
+                );
                 pet(&mut dog);
                 let _ = say.send(WatchdogEvent::Opened { timeout: took, is_chosen: true });
             }
             WatchdogOrder::Disarm => {
                 match dog.disarm() {
                     Ok(()) => tracing::info!("the watchdog is disarmed, if its driver allows that"),
-                    Err(why) => tracing::error!("cannot disarm the watchdog: {why}; its timer is still running"),
+                    Err(why) => tracing::error!(
+                        "cannot disarm the watchdog: {why}; its timer is still running and may reset this machine"
+                    ),
                 }
                 return;
             }
@@ -132,7 +136,9 @@ fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sende
 
 fn pet(dog: &mut Dog) {
     if let Err(why) = dog.pet() {
-        tracing::error!("cannot send a keepalive to the watchdog: {why}; its timer is still running");
+        tracing::error!(
+            "cannot send a keepalive to the watchdog: {why}; its timer is still running and may reset this machine"
+        );
     }
 }
 

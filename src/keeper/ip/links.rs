@@ -220,7 +220,7 @@ impl Worker {
         if !was_away && !held.put_back.again(now) {
             let why = format!(
                 "another process keeps deleting the address from {device} ({PUT_BACK_MAX} times within \
-                 {PUT_BACK_WITHIN:?})"
+                 {PUT_BACK_WITHIN:?}); configure the network manager to ignore floating IPs"
             );
             return self.lapse(place, &why);
         }
@@ -242,8 +242,8 @@ impl Worker {
             format!("{device} is available again, and {address} was restored")
         } else {
             format!(
-                "restored {address} on {device} after another process deleted it (possibly ip addr flush or a \
-                 network manager restart); to remove the address, run `pkgctl stop {}`",
+                "restored {address} on {device} after another process deleted it (possibly ip addr flush or a network \
+                 manager restart); to stop the package on this node and remove the address, run `pkgctl stop {}`",
                 place.package
             )
         };

@@ -91,10 +91,12 @@ impl Cause {
             ),
             Cause::Paused { pause } => format!(
                 "the keeper did not run for {pause:.0?} (stopped, or starved of CPU), so the kernel blocked the \
-                 address"
+                 address; give this node more CPU, or use a longer lease (see `pkgctl tune`)"
             ),
             Cause::Missing => {
-                "another process deleted the guard's lease element from nftables, which blocked the address".into()
+                "another process deleted the guard's lease element (the nftables set element that allows the \
+                 address's traffic), so the address was blocked; do not modify the tables named pkgctl"
+                    .into()
             }
             Cause::Refused { why } => {
                 format!("the guard could not be renewed, so the kernel blocked the address: {why}")

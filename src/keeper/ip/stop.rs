@@ -135,7 +135,7 @@ impl Worker {
             && self.grant.take().is_some()
             && let Err(e) = self.renewer.revoke()
         {
-            self.note(None, format!("cannot delete the guard's lease element: {e}; it will expire automatically"));
+            self.note(None, format!("cannot block floating addresses now: {e}; the kernel will block them shortly"));
         }
     }
 
@@ -147,7 +147,10 @@ impl Worker {
         self.delete(place).map_err(|e| {
             let state = match shut {
                 Ok(()) => "the address remains blocked".to_owned(),
-                Err(unshut) => format!("{unshut}, SO IT KEEPS RESPONDING, even after this node's lease expires"),
+                Err(unshut) => format!(
+                    "{unshut}, SO IT KEEPS RESPONDING, even after this node's lease expires. Two nodes may answer on \
+                     the address: remove it immediately"
+                ),
             };
             format!(
                 "{e}; {state}. The keeper keeps retrying; to remove the address manually, run: ip addr del {}/{} dev \

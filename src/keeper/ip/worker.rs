@@ -347,7 +347,7 @@ impl Worker {
         } else if loss.mended {
             self.note(
                 None,
-                format!("{}; the address is now unblocked, and its connections were preserved", loss.cause.sentence()),
+                format!("{}. The address is now unblocked, and its connections were preserved", loss.cause.sentence()),
             );
         } else {
             if let Cause::HeldUp { .. } = loss.cause {

@@ -153,7 +153,7 @@ impl ExecFault {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeashError {
     /// The leash process could not be started.
-    #[error("cannot start a leash from \"{exe}\": {why}; nothing was started")]
+    #[error("cannot start a supervisor process (leash) from \"{exe}\": {why}; nothing was started")]
     Spawn {
         /// Which executable.
         exe: String,
@@ -173,7 +173,10 @@ pub enum LeashError {
         errno: i32,
     },
     /// The leash or its init failed otherwise.
-    #[error("the leash failed while {step}: {}; all of its processes were killed", Errno::from_raw(*errno).desc())]
+    #[error(
+        "the supervisor process (leash) failed while {step}: {}; all of its processes were killed",
+        Errno::from_raw(*errno).desc()
+    )]
     Setup {
         /// While doing what.
         step: SetupStep,
@@ -200,10 +203,10 @@ pub enum LeashError {
         why: String,
     },
     /// It is dead or dying: the deadline came, or it was killed.
-    #[error("the leash has exited; all of its processes were killed")]
+    #[error("the supervisor process (leash) has exited; the resource's processes were killed")]
     Gone,
     /// It has not read what it was sent before; its deadline stands as it was armed.
-    #[error("the leash is unresponsive; it will be killed at its deadline unless it recovers")]
+    #[error("the resource's supervisor process (leash) is unresponsive")]
     Busy,
     /// No such operation runs.
     #[error("the process has exited or has not started yet")]

@@ -86,7 +86,9 @@ impl Child {
         Some(answer.unwrap_or_else(|| {
             let why = match how {
                 Some(ProcessExit::Signal(nix::libc::SIGKILL)) => {
-                    "the storage operation timed out and was killed".to_owned()
+                    "the storage operation was killed before it finished, usually because it was cancelled or the \
+                     node's lease expired"
+                        .to_owned()
                 }
                 how => format!(
                     "the storage helper process exited without a result ({}); see the keeper's log",

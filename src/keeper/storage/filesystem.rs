@@ -140,8 +140,8 @@ pub fn leave(filesystem: &FilesystemResource, others: &Others) -> Result<(), Str
     let FilesystemResource { device, .. } = filesystem;
     holders::device_is_free(Path::new(device)).map_err(|why| {
         format!(
-            "{device}: {why}. This use predates the package's start, so pkgctl does not interrupt it; no node may \
-             mount the device until it is free"
+            "{device}: {why}. That use began before the package started, so pkgctl does not interrupt it; \
+             free the device manually so that the package can start"
         )
     })?;
     // It ended while the start was under way.

@@ -105,8 +105,10 @@ pub fn stop(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRepo
 }
 
 fn left(lun: &LunResource, why: &str) -> TaskReport {
-    let note =
-        format!("{}: {why}. If this node is still registered with the LUN, the next owner will preempt it", lun.device);
+    let note = format!(
+        "{}: {why}. If this node is still registered with the LUN, the next owner will remove that registration",
+        lun.device
+    );
     TaskReport { note: Some(note), ..Ok(()).into() }
 }
 

@@ -74,7 +74,8 @@ fn begin(lun: &LunResource, key: ReservationKey) -> Result<Option<Watch>, String
 }
 
 fn overtaken() -> String {
-    "another node has taken over the LUN, which now rejects writes from this node".to_owned()
+    "another node has taken over the LUN, which now rejects writes from this node; this is expected after a failover"
+        .to_owned()
 }
 
 impl Watch {
@@ -176,7 +177,7 @@ impl Watch {
         let own = self.key.meaning().map(|meaning| meaning.token);
         for stray in device.keys().unwrap_or_default() {
             if !stray.is_of(self.key) && self.key.sibling(stray).is_some_and(|token| Some(token) < own) {
-                eprintln!("key {stray} of a previous owner was registered again; removing it");
+                eprintln!("reservation key {stray} of a previous owner reappeared on the LUN; removing the key");
                 // If it is refused, the next look finds it again, or that this ownership is over.
                 let _ = device.preempt(self.key, stray, Abort::No);
             }

@@ -93,7 +93,9 @@ impl Drbd {
     }
 
     fn status_if_up(&self) -> Result<Status> {
-        Ok(self.status()?.ok_or_else(|| Fatal(format!("{} was taken down", self.drbd.device())))?)
+        Ok(self.status()?.ok_or_else(|| {
+            Fatal(format!("DRBD device {} is no longer configured, possibly after `drbdadm down`", self.drbd.device()))
+        })?)
     }
 
     async fn verify_config(&mut self) -> Result<()> {
@@ -254,9 +256,15 @@ impl Driver for Drbd {
         });
         ensure!(
             status.disk != Disk::Absent,
-            "DRBD has detached the disk (see dmesg); repair the disk, then run `drbdadm attach`"
+            "DRBD has detached the disk (see dmesg); repair the disk, then run `drbdadm attach {}`",
+            self.drbd.resource
         );
-        ensure!(!status.is_primary, "{} was promoted outside pkgctl; run `drbdadm secondary`", self.drbd.device());
+        ensure!(
+            !status.is_primary,
+            "{} was promoted outside pkgctl; run `drbdadm secondary {}`",
+            self.drbd.device(),
+            self.drbd.resource
+        );
         if orders.upstream.is_some() {
             self.follow(&status).await?;
         }

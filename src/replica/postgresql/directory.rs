@@ -78,7 +78,10 @@ impl Directory {
 
     /// Gives the data in `directory` a new id.
     pub(super) fn write_marker(directory: &Path, rebuilt: LogIndex) -> Result<()> {
-        let random: [u8; 16] = ring::rand::generate(&SystemRandom::new()).ok().context("cannot create an ID")?.expose();
+        let random: [u8; 16] = ring::rand::generate(&SystemRandom::new())
+            .ok()
+            .context("cannot generate a random ID for the data directory")?
+            .expose();
         replace(&directory.join(MARKER), format!("{} {rebuilt}\n", hex::encode(random)))
     }
 

@@ -75,7 +75,8 @@ impl Postgresql {
         }
         // Otherwise each primary would pass the old limits on to its successor for ever.
         if server.has_raised_limits {
-            log("restarting the primary with the configured limits, which are lower than those of the previous one");
+            log("restarting the primary with the configured limits (such as max_connections), which are lower than \
+                 the previous primary's");
             server.stop().await?;
             self.start_server(orders, Start::Primary).await?;
             while !self.is_server_ready()? {

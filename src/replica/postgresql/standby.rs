@@ -197,7 +197,7 @@ impl Postgresql {
             return Ok(SOON);
         }
         if status.is_paused && self.lacks_limits().await? {
-            log("restarting the replica with the higher limits of the primary");
+            log("restarting the replica to match the primary's higher limits (such as max_connections)");
             self.shut_down().await?;
             return Ok(SOON);
         }
@@ -232,7 +232,11 @@ impl Postgresql {
         psql.args([FLAGS, "-c", &as_json(PROBE), "-d", &format!("{} {}", self.source(upstream), slot.keyword())]);
         let probe: Probe = parse(&tool::run(&mut psql, TOOL_LIMIT).await?.output()?)?;
         if dataset != Some(probe.dataset.cast_unsigned()) {
-            bail!("the server on {} has a different database system identifier", upstream.node);
+            bail!(
+                "the server on {} has a different database system identifier than the package's data, so this node \
+                 cannot replicate from it",
+                upstream.node
+            );
         }
         Ok(probe)
     }

@@ -40,8 +40,8 @@ pub struct Policy {
 pub enum TakeError {
     /// A newer ownership has it, or two claim the same: this one is not to act any more.
     #[error(
-        "the LUN is registered with key {key} by an owner with an equal or newer fencing token ({token}), so it was \
-         not taken over"
+        "the LUN is registered with key {key} by an owner with an equal or newer fencing token ({token}), so this \
+         node did not take over the LUN"
     )]
     Newer {
         /// The key seen.
@@ -61,7 +61,10 @@ pub enum TakeError {
         keys: Vec<ReservationKey>,
     },
     /// It changes faster than it can be taken.
-    #[error("the LUN's registrations changed {ROUNDS_MAX} times during the takeover, so the attempt was abandoned")]
+    #[error(
+        "the LUN's registrations changed {ROUNDS_MAX} times during the takeover, so the attempt was abandoned; check \
+         which other machines use the LUN (sg_persist --in --read-full-status DEVICE)"
+    )]
     Restless,
     /// The device refused a step.
     #[error("{fault}")]

@@ -18,14 +18,14 @@ use super::{FAMILIES, TABLE};
 /// Adds a permit; refused if there is one.
 pub fn permit(timeout: Duration) -> Batch {
     let mut batch = Batch::default();
-    add_timed(&mut batch, "add a permit", Family::Inet, PERMIT, &[&IPV4], timeout);
+    add_timed(&mut batch, "prepare to unblock floating addresses", Family::Inet, PERMIT, &[&IPV4], timeout);
     batch
 }
 
 /// Takes a permit away, whether it is there or not.
 pub fn clear_permit() -> Batch {
     let mut batch = Batch::default();
-    batch.push("clear a permit", Family::Inet, 0, flush(PERMIT));
+    batch.push("clear the nftables set 'permit'", Family::Inet, 0, flush(PERMIT));
     batch
 }
 
@@ -33,9 +33,9 @@ pub fn clear_permit() -> Batch {
 /// element is there.
 pub fn grant(timeout: Duration) -> Batch {
     let mut batch = Batch::default();
-    delete(&mut batch, "use the permit", Family::Inet, PERMIT, vec![IPV4.to_vec()]);
+    delete(&mut batch, "unblock floating addresses", Family::Inet, PERMIT, vec![IPV4.to_vec()]);
     for family in FAMILIES {
-        add_timed(&mut batch, "add the lease element", family, LEASE, keys(family), timeout);
+        add_timed(&mut batch, "unblock floating addresses", family, LEASE, keys(family), timeout);
     }
     batch
 }
@@ -44,10 +44,10 @@ pub fn grant(timeout: Duration) -> Batch {
 /// with ENOENT once the permit has run out.
 pub fn replace(timeout: Duration) -> Batch {
     let mut batch = Batch::default();
-    delete(&mut batch, "use the permit", Family::Inet, PERMIT, vec![IPV4.to_vec()]);
+    delete(&mut batch, "unblock floating addresses", Family::Inet, PERMIT, vec![IPV4.to_vec()]);
     for family in FAMILIES {
-        batch.push("replace the lease element", family, 0, flush(LEASE));
-        add_timed(&mut batch, "replace the lease element", family, LEASE, keys(family), timeout);
+        batch.push("reset the address guard's timeout", family, 0, flush(LEASE));
+        add_timed(&mut batch, "reset the address guard's timeout", family, LEASE, keys(family), timeout);
     }
     batch
 }
@@ -58,8 +58,8 @@ pub fn renew(timeout: Duration) -> Batch {
     let mut batch = Batch::default();
     for family in FAMILIES {
         let lapsed = keys(family).iter().map(|key| key.to_vec()).collect();
-        delete(&mut batch, "renew the lease element", family, LEASE, lapsed);
-        add_timed(&mut batch, "renew the lease element", family, LEASE, keys(family), timeout);
+        delete(&mut batch, "extend the address guard's timeout", family, LEASE, lapsed);
+        add_timed(&mut batch, "extend the address guard's timeout", family, LEASE, keys(family), timeout);
     }
     batch
 }
@@ -69,7 +69,7 @@ pub fn renew(timeout: Duration) -> Batch {
 pub fn revoke() -> [Batch; FAMILIES.len()] {
     FAMILIES.map(|family| {
         let mut batch = Batch::default();
-        batch.push("delete the lease element", family, 0, flush(LEASE));
+        batch.push("block floating addresses", family, 0, flush(LEASE));
         batch
     })
 }
@@ -77,7 +77,7 @@ pub fn revoke() -> [Batch; FAMILIES.len()] {
 /// The same in one table, which may be an earlier version's.
 pub fn revoke_all(family: Family) -> Batch {
     let mut batch = Batch::default();
-    batch.push_for_all("delete every lease element", family, 0, flush(LEASE));
+    batch.push_for_all("block all floating addresses", family, 0, flush(LEASE));
     batch
 }
 

@@ -102,6 +102,8 @@ impl Leashes {
 
     fn watch(&self, fd: impl AsFd, number: u64) -> Result<(), String> {
         let event = EpollEvent::new(EpollFlags::EPOLLIN, number);
-        self.poll.add(fd, event).map_err(|errno| format!("cannot monitor a leash: {}", errno.desc()))
+        self.poll
+            .add(fd, event)
+            .map_err(|errno| format!("cannot monitor a resource's supervisor process (leash): {}", errno.desc()))
     }
 }
