@@ -19,7 +19,7 @@ pub struct AgentArgs {
     /// Listen on this address and port instead of the configured ones
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<SocketAddr>,
-    /// Do not start the keeper, because systemd runs it
+    /// Do not start the keeper (the daemon that runs resources); use this if systemd starts the keeper
     #[arg(long)]
     pub no_keeper: bool,
     /// Exit when this parent process exits

@@ -44,7 +44,7 @@ const GLOBAL: &str = "Global options";
 #[derive(Debug, Parser)]
 #[command(name = "pkgctl", version, max_term_width = 110, after_help = EXAMPLES)]
 pub struct Args {
-    /// The agent's socket [default: $PKGCTL_SOCKET, then <root>/run/pkgctl/api.sock]
+    /// The API socket of this node's pkgctl-agent daemon [default: $PKGCTL_SOCKET, then <root>/run/pkgctl/api.sock]
     #[arg(long, global = true, value_name = "PATH", help_heading = GLOBAL)]
     pub socket: Option<PathBuf>,
     /// Connect to this member instead of the local agent, using the client certificate or this node's own; a
@@ -105,14 +105,14 @@ pub enum VerbArgs {
     Check(CheckArgs),
     /// Start a package and re-enable its nodes (alias: start)
     ///
-    /// Also clears the package's failures.
+    /// Undoes `pkgctl stop` and `pkgctl halt`, and resets the package's failure counts and retry delays.
     #[command(alias = "start")]
     Run(RunArgs),
     /// Stop a package on its active node, so that a standby takes over
     ///
     /// The node stays disabled for the package until `pkgctl run`. If no standby is eligible, the package stays down.
-    /// The node's replica and every-node resources stop too; `pkgctl move` keeps them running. To stop the package on all
-    /// nodes, use --everywhere.
+    /// The package's replicated and `on = "every-node"` resources also stop on that node; `pkgctl move` keeps them
+    /// running. To stop the package on all nodes, use --everywhere.
     Stop(Stop),
     /// Stop a package on all nodes until `pkgctl run`
     Halt(Halt),
@@ -141,7 +141,7 @@ pub enum VerbArgs {
     Exec(Exec),
     /// End the retry delay of a package that failed on a node
     ///
-    /// The failure count is kept; `pkgctl run` resets it.
+    /// The node may then run the package again. The failure count is kept; `pkgctl run` resets it.
     Clear(Clear),
     /// Delete a package that is new or was stopped with `halt`
     Delete(Delete),
@@ -204,7 +204,7 @@ pub enum VerbArgs {
     Setup(SetupArgs),
     /// Run a node in the foreground, without systemd
     ///
-    /// Runs the agent and the keeper, and keeps all of the node's files in one directory.
+    /// Runs both pkgctl daemons (the agent and the keeper), and keeps all of the node's files in one directory.
     #[command(after_help = serve::EXAMPLES)]
     Serve(Serve),
     /// Run a quorum witness for one or more two-node clusters

@@ -160,7 +160,7 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
     let strangers = if nodes.iter().any(|node| node.stranger) { refused() } else { None };
     if strangers.is_none() {
         out.progress(&format!(
-            "{problems}\nThe package cannot run on those nodes until this is fixed; recheck with `pkgctl check \
+            "{problems}\nThe package may fail on those nodes until this is fixed; recheck with `pkgctl check \
              {name} -f {shown}`"
         ));
     }

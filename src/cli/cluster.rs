@@ -90,7 +90,7 @@ pub struct ClusterInit {
     /// The cluster's display name
     #[arg(long, default_value_t)]
     pub name: ClusterName,
-    /// The timing profile, which sets the lease duration
+    /// The timing profile, which sets the lease duration: about how long a failover waits for an unresponsive node
     #[arg(long, value_enum, default_value_t = ProfileArg::Default)]
     pub profile: ProfileArg,
     /// Do not issue a join token; nodes join with the shared secret
@@ -206,7 +206,7 @@ async fn token(client: &Client, out: &Out) -> Result<(), Failed> {
 
 async fn rotate_key(client: &Client, out: &Out) -> Result<(), Failed> {
     let changed: Changed = client.call("POST", "/v1/cluster/rotate-key", &serde_json::json!({})).await?;
-    out.say("rotating the datagram key; `pkgctl cluster status` shows the progress");
+    out.say("rotating the datagram key, which authenticates heartbeats; `pkgctl cluster status` shows the progress");
     out.value(&changed);
     Ok(())
 }
@@ -415,13 +415,13 @@ const VOTES: &str = "a voter with a lease";
 fn step_of(status: &Status, node: NodeId) -> String {
     let Some(cluster) = &status.cluster else {
         let outside = status.local.node == NodeId::default();
-        return if outside { "not in a cluster yet" } else { "waiting for the log" }.to_owned();
+        return if outside { "not in a cluster yet" } else { "waiting for the cluster state" }.to_owned();
     };
     let changing = cluster.lease_sets_changing;
     let me = cluster.nodes.iter().find(|n| n.id == node);
     match me {
-        None => "waiting for the log".to_owned(),
-        Some(me) if !me.voter => "a learner: its log is catching up".to_owned(),
+        None => "waiting for the cluster state".to_owned(),
+        Some(me) if !me.voter => "a learner: copying the cluster state before it can vote".to_owned(),
         Some(me) if !me.lease_voter => "a voter: not yet counted for lease renewals".to_owned(),
         Some(_) if changing => "a voter: waiting for leases from the previous set of voters to expire".to_owned(),
         Some(me) if me.session.is_none() => "a voter: registering its lease".to_owned(),
@@ -440,10 +440,10 @@ async fn members(client: &Client, out: &Out) -> Result<(), Failed> {
     out.say(&format!("cluster {} ({})", cluster.name, cluster.id));
     warnings(out, cluster, status.stale);
     cluster.datagram_keys.as_ref().and_then(rotation).into_iter().for_each(|line| out.say(&line));
-    out.table(&["NODE", "ID", "ADDRESS", "ROLE", "SESSION", "WATCHDOG", "OWNS"], &rows(cluster));
+    out.table(&["NODE", "ID", "ADDRESS", "ROLE", "LEASE ID", "WATCHDOG", "OWNS"], &rows(cluster));
     cluster.nodes.iter().filter(|node| !node.capacities.is_empty()).for_each(|node| {
         let has: Vec<String> = node.capacities.iter().map(|(name, count)| format!("{name} = {count}")).collect();
-        out.say(&format!("{} has {} (`pkgctl node set`)", node.name, has.join(", ")));
+        out.say(&format!("{} has {} (capacities from `pkgctl node set`)", node.name, has.join(", ")));
     });
     if let Some(standalone) = &cluster.standalone {
         out.say(&format!("\nnodes of the old cluster {}, from before force-standalone:", standalone.from));
@@ -480,7 +480,7 @@ fn rows(cluster: &ClusterStatus) -> Vec<Vec<String>> {
     let row = |n: &crate::api::types::NodeStatus| {
         let role = match (cluster.leader.as_ref() == Some(&n.name), n.voter) {
             _ if n.leaving => "being removed",
-            (true, _) if n.witness => "witness, leads",
+            (true, _) if n.witness => "witness, leader",
             (true, _) => "leader",
             (false, true) if n.witness => "witness",
             (false, true) => "voter",

@@ -139,8 +139,8 @@ async fn check_way_back(client: &Client, detail: &PackageDetail, home: &NodeName
     let unmet = findings.find(|one| one.prevents_start).map(|one| format!("cannot start it: {}", one.with_remedy()));
     let Some(why) = excluded.map(|node| node.why.clone()).or(unmet) else { return Ok(()) };
     Err(Failed::rejected(format!(
-        "cannot run a drill: package '{name}' could not move back, because {home} {why}; use --force to try anyway; \
-         nothing was changed"
+        "cannot run a drill: package '{name}' could not move back afterwards, because {home} {why}; use --force to \
+         try anyway; nothing was changed"
     )))
 }
 
@@ -206,7 +206,7 @@ fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: 
         lines.push(format!("  {}  {from} to {to}: down for {}", when(Some(one.since)), one.away.unwrap_or_default()));
         for phase in &one.phases {
             let of = phase.resource.as_ref().map(|resource| format!("{resource} ")).unwrap_or_default();
-            lines.push(format!("    {of}{}: {} after {}", phase.what.word(), phase.took, phase.began));
+            lines.push(format!("    {of}{}: took {}, began at +{}", phase.what.word(), phase.took, phase.began));
         }
     }
     lines.push(match probe {

@@ -54,7 +54,7 @@ in `pkgctl status PACKAGE`). See docs/guides/fencing.md.";
 pub enum FenceArgs {
     /// Set or replace a node's first fence device; options are validated against the fence agent's metadata
     Set(FenceSetArgs),
-    /// Add a further power outlet or a fallback device to a node that has a fence device
+    /// Add another fence device to a node: for a second power supply (same level) or as a fallback (higher level)
     ///
     /// To change an added device's secrets or timeout, repeat the command with the new values.
     Add(FenceAddArgs),
@@ -316,7 +316,7 @@ fn last_line(said: &str) -> &str {
 fn stands(view: &FenceView) -> String {
     match &view.fencing {
         Some(Fencing { under_way: true, .. }) => "being fenced".to_owned(),
-        Some(Fencing { ordered: Some(action), .. }) => format!("{} ordered", action.word()),
+        Some(Fencing { ordered: Some(action), .. }) => format!("{} requested", action.word()),
         fencing => match fencing.as_ref().and_then(Fencing::failed) {
             Some(failed) => failed,
             None if view.device.is_none() => "no device".to_owned(),
@@ -384,7 +384,7 @@ async fn test(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
     }
     match verdict(node, &tests, needs_status) {
         Ok(Some(warning)) => out.warn(&warning),
-        Ok(None) => out.progress(&format!("the fence test of {node} passed on every other member")),
+        Ok(None) => out.progress(&format!("the fence test of {node} passed on all other online members")),
         Err(why) => return Err(Failed::outcome(why).with_found(&tests)),
     }
     out.value(&tests);
@@ -410,7 +410,10 @@ fn verdict(node: &NodeName, tests: &[FenceTest], needs_status: bool) -> Result<O
         test.monitor.expect("monitor", 0).is_ok() && (has_status || !needs_status)
     };
     match (others.iter().filter(|test| !works(test)).count(), others.len()) {
-        (failed, all) if failed == all => Err(format!("the fence test of {node} failed on every other member")),
+        (failed, all) if failed == all => Err(format!(
+            "the fence test of {node} did not pass on any other member; \
+             check the device with `pkgctl fence show {node}`"
+        )),
         (0, _) => Ok(None),
         (failed, all) => Ok(Some(format!("the fence test of {node} failed on {failed} of {all} other members"))),
     }
@@ -468,7 +471,7 @@ async fn ended(client: &Client, node: &NodeName, action: FenceAction, before: Op
             _ if was_fenced => return Ok(()),
             _ if view.device.is_none() => {
                 return Err(Failed::outcome(format!(
-                    "the fence devices of {node} were deleted; it may still be running"
+                    "the fence devices of {node} were deleted before fencing succeeded; the node may still be running"
                 )));
             }
             Some(_) | None => return Err(Failed::outcome(format!("{node} is back online and was not fenced"))),
@@ -521,7 +524,7 @@ mod tests {
         assert_eq!(judged(&[("n1", 1, 1), ("n2", 0, 0)], true), Ok(None));
         assert!(judged(&[("n2", 0, 0), ("n3", 0, 1)], true).unwrap().unwrap().contains("on 1 of 2 other"));
         for failing in [("n2", 0, 1), ("n2", 1, 0)] {
-            assert!(judged(&[("n1", 0, 0), failing], true).unwrap_err().contains("every other member"));
+            assert!(judged(&[("n1", 0, 0), failing], true).unwrap_err().contains("any other member"));
         }
         assert_eq!(judged(&[("n2", 0, 1)], false), Ok(None));
     }

@@ -50,7 +50,7 @@ pub fn secret(client: &Client, out: &Out, verb: &ClusterSecret) -> Result<(), Fa
     };
     let mark = secret.mark();
     let word = if made { "created" } else { "already exists, unchanged" };
-    out.say(&format!("secret {mark} in {shown}: {word}"));
+    out.say(&format!("shared secret with fingerprint {mark} in {shown}: {word}"));
     out.progress(
         "copy the file to every node over a secure channel, keeping mode 0600 (`scp -p`); anyone who has it can join \
          the cluster.\nThen run `pkgctl raft add NAME ADDRESS` on a member, or `pkgctl cluster join ADDRESS` on the \

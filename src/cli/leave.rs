@@ -75,7 +75,7 @@ pub async fn leave(client: &Client, out: &Out, verb: &ClusterLeave) -> Result<()
         )));
     }
     out.say(&format!("{} has left cluster {}, and nothing runs on it", plan.node, plan.cluster));
-    out.say(&format!("its store will be kept in {} when it joins another cluster", left.kept));
+    out.say(&format!("the node's old cluster data will be kept in {} when the node joins another cluster", left.kept));
     out.value(&serde_json::json!({
         "cluster": left.cluster, "node": left.node, "kept": left.kept, "exported": verb.export, "revision": upto,
         "alone_after": exported.as_ref().and_then(|exported| exported.alone_after),

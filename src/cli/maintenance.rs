@@ -73,7 +73,7 @@ pub struct Begin {
     /// With --all: turn failover off, so that packages keep running even if quorum is lost
     #[arg(long, conflicts_with_all = ["package", "node"])]
     keep_running: bool,
-    /// How long to wait for every owner to confirm --keep-running
+    /// How long to wait for every node that runs a package to confirm --keep-running
     #[arg(long, value_name = "TIME", default_value = "30s")]
     timeout: Millis,
 }
@@ -83,10 +83,10 @@ pub struct Begin {
 pub struct End {
     #[command(flatten)]
     target: Target,
-    /// How long to wait for every owner to acknowledge the end of --keep-running
+    /// How long to wait for every node that runs a package to acknowledge the end of --keep-running
     #[arg(long, value_name = "TIME", default_value = "30s")]
     timeout: Millis,
-    /// Do not wait for deferred updates
+    /// Do not wait for the package updates that maintenance deferred
     #[arg(long)]
     no_wait: bool,
 }
@@ -157,7 +157,7 @@ async fn on(client: &Client, out: &Out, begin: &Begin) -> Result<(), Failed> {
     let keeps_running = begin.keep_running || client.get::<KeepRunning>(KEEP_RUNNING).await.is_ok_and(|mode| mode.on);
     let leases = match keeps_running {
         true => "and failover is off: packages keep running even if quorum is lost",
-        false => "but leases still apply",
+        false => "but leases still apply: a node that loses quorum kills its packages",
     };
     let time = humantime::format_duration(begin.time.duration());
     out.say(&format!("{scope} is in maintenance for {time}: nothing is started, stopped or moved, {leases}"));

@@ -86,8 +86,9 @@ async fn found(
     let (own, given) = (&status.node, &verb.node);
     if own != given {
         return Err(Failed::rejected(format!(
-            "cannot add another node: this node ({own}) is unconfigured; nothing was changed. Run `pkgctl raft add \
-             {own} ADDRESS` here to create a cluster, or on a member to add this node to an existing one"
+            "cannot add another node: this node ({own}) is unconfigured (not in a cluster); nothing was changed. \
+             Run `pkgctl raft add {own} ADDRESS` here to create a cluster, or on a member to add this node to an \
+             existing one"
         )));
     }
     if !addresses.iter().any(|address| is_own(address.ip())) {

@@ -30,8 +30,8 @@ const SAYS_SO_EVERY: Duration = Duration::from_secs(60);
 /// Time between two looks at the cluster meanwhile, in milliseconds.
 const LOOK_EVERY_MS: u64 = 500;
 
-const QUORUM_LOST: &str =
-    "the cluster has lost quorum, so no more packages can move; those still running here will stop with the keeper";
+const QUORUM_LOST: &str = "the cluster has lost quorum, so no more packages can move; those still running here will be \
+     stopped, or killed when this node's lease expires";
 
 /// `pkgctl node …`.
 #[derive(Debug, Subcommand)]

@@ -108,7 +108,7 @@ async fn worst(client: &Client, out: &Out) -> Result<(), Failed> {
         out.warn(&format!("the loss of {} would leave no quorum: all packages would stop", stops.join(" or ")));
     }
     match rows.is_empty() {
-        true if stops.is_empty() => out.say("every package can fail over after the loss of any one node"),
+        true if stops.is_empty() => out.say("every running package can fail over after the loss of any one node"),
         true => {}
         false => out.table(&["PACKAGE", "LOST", "REASON"], &rows),
     }

@@ -41,16 +41,16 @@ pub enum ReplicaArgs {
     /// If the node's copy can already be promoted, this only starts the package, possibly on another current copy. To force
     /// the choice, halt the package and add --accept-loss.
     ///
-    /// If a PostgreSQL resource sets `cluster` (Debian, Ubuntu), this stops and disables the node's systemd service, so
-    /// the database restarts once. Otherwise, stop and disable the service yourself first.
+    /// If a PostgreSQL resource sets `cluster` (Debian, Ubuntu), this stops and disables the distribution's PostgreSQL
+    /// service on that node, so the database restarts once. Otherwise, stop and disable that service yourself first.
     Seed {
         /// The package
         package: PackageName,
         /// The node whose data to keep
         #[arg(long, value_name = "NODE")]
         from: NodeName,
-        /// Choose a copy that is not in sync. The writes that it lacks are lost, and other PostgreSQL or DRBD
-        /// copies are replaced
+        /// Use the node's copy even if it is not in sync; the package must be halted. The writes that the copy lacks
+        /// are lost, and other PostgreSQL or DRBD copies are replaced
         #[arg(long)]
         accept_loss: bool,
         /// Do not wait for the package to start
@@ -60,8 +60,8 @@ pub enum ReplicaArgs {
     /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary, which must be running on another node
     ///
     /// For PostgreSQL, the old directory is kept beside the new one, unless a failed rewind has ruined it. If the resource
-    /// sets `cluster` (Debian, Ubuntu), the node's systemd service is stopped and disabled; otherwise, do that first. A
-    /// DRBD device is overwritten.
+    /// sets `cluster` (Debian, Ubuntu), pkgctl stops and disables the distribution's PostgreSQL service on that node;
+    /// otherwise, do that first. A DRBD device is overwritten.
     Rebuild {
         /// The package
         package: PackageName,
@@ -175,7 +175,8 @@ fn judge(copy: &ReplicaView, view: &PackageView) -> GoalStatus {
         }
         None => GoalStatus::Wait,
         Some(why) => GoalStatus::Unavailable(format!(
-            "cannot rebuild the copy on {node}: {why}. It is retried automatically; see `pkgctl logs {package} --node {node}`"
+            "cannot rebuild the copy on {node}: {why}. The rebuild is retried automatically; see `pkgctl logs \
+             {package} --node {node}`"
         )),
     }
 }

@@ -113,7 +113,7 @@ pub async fn clear(client: &Client, out: &Out, verb: &Clear) -> Result<(), Faile
     let changed: Changed = client.call("POST", &format!("/v1/packages/{}/clear", verb.package), &request).await?;
     match changed.reply {
         Reply::Already => out.say(&format!(
-            "package '{}' has not failed on {}: nothing to clear; `pkgctl run {}` undoes `pkgctl stop`",
+            "package '{}' has no retry delay on {}: nothing to clear; `pkgctl run {}` undoes `pkgctl stop`",
             verb.package, verb.node, verb.package
         )),
         _ => out.say(&format!("cleared the failure of package '{}' on {}", verb.package, verb.node)),

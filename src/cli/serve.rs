@@ -43,11 +43,12 @@ pub struct Serve {
     #[arg(long, value_name = "HOST[:PORT]")]
     pub raft_addr: Option<String>,
     /// Serve the key-value store over plain HTTP at this address, where anyone can read and write keys without
-    /// authentication [default: disabled]
+    /// authentication [default: disabled; without --raft-addr, a new node prompts for this address and uses the port
+    /// 1000 higher as its cluster port]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_addr: Option<String>,
-    /// Join a cluster with a join token or a member's address (cluster or plain HTTP port); a comma-separated list is
-    /// tried in order
+    /// Join a cluster with a join token or, if this node has the shared secret, a member's address (cluster or plain
+    /// HTTP port); a comma-separated list is tried in order
     #[arg(long, value_name = "TOKEN|HOST[:PORT]", value_delimiter = ',')]
     pub join: Vec<String>,
     /// Join as a witness, which votes and owns no packages; needs no root
@@ -56,7 +57,8 @@ pub struct Serve {
     /// Create a cluster
     #[arg(long, conflicts_with_all = ["join", "wait"])]
     pub init: bool,
-    /// Start outside any cluster, and wait until `pkgctl raft add` on a member adds this node
+    /// Start outside any cluster, and wait until `pkgctl raft add` on a member adds this node; both need the shared
+    /// secret
     #[arg(long, conflicts_with = "join")]
     pub wait: bool,
     /// The timing profile, if a cluster is created

@@ -70,13 +70,13 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
     let cluster = typed(out, &verb.typed, CLUSTER, &plan.cluster, ask)?;
     let request = StandaloneRequest { cluster, fence: verb.fence };
     let begun: StandaloneBegun = client.call("POST", "/v1/raft/force-standalone", &request).await?;
-    out.progress(&format!("the new store is ready; the agent is restarting as cluster {}", begun.cluster));
+    out.progress(&format!("the new cluster's data is ready; the agent is restarting as cluster {}", begun.cluster));
     let leads = |cluster: &ClusterStatus| cluster.leader.is_some();
     let up = timeout(UP_WITHIN, comes_up(client, begun.cluster, leads)).await;
     let up = up.map_err(|_| {
         Failed::waiting(format!(
             "this node has not restarted as the new cluster {} after {UP_WITHIN:?}; check `pkgctl cluster status` and \
-             the agent's log. If a leader contacted this node meanwhile, the switch was cancelled",
+             the agent's log. If a leader contacted this node meanwhile, force-standalone was cancelled",
             begun.cluster
         ))
     })?;
@@ -246,13 +246,13 @@ pub async fn whole(client: &Client, out: &Out, given: &Typed) -> Result<(), Fail
     let formers: Vec<&str> = standalone.formers.values().map(|former| former.name.as_str()).collect();
     out.say(&format!(
         "this cluster was split from cluster {} by force-standalone. Continue only if none of these nodes will ever be started \
-         with its old store: {}",
+         with its old cluster data: {}",
         standalone.from,
         formers.join(", ")
     ));
     typed(out, given, CLUSTER, &cluster.name, "To confirm this")?;
     let changed: Changed = client.call("POST", "/v1/raft/whole", &serde_json::json!({})).await?;
-    out.say("the cluster is whole: it no longer tracks the old cluster, and needs no further confirmations");
+    out.say("the cluster is whole: standalone mode has ended, and the old cluster's members are no longer tracked");
     out.value(&changed);
     Ok(())
 }

@@ -40,7 +40,7 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
     warnings(out, cluster, status.stale);
     if status.packages.is_empty() {
         let template = client.places.template();
-        out.say(&format!("no packages: copy {}, edit it, and run `pkgctl init NAME`", template.display()));
+        out.say(&format!("no packages: copy {} to NAME.toml, edit it, and run `pkgctl init NAME`", template.display()));
         return Ok(());
     }
     packages(out, &status.packages, status.stale);

@@ -19,7 +19,7 @@ use crate::package::{NodeName, PackageName};
 pub struct Stop {
     /// The package
     pub package: PackageName,
-    /// Disable this node for the package, whether it is active or a standby
+    /// Keep the package off this node until `pkgctl run`; if the package runs there, it stops and a standby takes over
     #[arg(long, conflicts_with = "everywhere")]
     pub node: Option<NodeName>,
     /// Stop the package on all nodes (same as `pkgctl halt`)

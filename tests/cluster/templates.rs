@@ -115,7 +115,7 @@ pub(super) fn every_template_runs_as_it_stands_and_is_taken_over_by_the_standby(
         NODES.iter().for_each(|node| on(&bench, node, prepare));
         let file = format!("{}/pkg-templates/{name}.toml", env!("CARGO_MANIFEST_DIR"));
         let said = bench.ctl("n3", &["init", name, "-f", &file]);
-        assert!(!said.contains("cannot run on"), "{said}");
+        assert!(!said.contains("may fail on"), "{said}");
         assert_eq!(said.contains("script: start_timeout = \"120s\""), *name == "script", "{said}");
         assert!(bench.ctl("n3", &["init", name, "-f", &file]).contains("already stored"), "{name}");
 

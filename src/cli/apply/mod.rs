@@ -58,7 +58,10 @@ pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply) -> Result<()
     }
     if !plan.unlisted.is_empty() {
         let names: Vec<&str> = plan.unlisted.iter().map(|name| name.as_str()).collect();
-        out.say(&format!("kept without a file: {}; --prune deletes such packages", names.join(", ")));
+        out.say(&format!(
+            "stored packages kept without a file: {}; to delete them, halt them and add --prune",
+            names.join(", ")
+        ));
     }
     let total = |action| plan.steps.iter().filter(|step| step.action == action).count();
     let (created, updated, deleted) = (total(Action::Create), total(Action::Update), total(Action::Delete));

@@ -36,7 +36,8 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let (conflicts, other): (Vec<_>, Vec<_>) = other.partition(|text| text.starts_with("address conflict"));
     findings.extend(conflicts.into_iter().map(|warning| {
         let remedy =
-            "stop the service that adds it there, such as keepalived; until then a failover cannot start the address";
+            "stop the other service that adds the address, such as keepalived; until then a failover cannot start \
+             the address";
         Finding::problem("address", warning.clone(), remedy.to_owned())
     }));
     findings.extend(other.into_iter().map(|warning| Finding {

@@ -96,8 +96,10 @@ fn failures(view: &PackageView) -> Option<Finding> {
     let has_alternative = standbys().any(|node| node.eligible && node.failures == 0);
     (!failed.is_empty()).then(|| {
         let message = format!("'{name}' has failed on {failed}, and may fail there again after a failover");
-        let remedy =
-            format!("correct the cause that `pkgctl history {name}` shows, then reset with `pkgctl run {name}`");
+        let remedy = format!(
+            "correct the cause that `pkgctl history {name}` shows, then reset the failure count with \
+             `pkgctl run {name}`"
+        );
         match has_alternative {
             true => Finding::advice("standby", message, remedy),
             false => Finding::problem("standby", message, remedy),
@@ -141,6 +143,6 @@ fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
 fn providers(view: &PackageView) -> impl Iterator<Item = Finding> {
     view.resources.iter().filter(|one| one.detail.starts_with(UNANSWERED)).map(|one| {
         let message = format!("traffic for '{}' might not follow a failover: {}", view.name, one.detail);
-        Finding::problem("package", message, "check the provider's status, the credentials and the rate limits")
+        Finding::problem("package", message, "check the cloud provider's status, the credentials and the rate limits")
     })
 }

@@ -194,7 +194,7 @@ fn agreed(out: &Out) -> Result<(), Failed> {
     let read = std::io::stdin().lock().read_line(&mut answer);
     match (read, answer.trim()) {
         (Ok(_), "y" | "yes") => Ok(()),
-        (Ok(_) | Err(_), _) => Err(Failed::outcome("nothing was changed".to_owned())),
+        (Ok(_) | Err(_), _) => Err(Failed::outcome("cancelled; nothing was changed".to_owned())),
     }
 }
 

@@ -83,7 +83,7 @@ pub struct WatchArgs {
     /// A key, or a directory with a trailing / [default: all keys]
     #[arg(value_name = "KEY|DIR/")]
     pub path: Option<String>,
-    /// Start after this revision; each node keeps at most the latest 16,384 changes or 8 MiB
+    /// Replay the changes after this revision first; each node keeps at most the latest 16,384 changes or 8 MiB
     #[arg(long, value_name = "REVISION")]
     pub after: Option<u64>,
 }
@@ -229,7 +229,7 @@ pub struct Save {
 /// `pkgctl kv load`.
 #[derive(Debug, Parser)]
 pub struct Load {
-    /// The file
+    /// A backup written by `pkgctl kv save`
     pub file: PathBuf,
     /// Verify the file and preview the changes without applying them
     #[arg(long)]
@@ -251,7 +251,7 @@ pub struct Load {
 /// `pkgctl kv txn`.
 #[derive(Debug, Parser)]
 pub struct TxnFile {
-    /// The file [default: the standard input]
+    /// The JSON file that contains the transaction [default: standard input]
     #[arg(short, long)]
     pub file: Option<PathBuf>,
 }

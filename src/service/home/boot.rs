@@ -51,7 +51,8 @@ pub fn start(args: &Args) -> ExitCode {
         };
         if !home.has_state() {
             return Err(Failed::usage(format!(
-                "{} does not contain a node yet: create one with `first-boot`",
+                "{} does not contain a node yet: create one with `pkgctl first-boot` or `pkgctl serve`, or select \
+                 another directory with --root",
                 home.dir.display()
             )));
         }
@@ -77,7 +78,7 @@ pub fn stop(args: &Args) -> ExitCode {
             say(&format!("moving packages to other nodes, then stopping this node (process {pid})"));
         }
         match end(&home, STOP_WITHIN).await? {
-            true => say("stopped; use `start` to start this node again"),
+            true => say("stopped; repeat the command with `start` in place of `stop` to start this node again"),
             false => say("no node is running in this directory: nothing was stopped"),
         }
         Ok(())

@@ -87,8 +87,8 @@ fn timing(election: Option<u32>) -> (ProfileArg, Vec<String>) {
     }
     let text = format!("election_timeout {seconds}: profile default, elections after 150 to 300 ms, leases of 1.5 s");
     let advice = format!(
-        "lite-raft's author recommends at least {ELECTION_PRODUCTION_S} s in production: use {ELECTION_PRODUCTION_S} \
-         (profile wan) if nodes can stall for more than a second"
+        "lite-raft's author recommends at least {ELECTION_PRODUCTION_S} s in production: once the cluster is up, \
+         run `pkgctl tune --apply wan` if nodes can stall for more than a second"
     );
     (ProfileArg::Default, vec![text, advice])
 }

@@ -101,7 +101,7 @@ impl PortHolder {
                             }
                         });
                     }
-                    Ok((_, from)) => self.refusals.add(from, "dropped, too many idle connections"),
+                    Ok((_, from)) => self.refusals.add(from, "a connection was dropped: too many idle connections"),
                     Err(e) => {
                         tracing::warn!("cannot accept a connection: {e}; retrying");
                         sleep(ACCEPT_PAUSE).await;

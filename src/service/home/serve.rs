@@ -32,7 +32,7 @@ pub fn run(args: &Args, verb: &Serve) -> ExitCode {
         let runtime = runtime.map_err(|e| Failed::outcome(format!("cannot start: {e}")))?;
         let ended = runtime.block_on(async { supervise(&home, &entering, Log::Here, signals()?).await });
         drop(serving);
-        ended.map(|()| say("ended"))
+        ended.map(|()| say("stopped"))
     });
     match ended {
         Ok(()) => ExitCode::SUCCESS,
@@ -100,7 +100,7 @@ fn share(home: &Home, bootstrap: &Bootstrap, verb: &Serve) -> Result<(), Failed>
         Bootstrap::Init => {
             let secret = home.secret_or_new()?;
             let (mark, file) = (secret.mark(), home.places.secret_file());
-            say(&format!("secret {mark}: nodes with a copy of {} may join", file.display()));
+            say(&format!("shared secret with fingerprint {mark}: nodes with a copy of {} may join", file.display()));
             Ok(())
         }
         Bootstrap::Join(others) if others.iter().all(|other| is_token(other)) => Ok(()),
@@ -124,6 +124,6 @@ fn told(home: &Home, node: &Node, bootstrap: &Bootstrap, verb: &Serve) {
     let dir = home.dir.display();
     say(&format!("node {} in {dir}: cluster {} (tcp and udp), HTTP {http}", node.name, node.listen));
     if *bootstrap == Bootstrap::Settled && (verb.init || verb.wait || !verb.join.is_empty()) {
-        say("this node is already a cluster member: skipping cluster creation and join");
+        say("this node is or was a cluster member: skipping cluster creation and join");
     }
 }

@@ -142,8 +142,8 @@ fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
 
 fn unnamed() -> Failed {
     Failed::usage(
-        "this node has no address yet, and pkgctl cannot prompt for one: specify its cluster address with \
-         --raft-addr HOST[:PORT] (--id and --http-addr are optional); nothing was started"
+        "this node has no address yet: specify its cluster address with \
+         --raft-addr HOST[:PORT]; nothing was started"
             .to_owned(),
     )
 }

@@ -109,7 +109,7 @@ pub(super) async fn supervise(home: &Home, entering: &Entering, log: Log, mut to
         }
     };
     if matches!(over, Over::Told) && !witness {
-        leave(home, " (repeat the signal to stop immediately)", times(&mut told, 2)).await;
+        leave(home, " (press Ctrl-C or send SIGTERM again to stop without waiting)", times(&mut told, 2)).await;
     }
     wind_down(home, &mut agent).await;
     match over {

@@ -71,8 +71,8 @@ fn open(args: &Args, verb: &WitnessArgs) -> Result<Home, Failed> {
     }
     if home.has_state() {
         return Err(Failed::usage(format!(
-            "{} belongs to a single node: start that node with `pkgctl serve`. Use a different directory for a \
-             multi-cluster witness; nothing was started",
+            "{} belongs to a single node, created by `pkgctl serve` or `pkgctl first-boot`: start that node with \
+             `pkgctl serve`, or use a different directory for `pkgctl witness`; nothing was started",
             home.dir.display()
         )));
     }
@@ -169,7 +169,7 @@ async fn run(home: &Home, node: &Node, joining: Joining<'_>) -> Result<(), Faile
         }
     };
     nodes.end().await;
-    say("ended");
+    say("stopped");
     joined
 }
 
@@ -203,7 +203,7 @@ impl Nodes {
         let Some(dir) = ended else { return };
         self.running.remove(&dir);
         if was_removed(&dir) {
-            say(&format!("removed from its cluster: deleting {}", dir.display()));
+            say(&format!("a cluster has removed this witness: deleting {}", dir.display()));
         } else if Home::at(&dir).places.config_file().exists() {
             return;
         } else {

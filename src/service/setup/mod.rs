@@ -96,7 +96,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     }
     if let Some((listen, file)) = verb.listen.and_then(|listen| Some((listen, address::floats(listen.ip())?))) {
         return Err(Failed::usage(format!(
-            "{} is a floating address ({file}): specify this machine's own address; nothing was changed",
+            "{} is a floating address (configured in {file}): specify this machine's own address; nothing was changed",
             listen.ip()
         )));
     }
@@ -152,7 +152,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
         (true, _) => {
             "next: run `systemctl restart pkgctl-agent` to switch to the new version; packages are not interrupted"
         }
-        (false, true) => "this machine is already a cluster member and resumes that role",
+        (false, true) => "this machine already has cluster data; `pkgctl status` shows whether it is still a member",
         (false, false) => "next: `pkgctl cluster init` on the first node, `pkgctl cluster join TOKEN` on the others",
     });
     Ok(Done { listen: listen.to_string(), written, open, started: true, ..Done::default() })
