@@ -222,7 +222,11 @@ fn socket(given: &At<&str>, key: &str, example: &str, report: &mut Diagnostics) 
     let text = *given.get_ref();
     let alone = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT_DEFAULT));
     let Ok(address) = text.parse::<SocketAddr>().or_else(|_| alone()) else {
-        report.add(given.span(), format!("'{key}' must be an address with a port"), format!("write {example}"));
+        report.add(
+            given.span(),
+            format!("'{key}' must be an IP address with an optional port"),
+            format!("write {example}"),
+        );
         return None;
     };
     if address.ip().is_unspecified() || address.ip().is_multicast() || address.port() == 0 {
@@ -387,8 +391,8 @@ mod tests {
             assert_eq!(of(&format!("http_listen = \"{text}\"")).unwrap(), Some(address.parse().unwrap()));
         }
         for (text, words) in [
-            ("http_listen = \"localhost:80\"", "must be an address with a port"),
-            ("http_listen = \"10.0.0.1\"", "must be an address with a port"),
+            ("http_listen = \"localhost:80\"", "must be an IP address with a port"),
+            ("http_listen = \"10.0.0.1\"", "must be an IP address with a port"),
             ("http_listen = \":0\"", "not an address that a client can reach"),
             ("http_listen = 8091", "must be a string"),
             ("listen = \"10.0.0.1\"\nhttp_listen = \"0.0.0.0:7420\"", "already used by 'listen'"),
@@ -409,7 +413,7 @@ mod tests {
     fn values_of_the_wrong_type_or_none_are_told() {
         for (text, words) in [
             ("listen = 7420", "must be a string, not an integer"),
-            ("listen = \"host:7420\"", "must be an address with a port"),
+            ("listen = \"host:7420\"", "must be an IP address with an optional port"),
             ("listen = \"10.0.0.1:0\"", "not an address that another node can reach"),
             ("links = \"10.1.0.1\"", "must be a list of strings"),
             ("agent_grace = 15", "write agent_grace = \"15s\""),

@@ -48,7 +48,7 @@ pub(super) fn address(
         || text.strip_prefix(':').unwrap_or(text).parse::<u16>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let Ok(address) = text.parse::<SocketAddr>().or_else(|_| local()) else {
         let remedy = format!("write {example}, or just a port to listen on localhost");
-        report.add(given.span(), format!("'{key}' must be an address with a port"), remedy);
+        report.add(given.span(), format!("'{key}' must be an IP address with a port"), remedy);
         return None;
     };
     let overlaps = |other: SocketAddr| {
@@ -75,7 +75,7 @@ mod tests {
         for (text, message) in [
             ("http_listen = \"0.0.0.0:80\"\nstatus_listen = \"80\"", "already used by 'http_listen'"),
             ("listen = \"10.0.0.1\"\nstatus_listen = \"10.0.0.1:7420\"", "already used by 'listen'"),
-            ("status_listen = \"n1\"", "'status_listen' must be an address with a port"),
+            ("status_listen = \"n1\"", "'status_listen' must be an IP address with a port"),
             ("http_hosts = [\"http://a.example\"]", "must list host names"),
         ] {
             let problems = Config::parse("agent.toml", text).unwrap_err();

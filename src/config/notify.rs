@@ -180,7 +180,11 @@ fn webhook(url: At<Secret>, format: Format, token: Option<Secret>, report: &mut 
         if host(text).is_none() {
             report.add(url.span(), "'url' must be a full http:// or https:// URL", format!("write {URL}"));
         } else if has_credentials && token.is_some() && format != Format::PagerDuty {
-            report.add(url.span(), "a [[notify]] cannot have both credentials and 'token'", "remove one of them");
+            report.add(
+                url.span(),
+                "a [[notify]] cannot have both credentials in 'url' and a 'token'",
+                "remove one of them",
+            );
         }
     }
     match (url.into_inner(), format, token) {
@@ -219,7 +223,7 @@ fn chosen(keys: &Keys<'_>, report: &mut Diagnostics) -> Choice {
             report.add(
                 one.span(),
                 format!("unknown notification event '{}'", one.get_ref().escape_debug()),
-                choice(&known),
+                format!("write one of {}", choice(&known)),
             );
         }
     }
@@ -274,7 +278,7 @@ mod tests {
             ("[[notify]]\ncommand = [\"/a\"]\nevents = [\"failover\"]", "unknown notification event 'failover'"),
             ("[[notify]]\nformat = \"pagerduty\"", "needs 'routing_key'"),
             ("[[notify]]\nurl = \"http://a\"\nrouting_key = \"k\"", "'routing_key' does not apply"),
-            ("[[notify]]\nurl = \"http://u:p@a\"\ntoken = \"t\"", "both credentials and 'token'"),
+            ("[[notify]]\nurl = \"http://u:p@a\"\ntoken = \"t\"", "both credentials in 'url' and a 'token'"),
             ("[[notify]]\nurl = { file = \"url\" }", "absolute path"),
             ("[[notify]]\ncommand = [\"/a\"]\nseverty = \"info\"", "severty"),
             ("[[notify]]\ncommand = [\"/a\"]\n[[notify]]\ncommand = [\"/a\"]", "two [[notify]] targets are named '/a'"),

@@ -57,7 +57,7 @@ pub fn lists_processes(line: &str) -> bool {
 /// Whether a line looks for processes, where no service's name can stand for that; none if it certainly does not.
 pub fn looks_for_some_process(line: &str) -> Option<&'static str> {
     if lists_processes(line) {
-        return Some("it looks for processes");
+        return Some("the script looks for processes, so");
     }
     let mut words = shell_words(line);
     let first = words.next()?;
@@ -65,7 +65,7 @@ pub fn looks_for_some_process(line: &str) -> Option<&'static str> {
     let run = if is_shell { words.find(|word| !word.starts_with('-'))? } else { first };
     // Of a script of one's own only its author knows.
     let is_own = run.starts_with("/usr/local/") || !["/bin/", "/sbin/", "/usr/"].iter().any(|dir| run.starts_with(dir));
-    (run.starts_with('/') && is_own).then_some("if it looks for processes")
+    (run.starts_with('/') && is_own).then_some("if the script looks for processes,")
 }
 
 /// Whether a line asks about the machine or its network, and no service: a gateway, a file, a link.
@@ -189,10 +189,10 @@ mod tests {
     #[test]
     fn only_who_may_look_for_processes_is_warned_of_it() {
         let sees = looks_for_some_process;
-        assert_eq!(sees("ps aux | grep -q [h]aproxy"), Some("it looks for processes"));
-        assert_eq!(sees("/usr/bin/pidof haproxy || exit 1"), Some("it looks for processes"));
-        assert_eq!(sees("/etc/keepalived/check.sh 80"), Some("if it looks for processes"));
-        assert_eq!(sees("/bin/bash /usr/local/bin/check"), Some("if it looks for processes"));
+        assert_eq!(sees("ps aux | grep -q [h]aproxy"), Some("the script looks for processes, so"));
+        assert_eq!(sees("/usr/bin/pidof haproxy || exit 1"), Some("the script looks for processes, so"));
+        assert_eq!(sees("/etc/keepalived/check.sh 80"), Some("if the script looks for processes,"));
+        assert_eq!(sees("/bin/bash /usr/local/bin/check"), Some("if the script looks for processes,"));
         for line in ["/usr/bin/test -e /etc/maintenance", "curl -fs localhost/health", "/bin/sh -c 'exit 1'", ""] {
             assert_eq!(sees(line), None, "{line}");
         }

@@ -268,7 +268,10 @@ impl Imported {
         for draft in &mut self.packages {
             let name = unlike(&draft.name, &taken);
             if name != draft.name {
-                let why = format!("an earlier package has this name, so references to it do not mean {name}");
+                let why = format!(
+                    "an earlier package has this name, so this one was renamed to {name}: check `after`, `with` and \
+                     `apart_from` in the other packages"
+                );
                 self.notes.push(Note::new((&format!("{name}.toml"), 1), ImportOutcome::Differs, &draft.name, why));
             }
             taken.insert(name.clone());

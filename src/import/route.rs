@@ -16,9 +16,10 @@ pub struct Route {
 }
 
 impl Route {
-    pub const DIFFERS: &str = "the route now has the floating address as its source, and yields to an existing route";
-    pub const UNSUPPORTED: &str = "only plain routes to a network, through the interface of one of the package's addresses, are \
-         imported: configure it at boot on every node";
+    pub const DIFFERS: &str = "the route now has the floating address as its source, and an existing route to the \
+         same destination takes precedence";
+    pub const UNSUPPORTED: &str = "only plain routes to a network, through the interface of one of the package's \
+         addresses, are imported: configure this route at boot on every node";
 
     /// None if a value is invalid, or for a default route, which would capture the cluster's own traffic.
     pub fn new(to: &str, via: Option<&str>, source: Option<&str>, device: Option<&str>) -> Option<Self> {

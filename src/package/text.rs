@@ -44,7 +44,10 @@ fn render(package: &Package, is_marked: impl Fn(usize, &str) -> bool) -> String 
 pub fn check(package: &Package) -> Vec<String> {
     match parse_definition(&to_toml(package)) {
         Ok(read) if read == package.clone().as_written() => Vec::new(),
-        Ok(_) => vec!["the definition changes when it is written as TOML and parsed again".to_owned()],
+        Ok(_) => vec![
+            "the definition changes when it is written as TOML and parsed again; submit it as a package file instead"
+                .to_owned(),
+        ],
         Err(problems) => {
             let shown = problems.problems.iter();
             shown.map(|p| format!("{}: {} ({})", p.excerpt, p.what, p.remedy)).collect()

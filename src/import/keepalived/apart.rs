@@ -25,8 +25,8 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
                     && device != known
                 {
                     let why = format!(
-                        "the interface is {known} in {}, but `device` must be the same on all nodes: remove it from \
-                         {package}, so that each node uses its interface on that subnet",
+                        "the interface is {known} in {}, but `device` must be the same on all nodes: remove `device` \
+                         from {package}, so that each node uses its interface on that subnet",
                         made_of.file
                     );
                     imported.note(at, ImportOutcome::ToFillIn, &format!("interface {device}"), why);

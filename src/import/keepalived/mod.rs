@@ -134,7 +134,10 @@ fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Imported)
     }
     let is_wished = |name: &str| options.nodes.iter().any(|node| node.to_string() == name);
     for (machine, name) in machines.iter().zip(&names).filter(|(_, name)| !is_wished(name)) {
-        let why = format!("assumed to be this node's name; to change it, edit and pass --nodes {}", names.join(","));
+        let why = format!(
+            "assumed to be this node's name; if it is wrong, import again with corrected names in --nodes {}",
+            names.join(",")
+        );
         imported.note((&machine.file, 1), ImportOutcome::Differs, name, why);
     }
     let known = names.len().max(options.nodes.len());
@@ -227,7 +230,8 @@ fn add_addresses(
     }
     for Instance { line, name, interface, preempts, .. } in instances {
         if *preempts != instances[0].preempts {
-            let why = "the instances of the group differ in this, and a package has one setting: check `failback`";
+            let why = "the instances of the sync group have different preemption settings, but a package has only \
+                 one: check `failback`";
             imported.note((file, *line), ImportOutcome::Differs, &format!("preemption of {name}"), why);
         }
         let is_unused = |name: &&String| resources.iter().all(|part| part.text("device") != Some(name));
@@ -293,8 +297,8 @@ fn package(machine: &Machine, group: &Group<'_>, made: Made, options: &ImportOpt
                 resources.push(Part::checks_unit(service));
                 asked.push(*service);
             }
-            let why = "the service already runs on every node and is not restarted or notified when the address moves. \
-                 Make it listen on all addresses, or set net.ipv4.ip_nonlocal_bind=1";
+            let why = "pkgctl only checks this service, and does not restart or reload it when the address moves. \
+                 Enable it on every node, and make it listen on all addresses, or set net.ipv4.ip_nonlocal_bind=1";
             imported.note((&machine.file, *line), ImportOutcome::Differs, &format!("notify_master {script}"), why);
         }
     }

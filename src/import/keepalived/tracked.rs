@@ -61,11 +61,13 @@ pub fn read(file: &str, tracking: &Directive, all: &[Directive], imported: &mut 
         let every = time("interval").unwrap_or(EVERY);
         let script = directive.word("script").unwrap_or_default().to_owned();
         if has_operators(&script) {
-            let why = "it is run by a shell, as in keepalived 1; keepalived 2 passes `|`, `&&` and `>` to the program as arguments";
+            let why = "pkgctl runs this command in a shell, as in keepalived 1; keepalived 2 passes `|`, `&&` and \
+                 `>` to the program as arguments";
             imported.note((file, directive.line), ImportOutcome::Differs, name, why);
         }
         if script.contains("${_") {
-            let why = "replace keepalived's predefined parameter in the check's command";
+            let why =
+                "pkgctl does not expand ${_NAME}: replace keepalived's predefined parameter in the check's command";
             imported.note((file, directive.line), ImportOutcome::ToFillIn, name, why);
         }
         directive.read("rise", |count| (count == "1").then_some(()));
@@ -182,15 +184,16 @@ impl Tracked {
 
     fn tell_process(&self, file: &str, imported: &mut Imported) {
         if let Some(whether) = looks_for_some_process(&self.script) {
-            let why = "make it probe a port or use `systemctl is-active`: a health check sees only the processes of its \
-                 own package";
-            imported.note((file, self.line), ImportOutcome::Differs, &self.name, format!("{whether}, {why}"));
+            let why = "make it probe a port or use `systemctl is-active`: the health check of a program \
+                       resource sees only the processes of that resource";
+            imported.note((file, self.line), ImportOutcome::Differs, &self.name, format!("{whether} {why}"));
         }
     }
 
     fn tell_weight(&self, file: &str, here: &str, imported: &mut Imported) {
         if let Some(weight) = &self.weight {
-            let why = format!("weight {weight} at most changed a priority; in pkgctl {here} if you do not want that");
+            let why =
+                format!("weight {weight} only adjusted the VRRP priority; in pkgctl {here} if you do not want that");
             imported.note((file, self.line), ImportOutcome::Differs, &self.name, why);
         }
     }

@@ -7,9 +7,9 @@ use super::syntax::Directive;
 use crate::import::draft::{ImportOutcome, Imported};
 
 /// What to do where a mail was sent.
-const NO_MAIL: &str =
-    "no mail is configured, or no block sends any: for notifications, add a [[notify]] target to agent.toml";
-const NO_NAMESPACE: &str = "addresses are set in the machine's own network namespace";
+const NO_MAIL: &str = "the file has no notification_email, or does not enable smtp_alert: for notifications, add a \
+     [[notify]] target to agent.toml";
+const NO_NAMESPACE: &str = "pkgctl adds addresses only in the host's network namespace";
 const NO_BALANCER: &str = "IPVS load balancing is out of scope: keep keepalived for that, or use a load balancer";
 const AT_BOOT: &str = "this is removed when keepalived stops: configure it at boot on this machine";
 const NO_NOTICE: &str = "add what this starts or stops to the package as a resource. For notifications, add a [[notify]] target to \
@@ -204,7 +204,8 @@ const TRACKED: Vocabulary = Vocabulary {
         ("terminate_delay", ONLY_ACTIVE),
     ],
 };
-const ONLY_ACTIVE: &str = "the check tests only whether the unit is active: write a script to count or match processes";
+const ONLY_ACTIVE: &str =
+    "the check tests only whether the unit is active: process counts, command lines and delays are not checked";
 
 /// Lists, and blocks of lines that should have none.
 const NOTHING: Vocabulary = Vocabulary { read: &[], protocol: &[], missed: &[] };

@@ -130,7 +130,7 @@ fn start_order(model: &Model<'_>, units: &[usize]) -> Vec<usize> {
             model.cib.differs(
                 element,
                 id(element),
-                "its ordering constraints form a circle: check the order of the resources",
+                "its ordering constraints form a cycle: check the order of the resources",
             );
         }
         waits.remove(&next);
@@ -171,8 +171,8 @@ fn protect_storage(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
         for part in draft.made_of.resources.iter_mut().filter(needs_fencing).filter(|_| is_fenced && !lacks_resources) {
             part.keys.push(("unfenced", true.into()));
             part.remark = "Only the fence devices protect this storage: configure them before running the package.";
-            let why = "as in Pacemaker, only fencing protects it: run the `fence` commands before `pkgctl run`. On a SAN, a `lun` \
-                 resource is safer";
+            let why = "as in Pacemaker, only fencing protects this storage: run the `pkgctl fence` commands in this \
+                 report before `pkgctl run`. On a SAN, a `lun` resource is safer";
             model.cib.differs(model.resources.units[group.units[0]].element, &part.name, why);
         }
     }

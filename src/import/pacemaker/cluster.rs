@@ -91,7 +91,7 @@ fn report_standby<'d>(cib: &Cib<'d>, host: &Host<'d>) {
     let Host { name, element: Some(node), attributes, .. } = host else { return };
     for (setting, command) in [("standby", "node drain"), ("maintenance", "maintenance on --node")] {
         if attributes.read(setting, truth) == Some(true) {
-            let why = format!("{name} can run packages until you run `pkgctl {command} {name}`");
+            let why = format!("this state is not imported: to restore it, run `pkgctl {command} {name}`");
             cib.differs(*node, &format!("{name} {setting}=on"), why);
         }
     }

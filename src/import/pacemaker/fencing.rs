@@ -88,7 +88,9 @@ fn unsupported(agent: &str, is_enabled: bool) -> Option<&'static str> {
         _ if !is_enabled => "Pacemaker does not use it (stonith-enabled=false)",
         "fence_scsi" | "fence_mpath" => NO_LUN,
         "fence_kdump" => "it only waits for a crashed node, and cannot switch one off",
-        "fence_sbd" | "fence_watchdog" | "external/sbd" => "SBD is not used: enable pkgctl's watchdog in agent.toml",
+        "fence_sbd" | "fence_watchdog" | "external/sbd" => {
+            "pkgctl does not use SBD: set `watchdog` in agent.toml instead"
+        }
         "fence_heuristics_ping"
         | "fence_aws_vpc_net"
         | "fence_brocade"
@@ -160,7 +162,8 @@ impl<'d> Device<'d> {
             parameters.passed_on(is_passed).into_iter().map(|(key, value)| format!("{key}={value}")).collect();
         let device = Self { element, agent, options, hosts, map, outlets };
         if let Some(action) = parameters.text("action").filter(|action| *action != "off") {
-            let why = "pkgctl switches the node off and leaves it off, unless you pass `--action reboot`";
+            let why = "pkgctl switches the node off and leaves it off, unless you pass `--action reboot` to `pkgctl \
+                 fence set`";
             cib.differs(element, &format!("{} action={action}", device.name()), why);
         }
         if agent == SIMULATOR {

@@ -173,7 +173,7 @@ fn relate(model: &Model<'_>, groups: &mut [Group], home: &BTreeMap<usize, usize>
             }
             Some(to) if model.is_clone(base) || reachable(&graph, to).contains(&from) => {
                 let why = format!(
-                    "{} cannot wait for {}, because their packages would form a circle",
+                    "{} cannot wait for {}, because their packages would form a dependency cycle",
                     name(dependent),
                     name(base)
                 );
@@ -235,8 +235,10 @@ fn report_wider_effect(model: &Model<'_>, group: &Group, relation: &Relation<'_>
         other => !affected.contains(&other),
     };
     if let Some(member) = model.active(group.units.clone()).find(is_unaffected) {
-        let why =
-            format!("it now applies to the whole package, including {}", id(model.resources.members[member].element));
+        let why = format!(
+            "this constraint now applies to the whole package, including {}",
+            id(model.resources.members[member].element)
+        );
         model.cib.differs(relation.constraint, id(relation.constraint), why);
     }
 }

@@ -120,11 +120,14 @@ fn owner(element: Element<'_>) -> &str {
 
 fn reason(name: &str) -> &'static str {
     match name {
-        "no-quorum-policy" => "pkgctl needs quorum to prevent split-brain: use three voters, or two and a witness",
+        "no-quorum-policy" => {
+            "a node that loses quorum kills its packages, to prevent split-brain: use three nodes, or two and a \
+             witness"
+        }
         "maintenance-mode" | "stop-all-resources" => {
             "imported packages are halted until `pkgctl run`; `pkgctl maintenance on --all` starts maintenance mode"
         }
-        "have-watchdog" | "stonith-watchdog-timeout" => "SBD is not used: enable pkgctl's watchdog in agent.toml",
+        "have-watchdog" | "stonith-watchdog-timeout" => "pkgctl does not use SBD: set `watchdog` in agent.toml instead",
         "stonith-action" | "stonith-timeout" => "pass --action or --timeout to `pkgctl fence set`",
         "acls" | "enable-acl" => "give remote users a role with `pkgctl cluster role`",
         "remote-node" => "guest nodes are out of scope: join the machine as a full member",

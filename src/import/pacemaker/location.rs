@@ -40,7 +40,11 @@ impl<'d> Locations<'d> {
         }
         for member in &resources.members {
             if matches!(member.outcome, Outcome::Ping(_)) && !cib.is_covered(member.element) {
-                cib.omit(member.element, id(member.element), "no imported rule uses it: set the package key `ping`");
+                cib.omit(
+                    member.element,
+                    id(member.element),
+                    "no imported rule uses it: to prefer nodes that reach these hosts, set the package key `ping`",
+                );
             }
         }
         all
@@ -58,7 +62,8 @@ impl<'d> Locations<'d> {
         }
         if id(constraint).starts_with("drbd-fence-by-handler-") {
             return Err(
-                "DRBD has marked the other copy as outdated: seed the package from the node in this constraint",
+                "DRBD has marked the other copy as outdated: run `pkgctl replica seed PACKAGE --from NODE` with the \
+                 node in this constraint",
             );
         }
         let spans = targets(cib, resources, constraint).ok_or("it refers to an unknown resource")?;
@@ -93,7 +98,8 @@ impl<'d> Locations<'d> {
             cib.differs(
                 constraint,
                 id(constraint),
-                "this ban was left by a move or ban, and is now permanent: adjust `nodes`",
+                "this ban was left by a move or ban command, and is now permanent: to lift it, add the node to \
+                 `nodes`",
             );
         }
         let general = cib.read(constraint, "role", role);

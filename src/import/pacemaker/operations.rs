@@ -96,8 +96,8 @@ fn restarts(primitive: &Primitive<'_>, part: Part) -> Part {
 fn report_unmanaged(primitive: &Primitive<'_>) {
     for (key, value) in [("is-managed", false), ("maintenance", true)] {
         if primitive.meta.read(key, truth) == Some(value) {
-            let why = "pkgctl starts, monitors and moves every resource of a running package: suspend that with `pkgctl \
-                 maintenance on`";
+            let why = "pkgctl starts, monitors and moves every resource of a running package: suspend that with \
+                 `pkgctl maintenance on PACKAGE` (2 hours by default)";
             primitive.cib.differs(primitive.element, &format!("{} {key}={value}", primitive.name()), why);
         }
     }
@@ -108,7 +108,8 @@ fn report_on_fail<'d>(primitive: &Primitive<'d>, op: Element<'d>, name: &str) {
     let why = match (name, action) {
         (_, "restart") => return,
         ("stop", "block") => {
-            "pkgctl kills processes that do not stop, and continues; only storage that does not stop blocks"
+            "pkgctl kills processes that do not stop, and continues; the package is held (blocked) if they cannot be \
+             killed or its storage is still in use"
         }
         (_, "fence") => {
             "a resource failure does not fence the node: pkgctl restarts the resource, then fails the package over and kills \

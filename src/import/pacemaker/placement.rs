@@ -82,7 +82,8 @@ fn report_lost_nodes(model: &Model<'_>, group: &Group, nodes: &[usize], name: &s
         if !lost.is_empty() {
             let element = resources.members[first].element;
             let why = format!(
-                "Pacemaker can also run it on {}, but {name} runs only where all its resources may",
+                "Pacemaker can also run it on {}, but package {name} runs only on nodes that are allowed for all its \
+                 resources",
                 lost.join(", ")
             );
             model.cib.differs(element, id(element), why);
@@ -129,7 +130,7 @@ fn preference_keys(
         model.cib.differs(
             element,
             id(element),
-            "failback returns it to any node that is earlier in `nodes`, whatever its score",
+            "failback returns the package to any node that is earlier in `nodes`, regardless of scores and stickiness",
         );
     }
     vec![("failback", "automatic".into()), ("failback_after", "1s".into())]
@@ -175,8 +176,8 @@ fn report_anti_colocation(model: &Model<'_>, groups: &[Group], nodes: &[Vec<usiz
     };
     for (dependent, base) in pairs.iter().filter(|(dependent, base)| !is_simple(*dependent) || !is_simple(*base)) {
         let what = format!("{} apart from {}", names[*dependent], names[*base]);
-        let why = "pkgctl does not move one package to make room for another, so it can leave one stopped that Pacemaker would \
-             run: order `nodes` so that each has a node of its own";
+        let why = "pkgctl moves a package to make room only for one of higher priority, so it can leave a package \
+             stopped that Pacemaker would run: order `nodes` so that each has a node of its own";
         model.cib.differs(model.resources.units[groups[*dependent].units[0]].element, &what, why);
     }
 }

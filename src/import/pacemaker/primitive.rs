@@ -78,7 +78,7 @@ impl<'d> Primitive<'d> {
         match self.agent {
             "controld" | "o2cb" | "clvm" | "clvmd" | "lvmlockd" => Some(CLUSTER_FILESYSTEMS),
             "VirtualDomain" | "Xen" | "vmware" => {
-                Some("virtual machines are out of scope: their hypervisor outlasts the lease")
+                Some("virtual machines are out of scope: the guest could keep running on the old node after a failover")
             }
             "remote" => Some("remote nodes are out of scope: join the machine as a full member"),
             "ldirectord" => Some("IPVS is out of scope: use a userspace load balancer such as HAProxy"),
@@ -151,8 +151,10 @@ fn address(primitive: &Primitive<'_>, options: &ImportOptions) -> Part {
             Err(_) => format!("{address}/{mask}"),
         },
         None => {
-            primitive
-                .differs("without cidr_netmask, Pacemaker uses the interface's prefix length: write that in `address`");
+            primitive.differs(
+                "without cidr_netmask, Pacemaker uses the interface's prefix length: write that in `address`, in \
+                     place of /32 or /128",
+            );
             format!("{address}/{}", if address.contains(':') { 128 } else { 32 })
         }
     };

@@ -70,7 +70,7 @@ impl<'d> Relations<'d> {
                 cib.omit(
                     constraint,
                     id(constraint),
-                    "tickets are not supported: nothing would keep another site from running it",
+                    "tickets are not supported: nothing would keep another site from running the resource",
                 );
                 all.unenforced
                     .extend(sets.iter().flat_map(|set| &set.sides).map(|side| (constraint, side.span.clone())));
@@ -127,7 +127,11 @@ impl<'d> Relations<'d> {
             );
         }
         if sides.contains(&(Shape::Promotable, Role::Started)) {
-            cib.differs(*constraint, id(*constraint), "it now applies to the promoted copy, not to every copy");
+            cib.differs(
+                *constraint,
+                id(*constraint),
+                "this constraint now applies to the promoted copy, not to every copy",
+            );
         }
         if is_together { &mut self.together } else { &mut self.apart }.push(relation);
         Ok(())

@@ -13,24 +13,26 @@ pub fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
         ("ocf", "drbd") if matches!(primitive.provider, "linbit" | "heartbeat") => {
             primitive.parameters.accept("drbdconf", &["/etc/drbd.conf"]);
             primitive.differs(
-                "remove the fence-peer handlers and set `fencing resource-and-stonith` (docs/guides/drbd.md), then start the \
-                 package with `pkgctl replica seed` on the last primary",
+                "remove the fence-peer handlers and set `fencing resource-and-stonith` (docs/guides/drbd.md), then \
+                 start the package with `pkgctl replica seed PACKAGE --from LAST_PRIMARY`",
             );
             let resource = primitive.parameters.text("drbd_resource").unwrap_or_default();
             Part::new("drbd", primitive.name()).with("resource", resource)
         }
         ("ocf", "pgsql" | "pgsqlms") if primitive.provider == "heartbeat" => postgresql(primitive),
         ("ocf", agent) if NEED_ATTRIBUTES.contains(&agent) => {
-            return primitive
-                .omit("its promotion needs Pacemaker's node attributes: write a script with `replication`");
+            return primitive.omit(
+                "its promotion needs Pacemaker's node attributes: use a script resource with `replication` \
+                     (docs/guides/replication.md)",
+            );
         }
         ("ocf", agent) => {
             if let Some(why) = primitive.refusal().filter(|_| agent != "Stateful") {
                 return primitive.omit(why);
             }
             primitive.differs(
-                "start the package with `pkgctl replica seed` on the last primary. Promotion scores are ignored, and of the \
-                 promotable agents only heartbeat:redis is tested",
+                "start the package with `pkgctl replica seed PACKAGE --from LAST_PRIMARY`. Promotion scores are \
+                 ignored, and of the promotable agents only heartbeat:redis is tested",
             );
             primitive.as_agent().with("replication", "async")
         }
@@ -43,9 +45,9 @@ pub fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
 fn postgresql<'d>(primitive: &Primitive<'d>) -> Part {
     let parameters = &primitive.parameters;
     primitive.differs(
-        "pkgctl replaces the agent's replication mode, user and connection options by its own synchronous replication, and takes the \
-         port from postgresql.conf. Start the package with `pkgctl replica seed` on the last primary, and rebuild the other copies \
-         (docs/guides/replication.md)",
+        "pkgctl replaces the agent's replication mode, user and connection options by its own synchronous \
+         replication, and takes the port from postgresql.conf. Start the package with `pkgctl replica seed PACKAGE \
+         --from LAST_PRIMARY`, and rebuild the other copies (docs/guides/replication.md)",
     );
     // These only tell the agent how to reach and replicate the database.
     parameters.ignore(&["master_ip", "node_list", "pghost", "pgport", "primary_conninfo_opt", "psql", "rep_mode"]);

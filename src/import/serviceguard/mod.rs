@@ -218,8 +218,7 @@ fn address(file: &str, line: &Line, subnet: &str, options: &ImportOptions, impor
     let length = prefix(subnet, &line.value);
     if !subnet.contains('/') {
         let why = format!(
-            "the subnet has no prefix length: /{length} was guessed from its trailing zeros; check it with `ip \
-             address`"
+            "the subnet has no prefix length: /{length} was guessed and may be wrong; check it with `ip address`"
         );
         imported.note((file, line.number), ImportOutcome::Differs, &format!("{} {}", line.name, line.value), why);
     }
@@ -324,7 +323,7 @@ fn why(name: &str) -> &'static str {
         "halt_script" => "a script resource uses one script to start and stop: make the start script handle `stop`",
         "dependency_condition" => "use the placement constraints `after`, `with` and `apart_from`",
         name if name.starts_with("vxvm") || name.starts_with("cvm") => {
-            "VxVM disk groups are not supported: import them in a script resource"
+            "VxVM disk groups are not supported: run `vxdg import` and `vxdg deport` from a script resource"
         }
         name if name.starts_with("pev_") => "set these variables with environment = { … } in a program resource",
         _ => "pkgctl has no equivalent, or the value is invalid or repeated",

@@ -39,13 +39,19 @@ pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut I
                 made.placement.push(("failback", "automatic".into()));
             }
             ("auto_run", "no") => {
-                differs("the package is not started again after an outage, but unlike in Serviceguard it fails over");
+                differs(
+                    "imported as autostart = false: the package is not started again after an outage, but unlike in \
+                     Serviceguard it fails over",
+                );
                 made.placement.push(("autostart", false.into()));
             }
             ("priority", number) => {
                 let Some(priority) = number.parse::<i64>().ok().filter(|priority| *priority > 0) else { continue };
                 if priority > PRIORITY_BEST {
-                    differs("all priorities from 1000 up become the lowest positive priority, 1");
+                    differs(
+                        "Serviceguard priorities from 1000 up all become priority = 1; in pkgctl the higher number \
+                         wins",
+                    );
                 }
                 made.placement.push(("priority", (PRIORITY_BEST + 1 - priority).max(1).into()));
             }

@@ -203,7 +203,7 @@ fn a_circle_between_packages_is_broken_and_reported() {
     let imported =
         cib(&resources, "<rsc_order id=\"ab\" first=\"a\" then=\"b\"/><rsc_order id=\"bc\" first=\"b\" then=\"c\"/>");
     assert!(package(&imported, "b").contains("after = [\"g\"]") && !package(&imported, "g").contains("after"));
-    told(&imported, ImportOutcome::LeftOut, "bc", "circle");
+    told(&imported, ImportOutcome::LeftOut, "bc", "cycle");
 }
 
 #[test]

@@ -134,7 +134,7 @@ impl<'t> Keys<'t> {
             return *truth;
         }
         let what = format!("'{key}' must be true or false, not {}", kind_of(value.get_ref()));
-        report.add(value.span(), what, format!("write {key} = {}, without quotes", !default));
+        report.add(value.span(), what, format!("write {key} = true or {key} = false, without quotes"));
         default
     }
 

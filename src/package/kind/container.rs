@@ -53,11 +53,12 @@ const REFUSED: [(&[&str], &str); 5] = [
     (&["volume", "volumes-from", "mount"], "use the key 'volumes'"),
     (
         &["network", "net", "publish", "publish-all", "pod", "pod-id-file"],
-        "the container uses the host's network, because the rules for published ports would outlast the lease",
+        "the container uses the host's network, because the firewall rules for published ports could remain after a \
+         failover; remove this option",
     ),
     (
         &["cgroups", "cgroup-parent", "detach", "log-driver", "name", "remote", "replace", "rm", "sdnotify"],
-        "pkgctl sets this option itself",
+        "pkgctl sets this option itself; remove it",
     ),
 ];
 
@@ -175,7 +176,7 @@ fn image(given: &At<&str>, report: &mut Diagnostics) -> String {
     let name = given.get_ref().trim();
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:@".contains(&byte);
     if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.bytes().all(is_allowed) || name.contains("://") {
-        let what = format!("{} is not the name of a local image", quoted(name));
+        let what = format!("{} is not a valid image name", quoted(name));
         report.add(given.span(), what, "use a name that `podman images` shows, such as \"localhost/shop:1.4\"");
     }
     name.to_owned()
@@ -205,7 +206,7 @@ mod tests {
         let text = "name = \"p\"\nnodes = [\"n1\"]\n[[resource]]\nkind = \"container\"\nimage = \"docker://shop\"\n\
                     volumes = [\"db:/data\"]\noptions = [\"--restart=always\", \"-p\", \"--publish=80:80\", \"--memory=1g\"]\n";
         let problems = parse("p", text).unwrap_err();
-        let expected = ["local image", "stay on one node", "'restarts'", "as one string", "host's network"];
+        let expected = ["valid image name", "stay on one node", "'restarts'", "as one string", "host's network"];
         assert_eq!(problems.count(), expected.len(), "{problems}");
         for part in expected {
             assert!(problems.to_string().contains(part), "{part}: {problems}");

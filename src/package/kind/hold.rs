@@ -53,7 +53,7 @@ impl<'s> Hold<'s> {
             Hold::Unit(unit) => Some(format!("see `systemctl status {}`", unit.unit)),
             Hold::Mount(filesystem) => Some(format!("{} was not mounted yet", filesystem.device)),
             Hold::Volumes(volumes) => Some(format!("volume group {} was not active yet", volumes.group)),
-            Hold::Replica(_) => Some("the copy was not ready; see `pkgctl replica status`".to_owned()),
+            Hold::Replica(_) => Some("the replica was not ready; see `pkgctl replica status`".to_owned()),
             Hold::Address(_) | Hold::Program(_) | Hold::Reservation(_) => None,
         }
     }

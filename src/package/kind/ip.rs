@@ -199,7 +199,9 @@ fn device(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
     } else if name.len() > DEVICE_MAX_BYTES {
         format!("{} is longer than the limit for interface names", quoted(name))
     } else if name == "lo" {
-        "cannot use the loopback interface: clients cannot reach it, and a lease cannot be enforced on it".to_owned()
+        "cannot use the loopback interface: clients cannot reach it, and pkgctl cannot block its traffic after a \
+         failover"
+            .to_owned()
     } else {
         return Some(name.to_owned());
     };

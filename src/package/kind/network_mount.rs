@@ -173,7 +173,10 @@ fn options(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<String> {
         let is_secret = word.starts_with("pass") || (word == "username" && value.contains('%'));
         let (what, remedy) = match word {
             _ if is_secret => ("a password must not be stored in the cluster", "use the option credentials=FILE"),
-            "bg" => ("the option bg could complete the mount after the lease has expired", "remove it"),
+            "bg" => (
+                "the option bg could complete the mount after the package has failed over to another node",
+                "remove it",
+            ),
             "sharecache" => ("the option sharecache would let a forced unmount affect other mounts", "remove it"),
             _ => continue,
         };

@@ -153,7 +153,7 @@ fn cluster(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     let what = match parts.filter(|(_, name)| is_name(name)).map(|(version, name)| (version.parse::<u32>(), name)) {
         Some((Ok(version), name)) if version >= VERSION_MIN => return Some(format!("{version}/{name}")),
         Some((Ok(version), _)) => format!("PostgreSQL {version} is not supported; the minimum is {VERSION_MIN}"),
-        Some((Err(_), _)) | None => format!("{} is not a cluster name", quoted(given.get_ref())),
+        Some((Err(_), _)) | None => format!("{} is not a PostgreSQL cluster name", quoted(given.get_ref())),
     };
     report.add(given.span(), what, format!("write the version and name that `pg_lsclusters` shows, as in {CLUSTER}"));
     None
@@ -213,8 +213,8 @@ mod tests {
     fn invalid_settings_are_reported_with_their_cause() {
         for (lines, problem) in [
             ("", "needs 'cluster'"),
-            ("cluster = \"main\"", "not a cluster name"),
-            ("cluster = \"15/../x\"", "not a cluster name"),
+            ("cluster = \"main\"", "not a PostgreSQL cluster name"),
+            ("cluster = \"15/../x\"", "not a PostgreSQL cluster name"),
             ("cluster = \"13/main\"", "the minimum is 15"),
             ("cluster = \"15/main\"\ndata = \"/srv/db\"", "follows from 'cluster'"),
             ("data = \"/srv/db\"", "needs 'bin'"),

@@ -145,7 +145,7 @@ pub(super) fn read_mode(schema: &Schema, keys: &Keys<'_>, report: &mut Diagnosti
     let what = match given.get_ref().trim().to_ascii_lowercase().as_str() {
         "async" => return Some(ReplicationMode::Async),
         "sync" if schema.word != ocf::SCHEMA.word => return Some(ReplicationMode::Sync),
-        "sync" => "an OCF agent cannot prove that a replica is in sync".to_owned(),
+        "sync" => "\"sync\" is not supported: an OCF agent cannot prove that a replica is in sync".to_owned(),
         _ => format!("'replication' cannot be {}", quoted(given.get_ref())),
     };
     report.add(given.span(), what, format!("write {EXAMPLE}, which accepts that a failover can lose writes"));

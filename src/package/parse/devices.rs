@@ -42,7 +42,8 @@ fn check_group(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics
     let is_unfenced = this.unfenced.as_ref().is_some_and(|(_, unfenced)| *unfenced);
     if !is_unfenced && earlier.iter().all(|other| other.lun.is_none()) {
         let what = format!(
-            "a node could still write to {} after its lease expires: no lun resource precedes it",
+            "the old node could still write to {} after a failover: no lun or drbd resource precedes this volume \
+             group",
             quoted(group)
         );
         report.add(span.clone(), what, FENCE_IT);
@@ -84,7 +85,8 @@ fn check_fence(
     let fenced = earlier.iter().any(fences);
     match &this.unfenced {
         Some((span, true)) if fenced => {
-            let what = "'unfenced' does not apply: the filesystem is on a lun or volume group of this package";
+            let what =
+                "'unfenced' does not apply: the filesystem is on a lun, drbd or volume_group resource of this package";
             report.add(span.clone(), what, "remove it");
         }
         None | Some((_, false)) if !fenced && later.iter().any(fences) => {
@@ -93,7 +95,8 @@ fn check_fence(
         }
         None | Some((_, false)) if !fenced => {
             let what = format!(
-                "a node could still write to {} after its lease expires: no earlier lun resource covers that device",
+                "the old node could still write to {} after a failover: no earlier lun or drbd resource covers that \
+                 device",
                 quoted(device)
             );
             report.add(span.clone(), what, if device.starts_with(DEVICE_PREFIX) { PROMOTE_IT } else { FENCE_IT });

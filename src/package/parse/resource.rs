@@ -88,7 +88,10 @@ fn check_bind_source(keys: &Keys<'_>, resource: &Resource, earlier: &[Claim], re
 fn check_route_holder(keys: &Keys<'_>, resource: &Resource, names: &[Option<ResourceName>], report: &mut Diagnostics) {
     let Some(value) = keys.get("announce").filter(|_| resource.kind.announces_route()) else { return };
     if resource.route_holder().is_none_or(|holder| names.contains(&Some(holder.name))) {
-        let what = format!("the announced route needs the name '{}.route', which is taken or too long", resource.name);
+        let what = format!(
+            "announce = \"route\" adds a resource named '{}.route', but that name is taken or too long",
+            resource.name
+        );
         report.add(value.span(), what, "rename this resource");
     }
 }

@@ -283,7 +283,7 @@ fn a_filesystem_on_no_lun_must_say_that_nothing_fences_it() {
     let bare = STORED.replace("[[resource]]\nkind = \"lun\"\ndevice = \"/dev/disk/by-id/wwn-0x5000\"\n", "");
     let found = problems(&bare);
     assert_eq!((found.count(), found.problems[0].line), (1, 7), "{found}");
-    assert!(found.to_string().contains("a node could still write to"), "{found}");
+    assert!(found.to_string().contains("the old node could still write to"), "{found}");
     let package = parse("p", &format!("{bare}unfenced = true\n")).unwrap();
     assert_eq!(package.guarantee(&package.resources[0]), Guarantee::Nothing);
 }
@@ -299,14 +299,14 @@ fn a_filesystem_may_lie_on_a_volume_group_on_luns() {
     let (head, _) = STORED.split_once("[[resource]]").unwrap();
     let bare = format!("{head}{group}[[resource]]{filesystem}");
     let found = problems(&bare);
-    assert!(found.count() == 1 && found.to_string().contains("no lun resource precedes it"), "{found}");
+    assert!(found.count() == 1 && found.to_string().contains("no lun or drbd resource precedes"), "{found}");
     let package = parse("p", &bare.replace("\"vg1\"\n", "\"vg1\"\nunfenced = true\n")).unwrap();
     assert!(package.resources.iter().all(|resource| package.guarantee(resource) == Guarantee::Nothing));
 }
 
 /// As [`SLIPS`], of the file with storage.
 const STORED_SLIPS: &[(&str, &str, usize, &str)] = &[
-    ("options = [\"noatime\"]\n", "unfenced = true\n", 13, "is on a lun or volume group of this package"),
+    ("options = [\"noatime\"]\n", "unfenced = true\n", 13, "is on a lun, drbd or volume_group resource"),
     ("[\"noatime\"]", "\"noatime\"", 13, "must be a list"),
     ("[\"noatime\"]", "[\"noatime,nodev\"]", 13, "\"noatime\", \"nodev\""),
     ("[\"noatime\"]", "[\"_netdev\"]", 13, "for fstab"),
