@@ -4,8 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use super::reach::endpoint;
+use super::client::Client;
+use super::exit::Failed;
+use super::reach::{Endpoints, Selection, endpoint};
 use super::{drill, fence, first_boot, history, import, kv, maintenance, notify, plan, raft, serve, tune, ui, witness};
+use crate::config::Places;
 
 pub use super::agent::AgentArgs;
 pub use super::apply::Apply;
@@ -64,6 +67,29 @@ pub struct Args {
     /// The subcommand
     #[command(subcommand)]
     pub verb: VerbArgs,
+}
+
+impl Args {
+    fn selection(&self) -> Selection<'_> {
+        Selection {
+            endpoint: &self.endpoint,
+            socket: self.socket.as_deref(),
+            client: self.client.as_deref(),
+            root: self.root.as_deref(),
+        }
+    }
+
+    /// A client for the agents that the global options select.
+    pub(super) fn api_client(&self) -> Result<Client, Failed> {
+        Client::select(&self.selection(), self.json)
+    }
+}
+
+impl Endpoints {
+    /// The agents that the global options, the environment or the client configuration select.
+    pub fn find(args: &Args, places: &Places) -> Result<Self, Failed> {
+        Self::select(&args.selection(), places)
+    }
 }
 
 const EXAMPLES: &str = "\

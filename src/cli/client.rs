@@ -12,11 +12,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use super::args::Args;
 use super::changed;
 use super::exit::Failed;
 use super::print::Out;
-use super::reach::{Endpoints, Way};
+use super::reach::{Endpoints, Selection, Way};
 use crate::api::types::Failure;
 use crate::config::Places;
 use crate::net::http::{ANSWER_TIME_MAX, Call, Endpoint, HttpError, HttpResponse, Lines, Method};
@@ -56,10 +55,10 @@ pub struct Client {
 
 impl Client {
     /// Finds the agents (`cli::reach`).
-    pub fn find(args: &Args) -> Result<Self, Failed> {
-        let places = Places::under(args.root.as_deref());
-        let endpoints = Endpoints::find(args, &places)?;
-        Ok(Self { endpoints, current: Arc::default(), after_change: false, out: Out::new(args.json), places })
+    pub(super) fn select(selection: &Selection<'_>, json: bool) -> Result<Self, Failed> {
+        let places = Places::under(selection.root);
+        let endpoints = Endpoints::select(selection, &places)?;
+        Ok(Self { endpoints, current: Arc::default(), after_change: false, out: Out::new(json), places })
     }
 
     /// Refuses a verb that is about one agent where any of several would get it.

@@ -69,7 +69,6 @@ use clap::FromArgMatches;
 use tokio::time::sleep;
 
 use self::args::{Args, NodeArgs, Raft, VerbArgs};
-use self::client::Client;
 use self::exit::Failed;
 use self::print::Out;
 use crate::api::types::Status;
@@ -207,7 +206,7 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// Waits until the agent is there and has started.
 pub async fn until_it_answers(args: &Args) -> Result<(), Failed> {
-    let client = Client::find(args)?;
+    let client = args.api_client()?;
     while client.get::<Status>("/v1/status").await.is_err() {
         sleep(ASK_EVERY).await;
     }
@@ -216,7 +215,7 @@ pub async fn until_it_answers(args: &Args) -> Result<(), Failed> {
 
 /// Waits until the node that answers votes; shows each step.
 pub async fn until_it_votes(args: &Args) -> Result<(), Failed> {
-    cluster::wait_for_vote_of(&Client::find(args)?, &Out::new(args.json), None).await
+    cluster::wait_for_vote_of(&args.api_client()?, &Out::new(args.json), None).await
 }
 
 async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
@@ -231,7 +230,7 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
     ) {
         changed::note(false);
     }
-    let client = Client::find(args)?;
+    let client = args.api_client()?;
     match &args.verb {
         VerbArgs::Init(verb) => init::init(&client, out, verb).await,
         VerbArgs::InitWithOptions(verb) => init::init_with(&client, out, &verb.init, verb.force).await,

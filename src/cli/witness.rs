@@ -6,7 +6,6 @@ use clap::Parser;
 use serde::Serialize;
 
 use super::args::Args;
-use super::client::Client;
 use super::print::Out;
 use crate::api::types::{ClusterStatus, Status};
 use crate::config::Places;
@@ -84,7 +83,7 @@ pub async fn list(nodes: Vec<Args>, as_json: bool) {
 
 async fn ask(node: &Args) -> Witnessed {
     let places = Places::under(node.root.as_deref());
-    let status = match Client::find(node) {
+    let status = match node.api_client() {
         Ok(client) => client.get::<Status>("/v1/status").await,
         Err(failed) => Err(failed),
     };

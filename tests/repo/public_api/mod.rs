@@ -7,6 +7,11 @@ mod v0_2_0;
 
 use pkgctl::package::{self, Millis, parse};
 
+/// Methods cannot be imported, so they are named here.
+fn _renamed_methods<B: pkgctl::api::routes::LocalBackend>() {
+    let _ = (B::go_alone, pkgctl::engine::State::fallback_wait);
+}
+
 #[test]
 fn wrappers_return_the_results_of_0_1_0() {
     let text = "name = 'p'\nnodes = ['n1']\n[[resource]]\nkind = 'lun'\ndevice = '/dev/disk/by-id/wwn-0x1'\n\
