@@ -1,6 +1,6 @@
 //! How long the planner takes: for a cluster at rest, for the loss of a node, and for one in which nothing runs yet.
 //!
-//! `cargo bench --bench plan -- --check` ends with 1 where 64 nodes and 1,000 packages with wishes take more than [`BOUND`].
+//! `cargo bench --bench plan -- --check` ends with 1 where 64 nodes and 1,000 packages with constraints take more than [`BOUND`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -107,7 +107,7 @@ impl<P, J> Clone for PortServices<P, J> {
 
 impl<P, J> fmt::Debug for PortServices<P, J> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Doors")
+        f.write_str("PortServices")
     }
 }
 

@@ -1,4 +1,4 @@
-//! A definition written as a package file again: what `init` compares, what the door checks.
+//! A definition written as a package file again: what `init` compares, what the API validates.
 
 use std::fmt::Write;
 

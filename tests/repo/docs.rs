@@ -91,11 +91,14 @@ fn each_table_is_of_the_code() {
 }
 
 #[test]
-fn every_wish_has_its_row() {
+fn every_constraint_has_its_row() {
     let rows =
         constraints::FIELDS.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
     let rows: String = rows.collect();
-    assert!(PACKAGE_FILE.contains(&rows), "docs/reference/package-file.md differs from the wishes, which are\n{rows}");
+    assert!(
+        PACKAGE_FILE.contains(&rows),
+        "docs/reference/package-file.md differs from the constraints, which are\n{rows}"
+    );
 }
 
 #[test]

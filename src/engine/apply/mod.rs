@@ -5,7 +5,7 @@
 //! Text that is composed here and stored is frozen for released levels: see `engine::wording`.
 //!
 //! - `step`: one entry being applied: its stamps, its facts for the keepers, its lines in the ledger.
-//! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: wishes that cannot all be. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
+//! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: conflicting constraints. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
 //! - `containment`: inspection reports and exemptions. `rollout`: updates and restarts. `switchover`: readiness reports and rollback.
 //! - `outage`: the beginning and end of outages. `replication`: the in-sync set.
 //! - `keep_running`: maintenance during which sessions do not expire.

@@ -1,4 +1,4 @@
-//! What packages wish of their place: the way back to a better node, and room for the most important ones.
+//! Moves that placement constraints require: failback, and preemption by priority.
 
 use super::{Decision, Draft, Observations, Plan, Step};
 use crate::engine::dependencies::{companions, is_leaving, priority, stranded};

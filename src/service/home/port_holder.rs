@@ -47,7 +47,7 @@ type End = Arc<AsyncFd<NodeEnd>>;
 pub(super) struct PortHolder {
     tcp: TcpListener,
     udp: Arc<UdpSocket>,
-    door: AsyncFd<PacketListener>,
+    control: AsyncFd<PacketListener>,
     path: PathBuf,
     nodes: Arc<Nodes>,
     refusals: Refusals,
@@ -78,8 +78,9 @@ impl PortHolder {
                 address.port()
             ))
         })?;
-        let door = door(&path).map_err(|e| Failed::usage(format!("cannot listen on {}: {e}", path.display())))?;
-        Ok(Self { tcp, udp: Arc::new(udp), door, path, nodes: Arc::default(), refusals: Refusals::default() })
+        let control =
+            bind_control(&path).map_err(|e| Failed::usage(format!("cannot listen on {}: {e}", path.display())))?;
+        Ok(Self { tcp, udp: Arc::new(udp), control, path, nodes: Arc::default(), refusals: Refusals::default() })
     }
 
     /// Hands over what comes, until the future is dropped.
@@ -125,7 +126,7 @@ impl PortHolder {
 
     async fn nodes(&self) {
         loop {
-            let connected = next_node(&self.door).await;
+            let connected = next_node(&self.control).await;
             tokio::spawn(self.nodes.clone().attend(connected, self.udp.clone()));
         }
     }
@@ -138,7 +139,7 @@ impl Drop for PortHolder {
 }
 
 /// In a directory that only this user may enter. Whoever had the name before has ended: the directory is served once.
-fn door(path: &Path) -> io::Result<AsyncFd<PacketListener>> {
+fn bind_control(path: &Path) -> io::Result<AsyncFd<PacketListener>> {
     own_files::dir(path.parent().unwrap_or(path), 0o700)?;
     match fs::remove_file(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -147,9 +148,9 @@ fn door(path: &Path) -> io::Result<AsyncFd<PacketListener>> {
     watched(PacketListener::bind(path)?)
 }
 
-async fn next_node(door: &AsyncFd<PacketListener>) -> Packets {
+async fn next_node(control: &AsyncFd<PacketListener>) -> Packets {
     loop {
-        match door.async_io(Interest::READABLE, |door| door.accept().map_err(io::Error::from)).await {
+        match control.async_io(Interest::READABLE, |control| control.accept().map_err(io::Error::from)).await {
             Ok(packets) => return packets,
             Err(_) => sleep(ACCEPT_PAUSE).await,
         }
