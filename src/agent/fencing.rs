@@ -77,7 +77,12 @@ impl<P: Platform> EventLoop<P> {
         spawn::<P>(async move {
             if let Some(begun) = fencer.begun(begin).await {
                 let outcome = fencer.attempt(node, action, begun, executors).await;
-                tracing::warn!(?outcome, "attempt to fence node {name} finished");
+                match &outcome {
+                    FenceOutcome::Fenced { action, .. } => tracing::warn!("fenced node {name} ({})", action.word()),
+                    FenceOutcome::Failed { why } => {
+                        tracing::warn!(why, "cannot fence node {name}; run `pkgctl fence test {name}`")
+                    }
+                }
                 fencer.say(Command::EndFence { node, begun, outcome }, &by).await;
             }
             let _ = back.send(AgentEvent::FenceEnded(node)).await;

@@ -50,7 +50,9 @@ impl<P: Platform> EventLoop<P> {
                     false
                 }
                 Err(why) => {
-                    tracing::warn!("cannot bind systemd services to their packages yet: {why}");
+                    tracing::warn!(
+                        "cannot bind systemd services to their packages yet: {why}; check `systemctl status dbus`"
+                    );
                     P::Rt::sleep(AGAIN_AFTER_FAILURE).await;
                     false
                 }

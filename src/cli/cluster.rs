@@ -440,7 +440,7 @@ async fn members(client: &Client, out: &Out) -> Result<(), Failed> {
     out.say(&format!("cluster {} ({})", cluster.name, cluster.id));
     warnings(out, cluster, status.stale);
     cluster.datagram_keys.as_ref().and_then(rotation).into_iter().for_each(|line| out.say(&line));
-    out.table(&["NODE", "ID", "ADDRESS", "ROLE", "LEASE ID", "WATCHDOG", "OWNS"], &rows(cluster));
+    out.table(&["NODE", "ID", "ADDRESS", "ROLE", "SESSION", "WATCHDOG", "OWNS"], &rows(cluster));
     cluster.nodes.iter().filter(|node| !node.capacities.is_empty()).for_each(|node| {
         let has: Vec<String> = node.capacities.iter().map(|(name, count)| format!("{name} = {count}")).collect();
         out.say(&format!("{} has {} (capacities from `pkgctl node set`)", node.name, has.join(", ")));

@@ -172,7 +172,10 @@ async fn off(client: &Client, out: &Out, end: &End) -> Result<(), Failed> {
     if scope == Scope::Everything {
         wait_for_owners(client, out, changed.index, false, end.timeout).await?;
     }
+    let is_unchanged = super::changed::current() == Some(false);
     out.say(&match scope {
+        Scope::Everything if is_unchanged => "cluster-wide maintenance was not on".to_owned(),
+        Scope::Node(_) | Scope::Package(_) if is_unchanged => format!("maintenance was not on for {scope}"),
         // Maintenance of single nodes and packages continues.
         Scope::Everything => "cluster-wide maintenance has ended".to_owned(),
         Scope::Node(_) | Scope::Package(_) => format!("maintenance has ended for {scope}"),

@@ -8,6 +8,7 @@ use super::client::Client;
 use super::exit::Failed;
 use super::init::load;
 use super::print::Out;
+use super::status::outside;
 use crate::api::types::{PlanRequest, Status, Verdict};
 use crate::engine::forecast::{Forecast, PackageForecast};
 use crate::package::{NodeName, PackageName};
@@ -86,9 +87,9 @@ fn row(one: &PackageForecast) -> Vec<String> {
 /// The loss of each node, and only what would be without a home.
 async fn worst(client: &Client, out: &Out) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
-    let nodes = status.cluster.map(|cluster| cluster.nodes).unwrap_or_default();
+    let Some(cluster) = &status.cluster else { return Err(Failed::rejected(outside(&status))) };
     let (mut rows, mut all, mut stops) = (Vec::new(), Vec::new(), Vec::new());
-    for node in &nodes {
+    for node in &cluster.nodes {
         let mut forecast: Forecast = client.get(&format!("/v1/plan?lose={}", node.name)).await?;
         forecast.packages.retain(|one| one.to.is_none());
         if forecast.majority {

@@ -63,7 +63,7 @@ pub(super) async fn rotate(directories: Vec<PathBuf>) {
         // Copying takes as long as the disk likes; nobody waits for it here.
         let looked = tokio::task::spawn_blocking(move || directories.iter().for_each(|d| rotate_in(d, SIZE_MAX_BYTES)));
         if let Err(error) = looked.await {
-            tracing::warn!("logs were not rotated: {error}");
+            tracing::warn!("logs were not rotated: {error}; check the free space in the log directory");
         }
     }
 }
@@ -75,7 +75,7 @@ fn rotate_in(directory: &Path, size_max: u64) {
     let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
     for path in found.filter_map(Result::ok).filter(is_long).map(|entry| entry.path()).filter(is_log) {
         if let Err(error) = rotate_one(&path, size_max) {
-            tracing::warn!(path = %path.display(), "cannot rotate this log, so it keeps growing: {error}");
+            tracing::warn!(path = %path.display(), "cannot rotate this log, so it keeps growing: {error}; check the free space");
         }
     }
 }

@@ -178,6 +178,8 @@ fn a_join_token_lets_one_node_in_and_no_other_under_its_name() {
     let status = bench.cluster();
     assert_eq!(status["cluster"]["nodes"].as_array().unwrap().len(), 2, "{status}");
     assert!(bench.ctl("n3", &["status"]).contains("not in a cluster"), "it stays where it was");
+    let (code, said) = bench.try_ctl("n3", &["plan", "--worst"]);
+    assert!(code == 4 && said.contains("not in a cluster"), "{code}: {said}");
     bench.ctl("n3", &["cluster", "join", &bench.join_token()]);
 }
 

@@ -56,6 +56,7 @@ fn every_mutating_command_reports_whether_it_changed_anything() {
             assert_eq!((code, output["changed"].as_bool()), (0, Some(changed)), "{line}: {output}");
         }
     }
+    assert!(bench.ctl("n1", &["maintenance", "off", "testpkg1"]).contains("maintenance was not on"));
     for (line, exit, changed) in [("delete testpkg1", 0, true), ("run testpkg1", 4, false)] {
         let (code, output) = run(line);
         assert_eq!((code, output["changed"].as_bool()), (exit, Some(changed)), "{output}");

@@ -47,7 +47,7 @@ export function nodeState(node) {
   if (node.session === null) return "down";
   if (node.silent) return "unresponsive";
   if (node.leaving) return "leaving";
-  return node.ending ? "ending" : "up";
+  return node.ending ? "stopping" : "up";
 }
 
 /**

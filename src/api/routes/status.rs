@@ -367,7 +367,11 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
     }));
     all.extend(local.keeper_waits.iter().map(|what| format!("this node's keeper is not ready yet: {what}")));
     if local.keeper_version.is_none() {
-        all.push("this node's keeper is not connected: the node holds no lease and cannot own packages".to_owned());
+        all.push(
+            "this node's keeper is not connected: the node holds no lease and cannot own packages; check \
+             `systemctl status pkgctl-keeper`"
+                .to_owned(),
+        );
     }
     let lapsed = !local.lease.is_live() || local.lease.left == Millis(0);
     if local.keeper_version.is_some() && lapsed {

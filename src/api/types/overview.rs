@@ -107,9 +107,12 @@ impl Headline {
             let text = format!("{} of {} packages are unavailable: {}", missed.len(), packages.len(), named.join(", "));
             return say(Health::Down, text);
         }
-        let running = packages.iter().filter(|package| package.state == StateWord::Running).count();
+        let count = |state| packages.iter().filter(|package| package.state == state).count();
+        let running = count(StateWord::Running);
+        let changing = packages.len() - running - count(StateWord::Halted);
         let served = match (packages.len(), running) {
             (0, _) => "No packages are defined yet".to_owned(),
+            (all, _) if changing > 0 => format!("Packages: {running} of {all} running, {changing} in transition"),
             (_, 0) => "No packages are set to run".to_owned(),
             (1, _) => "The only package is running".to_owned(),
             (all, running) if all == running => format!("All {all} packages are running"),
@@ -168,6 +171,13 @@ mod tests {
             nodes: Vec::new(),
             out: BTreeMap::new(),
         }
+    }
+
+    #[test]
+    fn a_starting_package_is_not_called_halted() {
+        let packages = [package("a", StateWord::Running, false), package("b", StateWord::Starting, false)];
+        let sentence = Headline::of(Some(&cluster(1, &[])), &packages, false).sentence;
+        assert!(sentence.starts_with("Packages: 1 of 2 running, 1 in transition;"), "{sentence}");
     }
 
     #[test]

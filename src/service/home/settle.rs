@@ -101,6 +101,10 @@ fn known(home: &Home, config: &Config, verb: &Serve) -> Result<Node, Failed> {
     Ok(Node { name, listen, http: config.http_listen, snapshot_period: None })
 }
 
+/// Ends with raftd's prompt, which scripts may wait for.
+const ADDRESS_PROMPT: &str = "Anyone who can reach this address can read and write keys over HTTP. To avoid that, \
+                              use --raft-addr instead.\nEnter host:port> ";
+
 fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
     let (mut http, mut raft, mut id) = (verb.http_addr.clone(), verb.raft_addr.clone(), verb.id.clone());
     match verb.like {
@@ -113,7 +117,7 @@ fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
             if raft.is_none() && (http.is_none() || verb.like.is_some()) {
                 let named = match http.take() {
                     Some(named) => named,
-                    None => asker.ask("Enter host:port> ").ok_or_else(unnamed)?,
+                    None => asker.ask(ADDRESS_PROMPT).ok_or_else(unnamed)?,
                 };
                 raft = Some(cluster_port_of(&named)?);
                 id = match id {
@@ -267,7 +271,7 @@ mod tests {
     fn raftds_questions_are_asked_in_its_words_and_make_a_node() {
         let (made, asked) = settled("--like raftd", &["localhost:4001", "x", "i"]);
         let (node, bootstrap) = made.unwrap();
-        assert_eq!(asked, ["Enter host:port> ", "Initialize or join? [ij] ", "Initialize or join? [ij] "]);
+        assert_eq!(asked, [ADDRESS_PROMPT, "Initialize or join? [ij] ", "Initialize or join? [ij] "]);
         assert_eq!((node.name.as_str(), bootstrap), ("localhost-4001", Bootstrap::Init));
         assert_eq!(node.http, Some("127.0.0.1:4001".parse().unwrap()));
         assert_eq!(node.listen, "127.0.0.1:5001".parse().unwrap());
