@@ -121,7 +121,8 @@ pub enum VerbArgs {
     Show(Show),
     /// Edit a package's stored definition in $VISUAL or $EDITOR
     ///
-    /// An edit that cannot be stored is kept in a file, which the error names.
+    /// Comments are not stored. A failed edit is kept in a file, which the error names; it can contain secrets, so delete
+    /// it afterwards.
     Edit(Edit),
     /// Create and update packages from a directory of package files
     ///
@@ -243,7 +244,9 @@ pub enum VerbArgs {
     FirstBoot(FirstBoot),
     /// Demonstrate failover in a temporary cluster on this machine
     ///
-    /// Uses network namespaces, and needs neither root nor an installation.
+    /// Uses network namespaces, and needs neither root nor an installation. Exits with 0 only if the cluster recovered
+    /// from every fault without split-brain. Without --fault or --postgresql, it first runs with leases disabled, to show
+    /// that split-brain would be detected.
     #[command(name = "demo")]
     DemoWithOptions(crate::lab::demo::DemoOptions),
     /// `demo` without the options that were added after 0.2.0.

@@ -301,7 +301,8 @@ fn look(places: &Places, is_set_up: bool) -> String {
         let remedy = if is_set_up {
             "Check the agent with `systemctl status pkgctl-agent`"
         } else {
-            "Run `pkgctl setup` as root to set up this machine as a node"
+            "Run `pkgctl setup` as root to set up this machine as a node, or pass `--root DIR` for a node that was \
+             started with `pkgctl serve DIR`"
         };
         return remedy.to_owned();
     }

@@ -44,7 +44,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         severity: Severity::Advice,
         check: "status",
         message: warning.clone(),
-        remedy: "see \"Status warnings\" in docs/guides/troubleshooting.md".to_owned(),
+        remedy: "follow the warning's advice, or see docs/guides/troubleshooting.md".to_owned(),
     }));
     findings
 }

@@ -1,4 +1,4 @@
-//! The key of the datagrams' MAC: wanted anew, added, used, and left alone (docs/reference/security.md).
+//! The key of the datagrams' MAC: wanted anew, added, used, and left alone (`engine::keys`).
 
 use std::collections::BTreeMap;
 

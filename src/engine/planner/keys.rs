@@ -1,4 +1,4 @@
-//! The key of the datagrams' MAC is replaced step by step, each once the one before is known (docs/reference/security.md).
+//! The key of the datagrams' MAC is replaced step by step, each once the one before is known (`engine::keys`).
 
 use super::{ChangeStep, Decision, Plan, Step, Waits};
 use crate::engine::keys::KeyStep;

@@ -49,7 +49,8 @@ pub struct DemoArgs {
 pub struct DemoOptions {
     #[command(flatten)]
     args: DemoArgs,
-    /// Fail over a replicated database under write load, and count lost writes; needs PostgreSQL 15 or later
+    /// Fail over a replicated database under write load, and count lost writes (`lost_writes` in JSON); needs
+    /// PostgreSQL 15 or later
     #[arg(long, conflicts_with_all = ["keep", "without_leases"])]
     postgresql: bool,
 }
