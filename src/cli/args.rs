@@ -50,8 +50,8 @@ pub struct Args {
     /// The API socket of this node's pkgctl-agent daemon [default: $PKGCTL_SOCKET, then <root>/run/pkgctl/api.sock]
     #[arg(long, global = true, value_name = "PATH", help_heading = GLOBAL)]
     pub socket: Option<PathBuf>,
-    /// Connect to this member instead of the local agent, using the client certificate or this node's own; a
-    /// comma-separated list is tried in order
+    /// Connect to this member instead of the local agent, with the certificate from the client configuration or, if
+    /// there is none, this node's certificate. A comma-separated list is tried in order
     #[arg(long, global = true, value_name = "HOST[:PORT]", value_parser = endpoint, value_delimiter = ',', help_heading = GLOBAL)]
     pub endpoint: Vec<String>,
     /// Client configuration with endpoints and a certificate [default: $PKGCTL_CLIENT, then
@@ -157,14 +157,14 @@ pub enum VerbArgs {
     Restart(Restart),
     /// Reload a package's services without stopping them
     ///
-    /// A program, container or PostgreSQL server receives SIGHUP, a script or OCF agent runs its `reload` action, and a
-    /// systemd unit gets `systemctl reload`.
+    /// A program, container or PostgreSQL server receives SIGHUP, a script or OCF agent runs its `reload` action, a
+    /// systemd unit gets `systemctl reload`, and DRBD gets `drbdadm adjust`.
     Reload(Reload),
     /// Run a command inside a package's namespace
     ///
     /// You must be root on the node where the resource runs. The command runs as root in the resource's PID and mount
-    /// namespaces, with the resource's environment. For a `systemd` or `container` resource, it runs on the host
-    /// instead. pkgctl exits with the command's exit code.
+    /// namespaces, with the resource's environment. For a `systemd` or `container` resource, it runs on the host,
+    /// without the unit's or container's environment. pkgctl exits with the command's exit code.
     Exec(Exec),
     /// End the retry delay of a package that failed on a node
     ///

@@ -56,7 +56,7 @@ pub enum FenceArgs {
     Set(FenceSetArgs),
     /// Add another fence device to a node: for a second power supply (same level) or as a fallback (higher level)
     ///
-    /// To change an added device's secrets or timeout, repeat the command with the new values.
+    /// To change an added device's secrets or timeout, repeat the command. Any other change adds another device.
     Add(FenceAddArgs),
     /// List fence devices and pending fencing operations
     List,
@@ -68,8 +68,9 @@ pub enum FenceArgs {
     Delete(FenceNode),
     /// Test a node's fence devices by running `monitor` and `status` from every online member
     ///
-    /// The test passes if both succeed on at least one other member, and `status` does not report an online node as off.
-    /// Nothing is powered off. A failed `status` is ignored if the node has only one device and its action is `reboot`.
+    /// The test passes if both succeed on at least one member other than NODE, and `status` does not report an online
+    /// node as off. Nothing is powered off. A failed `status` is ignored if the node has only one device and its action
+    /// is `reboot`.
     Test(FenceNode),
     /// Power off a node through its fence device
     Off(FenceEnd),
@@ -117,8 +118,8 @@ pub struct FenceSetArgs {
 pub struct FenceAddArgs {
     #[command(flatten)]
     device: FenceSetArgs,
-    /// The level, 1 to 9. All devices of a level must power the node off; the next level is tried if one fails. The first
-    /// device is on level 1
+    /// The level, 1 to 9. If any device of a level fails, the next level is tried. The device from `fence set` is on
+    /// level 1
     #[arg(long, value_name = "N")]
     level: u8,
 }

@@ -38,8 +38,8 @@ const QUORUM_LOST: &str = "the cluster has lost quorum, so no more packages can 
 pub enum NodeArgs {
     /// Start pkgctl's two daemons on this node: the agent (consensus and API) and the keeper (resources and lease)
     ///
-    /// Starts the systemd units. With --root, or if the units are not installed, starts the node whose files are in that
-    /// directory (default: the current one).
+    /// Starts the systemd units. If they are not installed, starts the node in the current directory. With --root DIR,
+    /// always starts the node in DIR.
     Start,
     /// Move packages off this node, stop those that cannot move, then stop pkgctl's daemons
     Stop,
@@ -81,8 +81,8 @@ pub struct Drain {
     /// Do not wait for the packages to move
     #[arg(long)]
     pub no_wait: bool,
-    /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that
-    /// cannot move; each may then start on another node by displacing lower-priority packages
+    /// Move a package even if the target node fails `pkgctl check`, and stop packages that cannot move. A stopped
+    /// package may then start elsewhere by displacing lower-priority packages
     #[arg(long)]
     pub force: bool,
 }
@@ -111,8 +111,8 @@ pub struct Leave {
 pub struct Evacuate {
     #[command(flatten)]
     leave: Leave,
-    /// Move a package even if the target node fails its requirements (see `pkgctl check`), and stop packages that
-    /// cannot move; each may then start on another node by displacing lower-priority packages
+    /// Move a package even if the target node fails `pkgctl check`, and stop packages that cannot move. A stopped
+    /// package may then start elsewhere by displacing lower-priority packages
     #[arg(long)]
     force: bool,
 }

@@ -36,7 +36,7 @@ pub enum Like {
 pub struct Serve {
     /// The data directory, created if missing [default: --root, then the current directory]
     pub dir: Option<PathBuf>,
-    /// The node's name [default: the host name]
+    /// The node's name [default: the host name, or HOST-PORT if prompted for an address]
     #[arg(long, value_name = "NAME")]
     pub id: Option<NodeName>,
     /// The address at which other nodes reach this node (TCP and UDP; the default port is 7420)

@@ -35,9 +35,11 @@ Examples:
   pkgctl fence confirm n2                    confirm that n2 will stay off
   pkgctl fence confirm --unlisted            confirm that no unknown node runs
 
-Only every-node resources run until every other node is fenced or confirmed off
-and you have run `fence confirm --unlisted`. Exit codes: 0 success, 2 not
-confirmed, 4 refused (a quorum is reachable, this node is not a voter or is the
+Until all other nodes are fenced or confirmed off and you have run
+`fence confirm --unlisted`, only every-node resources run.
+
+Exit codes: 0 success, 2 the cluster's name was not entered at the prompt,
+4 refused (a quorum is reachable, this node is not a voter or is the
 only voter, or --yes-i-know has the wrong name), 5 still in progress.";
 
 /// `pkgctl raft force-standalone`.

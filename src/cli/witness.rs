@@ -33,7 +33,8 @@ pub struct WitnessArgs {
     /// Join the cluster that issued this token, in addition to any already joined
     #[arg(long, value_name = "TOKEN", value_delimiter = ',')]
     pub join: Vec<String>,
-    /// The witness's node name; with --join, its name in the clusters being joined [default: the host name]
+    /// The witness's node name; with --join, its name in the clusters being joined [default: its current name, then
+    /// the host name]
     #[arg(long, value_name = "NAME")]
     pub id: Option<NodeName>,
     /// The address at which cluster nodes reach the witness (TCP and UDP; the default port is 7420)

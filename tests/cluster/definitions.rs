@@ -124,7 +124,8 @@ fn apply_reports_all_problems_and_changes_nothing() {
     let (code, output) = json(&bench, &format!("apply {}", directory(&bench, &files)));
     assert_eq!((code, &output["changed"]), (2, &json!(false)), "{output}");
     let problems = output["problems"].as_array().unwrap();
-    let expected = ["colour", "is also defined in", "'absent'", "ring1 -> ring2 -> ring1", "192.0.2.1", "lists n9"];
+    let expected =
+        ["colour", "is also defined in", "'absent'", "ring1 -> ring2 -> ring1", "192.0.2.1", "unknown nodes: n9"];
     assert_eq!(problems.len(), expected.len(), "{output}");
     for part in expected {
         assert!(problems.iter().any(|problem| problem.as_str().unwrap().contains(part)), "{part}: {output}");

@@ -15,7 +15,8 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         let name = &node.name;
         if survey.is_down(name) {
             // If this prevents a failover, the quorum or standby check reports a problem.
-            let remedy = format!("start {name}, or remove it with `pkgctl cluster remove {name}`");
+            let remedy =
+                format!("start {name} or, while the cluster has quorum, remove it with `pkgctl cluster remove {name}`");
             findings.push(Finding::advice("node", format!("{name} is down or unreachable"), remedy));
         }
         if node.drained.is_some() {
@@ -44,7 +45,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         severity: Severity::Advice,
         check: "status",
         message: warning.clone(),
-        remedy: "follow the warning's advice, or see docs/guides/troubleshooting.md".to_owned(),
+        remedy: "see docs/guides/troubleshooting.md".to_owned(),
     }));
     findings
 }

@@ -45,7 +45,11 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     }
     for (key, values) in drift(&owners, |host| &host.settings) {
         let message = format!("`{key}` in agent.toml differs between nodes: {values}");
-        findings.push(Finding::advice("drift", message, "use the same setting on all nodes, and restart their agents"));
+        findings.push(Finding::advice(
+            "drift",
+            message,
+            "use the same setting on all nodes; docs/reference/configuration.md says which daemon to restart",
+        ));
     }
     for (file, values) in drift(&owners, |host| &host.files) {
         let message = format!("{file} differs between nodes: {values}");

@@ -234,7 +234,8 @@ pub struct Load {
     /// Verify the file and preview the changes without applying them
     #[arg(long)]
     pub check: bool,
-    /// Also delete keys that are not in the file, but only within the saved directory and within --below
+    /// Also delete keys that are not in the file, but only within the key directory that was backed up, and within
+    /// --below
     #[arg(long)]
     pub replace: bool,
     /// Restore only the keys in this directory

@@ -102,8 +102,8 @@ fn known(home: &Home, config: &Config, verb: &Serve) -> Result<Node, Failed> {
 }
 
 /// Ends with raftd's prompt, which scripts may wait for.
-const ADDRESS_PROMPT: &str = "Anyone who can reach this address can read and write keys over HTTP. To avoid that, \
-                              use --raft-addr instead.\nEnter host:port> ";
+const ADDRESS_PROMPT: &str = "Enter this node's HTTP address; its cluster port will be 1000 higher.\n\
+    Anyone who can reach the HTTP port can read and write keys. To run without it, pass --raft-addr.\nEnter host:port> ";
 
 fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
     let (mut http, mut raft, mut id) = (verb.http_addr.clone(), verb.raft_addr.clone(), verb.id.clone());

@@ -328,5 +328,5 @@ fn what_a_node_that_left_says_is_not_what_one_says_that_was_removed() {
     };
     let (left, removed) = (record(How::Left).sentence(), record(How::Removed).sentence());
     assert!(left.contains("has left cluster test") && left.contains("pkgctl cluster remove"), "{left}");
-    assert!(removed.contains("was removed from cluster test") && removed.contains("at entry 9"), "{removed}");
+    assert!(removed.contains("was removed from cluster test") && removed.contains("at log entry 9"), "{removed}");
 }
