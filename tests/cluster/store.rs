@@ -77,9 +77,12 @@ fn a_damaged_store_is_refused_with_what_to_do_and_a_lost_one_comes_back_as_a_new
         nodes.iter().find(|n| n["name"] == "n3").and_then(|n| n["id"].as_u64())
     };
     let old = id(&bench).unwrap();
+    bench.lab.power_on("n3").unwrap();
+    bench.agent_up("n3");
+    let (code, said) = bench.try_ctl("n3", &["cluster", "join", &bench.join_token()]);
+    assert!(code != 0 && said.contains("pkgctl cluster remove n3") && !said.contains("firewall"), "{said}");
     bench.ctl("n1", &["cluster", "remove", "n3"]);
     assert!(bench.ctl("n2", &["status"]).contains("two voters"));
-    bench.lab.power_on("n3").unwrap();
     bench.join("n3");
     bench.whole();
     assert!(id(&bench).unwrap() > old, "under a new id");

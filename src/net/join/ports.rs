@@ -90,8 +90,8 @@ async fn answer_one(mut stream: TcpStream, proof: Nonce) -> io::Result<()> {
     Ok(())
 }
 
-/// On the joiner: answers probes of its udp port for as long as it is polled, until something else comes from
-/// `keeper`: its answer to the sealed ping.
+/// On the joiner: answers probes of its udp port for as long as it is polled, until `keeper` answers the sealed
+/// ping. The keeper may also send renewals here, for a member that had this address.
 pub(super) async fn answer_udp(socket: &Datagrams, proof: Nonce, keeper: Option<SocketAddr>) -> io::Result<Vec<u8>> {
     let mut buffer = [0; datagram::MAX_BYTES + 1];
     loop {
@@ -103,7 +103,7 @@ pub(super) async fn answer_udp(socket: &Datagrams, proof: Nonce, keeper: Option<
         };
         if let Some(answer) = answer_to(&buffer[..n], proof) {
             let _ = socket.send_to(&answer, from).await;
-        } else if keeper.is_some_and(|keeper| keeper == from) {
+        } else if keeper.is_some_and(|keeper| keeper == from) && datagram::is_for_joiner(&buffer[..n]) {
             return Ok(buffer[..n].to_vec());
         }
     }
@@ -114,8 +114,24 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::engine::lease::Message;
+    use crate::engine::state::DatagramKey;
+    use crate::engine::{ClusterId, NodeId};
 
     const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
+    #[tokio::test]
+    async fn a_datagram_for_a_member_with_this_address_is_not_the_answer() {
+        let keeper = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let joiner = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let keys = datagram::Keys::new(&[(1, DatagramKey([1; 32]))].into());
+        let sealed = |to| datagram::seal(&keys, ClusterId(1), NodeId(1), to, &Message::Ping { nonce: Nonce(1) });
+        for to in [NodeId(7), datagram::JOINER] {
+            keeper.send_to(&sealed(to), joiner.local_addr().unwrap()).await.unwrap();
+        }
+        let answer = answer_udp(&Datagrams::Own(joiner), Nonce(1), keeper.local_addr().ok()).await.unwrap();
+        assert_eq!(answer, sealed(datagram::JOINER));
+    }
 
     #[tokio::test]
     async fn only_this_joiner_can_answer_for_its_ports() {
