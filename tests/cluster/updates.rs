@@ -186,7 +186,7 @@ fn constraints_and_dependents_are_checked_before_an_update_a_restart_or_a_move()
     expect(bench.try_ctl("n2", &["apply", file.to_str().unwrap(), "--force", "--dry-run"]), 0, "1 to update");
 
     bench.ctl("n1", &["maintenance", "on", "app"]);
-    expect(bench.try_ctl("n2", &["move", "testpkg1"]), 4, "'app', which is in maintenance");
+    expect(bench.try_ctl("n2", &["move", "testpkg1"]), 4, "'app' would have to move too, but is in maintenance");
     bench.ctl("n1", &["maintenance", "off", "app"]);
     assert_eq!(pids(), before);
 

@@ -200,7 +200,10 @@ fn agents_are_refused_as_their_table_says() {
     assert_eq!(listed.collect::<BTreeSet<_>>(), refused, "docs/reference/ocf-agents.md differs from not_here.rs");
     for (name, why) in NOT_HERE {
         let alternative = agents[*name].1.trim_start_matches("use ");
-        assert!(why.contains(alternative), "the manual recommends {alternative} for {name}, but init prints: {why}");
+        assert!(
+            why.replace('`', "").contains(alternative),
+            "the manual recommends {alternative} for {name}, but init prints: {why}"
+        );
     }
     for (name, _) in agents.iter().filter(|(_, (here, _))| here == "tested") {
         let lab = include_str!("../cluster/agents.rs");
