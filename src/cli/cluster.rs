@@ -45,8 +45,8 @@ pub enum ClusterArgs {
     Token,
     /// Create the shared secret that lets nodes join without a token, or show its fingerprint if it exists
     Secret(ClusterSecret),
-    /// Remove a node and its fence devices. An online node's packages move first; if one cannot, the removal is
-    /// refused. The machine can join again only as a new node
+    /// Remove a node and its fence devices. An online node's packages move first; if one cannot, the removal waits
+    /// or is refused. The machine can join again only as a new node
     Remove(ClusterRemove),
     /// Stop this node's packages and leave a cluster that has lost quorum or has no other voter
     #[command(after_help = leave::EXAMPLES)]

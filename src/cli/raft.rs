@@ -38,8 +38,8 @@ pub enum Raft {
     /// Add a running node that has the shared secret. On a node that is in no cluster, adding its own name creates a
     /// cluster
     Add(RaftAdd),
-    /// Remove a node and its fence devices. An online node's packages move first; if one cannot, the removal is
-    /// refused. The machine can join again only as a new node
+    /// Remove a node and its fence devices. An online node's packages move first; if one cannot, the removal waits
+    /// or is refused. The machine can join again only as a new node
     Remove(ClusterRemove),
     /// Transfer leadership from the current leader to another voter
     StepDown(StepDown),

@@ -37,7 +37,7 @@ fn check_group(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics
     let Some((span, group)) = &this.group else { return };
     if earlier.iter().filter_map(|other| other.group.as_ref()).any(|(_, other)| other == group) {
         let what = format!("{} is already the volume group of an earlier resource", quoted(group));
-        report.add(span.clone(), what, "list each volume group once, or remove this resource");
+        report.add(span.clone(), what, "name another volume group, or remove this resource");
     }
     let is_unfenced = this.unfenced.as_ref().is_some_and(|(_, unfenced)| *unfenced);
     if !is_unfenced && earlier.iter().all(|other| other.lun.is_none()) {
