@@ -128,7 +128,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         _container: ContainerResource,
         _context: ProgramSpec,
     ) -> impl Future<Output = Result<(), String>> + Send {
-        async { Err("containers are not available on this node".to_owned()) }
+        async { Err("this platform does not implement containers".to_owned()) }
     }
 
     /// Has it stop one.

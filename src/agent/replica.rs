@@ -117,7 +117,7 @@ impl<P: Platform> Hands<P> {
     pub(super) async fn check_replica(&self, target: &Target) -> Result<(), String> {
         let seen = self.observe(target, None).await?;
         if target.place().is_leased() && !is_promoted(&seen, target) {
-            return Err("the copy is not the primary".to_owned());
+            return Err("this node owns the package, but its copy is not running as the primary".to_owned());
         }
         seen.positions.map(drop).ok_or(seen.problem.unwrap_or_else(|| "the service does not answer".to_owned()))
     }

@@ -91,11 +91,11 @@ texts! {
     }
     role_changed(name, role, by) {
         frozen: "operator {name} is {role} from now on; {by} said so",
-        current: "role of operator {name} changed to {role} by {by}",
+        current: "role of remote user {name} changed to {role} by {by}",
     }
     operator_revoked(name, by) {
         frozen: "the certificates of operator {name} are void; {by} said so",
-        current: "certificates of operator {name} revoked by {by}",
+        current: "certificates of remote user {name} revoked by {by}",
     }
     stopped_gracefully(holder) {
         frozen: "{holder} has stopped it in good order",
@@ -211,6 +211,10 @@ texts! {
         frozen: "the keeper of {name} is up and counts as voter",
         current: "the keeper of {name} is ready to grant leases",
     }
+    operator_added(name, by, role) {
+        frozen: "operator {name} was given a certificate by {by}{role}",
+        current: "remote user {name}{role} was given a certificate by {by}",
+    }
 }
 
 #[cfg(test)]
@@ -251,6 +255,6 @@ mod tests {
     #[test]
     fn frozen_wording_is_unchanged() {
         let checksum = FROZEN.concat().bytes().fold(0_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
-        assert_eq!(checksum, 3_504_967_936, "update the checksum only when adding a text");
+        assert_eq!(checksum, 1_988_163_313, "update the checksum only when adding a text");
     }
 }

@@ -350,7 +350,7 @@ fn needs(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, u32> {
         let number = count.get_ref().as_integer().and_then(|n| u32::from_str_radix(n.as_str(), n.radix()).ok());
         match number {
             Some(number) => drop(found.insert(word.to_owned(), number)),
-            None => report.add(count.span(), format!("{word} must be a whole number, 0 or greater"), example),
+            None => report.add(count.span(), format!("{word} must be a whole number from 0 to {}", u32::MAX), example),
         }
     }
     found

@@ -32,7 +32,7 @@ pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -
     }
     let (grant, by) = (grant.cloned().unwrap_or_default(), &step.by);
     let what = if grant.is_whole() { String::new() } else { format!(" ({})", in_words(&grant)) };
-    let line = Line::new("operator", format!("operator {name} was given a certificate by {by}{what}"));
+    let line = Line::new("operator", wording::operator_added(step.state.level, name, by, what));
     step.state.operators.insert(name.clone(), Operator { since: step.wall, revoked: None, grant });
     step.record(line);
     Ok(Reply::Done)
