@@ -7,7 +7,7 @@
 //! | 2 | invalid command line or file; nothing was changed |
 //! | 3 | no agent or no leader is reachable; nothing was changed |
 //! | 4 | the cluster refused the request; nothing was changed |
-//! | 5 | the wait timed out; the operation is still in progress |
+//! | 5 | the operation is in progress or incomplete, usually after a timeout |
 //! | 6 | the outcome is unknown because the response was lost |
 //! | 7 | the printed manual step is required first; nothing was changed |
 //! | 10 | `kv`: no such key; nothing was changed |

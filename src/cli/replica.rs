@@ -49,7 +49,7 @@ pub enum ReplicaArgs {
         /// The node whose data to keep
         #[arg(long, value_name = "NODE")]
         from: NodeName,
-        /// Use the node's copy even if it is not in sync; the package must be halted. The writes that the copy lacks
+        /// Use the node's copy even if it is not in sync; halt a running package first. The writes that the copy lacks
         /// are lost, and other PostgreSQL or DRBD copies are replaced
         #[arg(long)]
         accept_loss: bool,

@@ -445,7 +445,7 @@ mod tests {
             ("priority = \"10\"", "without quotes"),
             ("needs = 8", "{ memory = 8 }"),
             ("needs = { Memory = 8 }", "begin with a letter"),
-            ("needs = { memory = -1 }", "0 or greater"),
+            ("needs = { memory = -1 }", "from 0 to 4294967295"),
             ("apart_from = [\"a\", \"a\"]", "listed twice"),
             ("apart_from = \"a\"", "must be a list"),
             ("after = [\"p\"]", "names the package itself"),

@@ -36,7 +36,7 @@ pub(crate) async fn run<H: Host>(host: &H, target: &Target, signal: Option<i32>)
             words(&["systemctl", "kill", "--kill-who=main", &signal, "--", &service.unit])
         }
         (Hold::Verbs(commands), None) => commands.reload_command(),
-        _ => return Err("the resource has no main process to signal; omit --signal, or use `pkgctl exec`".to_owned()),
+        _ => return Err("this kind of resource does not support --signal; omit it, or use `pkgctl exec`".to_owned()),
     };
     let (shown, within) = (command.join(" "), target.resource.start_timeout);
     let spec = ProgramSpec { command, ..context(host, target) };
