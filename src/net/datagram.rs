@@ -78,11 +78,6 @@ impl fmt::Debug for Keys {
     }
 }
 
-/// Whether the header names [`JOINER`] as the receiver. A joining node has no keys, so this verifies nothing else.
-pub(crate) fn is_for_joiner(bytes: &[u8]) -> bool {
-    bytes.get(..HEADER_BYTES).is_some_and(|header| header.ends_with(&JOINER.0.to_be_bytes()))
-}
-
 /// Why a datagram was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Dropped {

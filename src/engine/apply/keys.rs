@@ -1,4 +1,4 @@
-//! The key of the datagrams' MAC: wanted anew, added, used, and left alone (`engine::keys`).
+//! Applies the commands that rotate the datagram key (`engine::keys`).
 
 use std::collections::BTreeMap;
 

@@ -103,7 +103,9 @@ pub(super) async fn answer_udp(socket: &Datagrams, proof: Nonce, keeper: Option<
         };
         if let Some(answer) = answer_to(&buffer[..n], proof) {
             let _ = socket.send_to(&answer, from).await;
-        } else if keeper.is_some_and(|keeper| keeper == from) && datagram::is_for_joiner(&buffer[..n]) {
+        } else if keeper.is_some_and(|keeper| keeper == from)
+            && matches!(datagram::addressee(&buffer[..n]), Some((_, datagram::JOINER)))
+        {
             return Ok(buffer[..n].to_vec());
         }
     }
