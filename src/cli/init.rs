@@ -301,12 +301,12 @@ fn find(client: &Client, package: &PackageName, file: Option<&Path>) -> Result<(
     }
     let path = Path::new(package.as_str());
     if path.extension().is_none_or(|extension| extension != "toml") {
-        return Err(Failed::usage(format!(
-            "cannot find ./{} or {}; nothing was changed; create the file with `pkgctl new {package}`, or specify its \
-             path",
-            here.display(),
-            there.display()
-        )));
+        let remedy = match path.is_file() {
+            true => format!("to use the file '{package}', write ./{package}"),
+            false => format!("create the file with `pkgctl new {package}`, or specify its path"),
+        };
+        let places = format!("./{} or {}", here.display(), there.display());
+        return Err(Failed::usage(format!("cannot find {places}; nothing was changed; {remedy}")));
     }
     Ok((package_in(path), path.to_owned()))
 }

@@ -2,6 +2,7 @@
 
 mod templates;
 
+use std::convert::Infallible;
 use std::fmt::Write;
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -47,7 +48,7 @@ pub(super) struct New {
     #[arg(long, value_name = "INTERFACE", requires = "ip")]
     device: Option<String>,
     /// A systemd service; may be repeated
-    #[arg(long)]
+    #[arg(long, value_parser = unit)]
     unit: Vec<String>,
     /// Start from this template
     #[arg(long, value_name = "NAME", conflicts_with_all = ["unit", "command"])]
@@ -69,6 +70,11 @@ fn address(given: &str) -> Result<IpNet, String> {
         Ok(ip) => format!("add the prefix length of the network, as in {ip}/{}", if ip.is_ipv4() { 24 } else { 64 }),
         Err(_) => "write an IP address with a prefix length, as in 10.0.0.100/24".to_owned(),
     })
+}
+
+/// Removes the class that Pacemaker writes before a unit.
+fn unit(given: &str) -> Result<String, Infallible> {
+    Ok(given.trim().trim_start_matches("systemd:").to_owned())
 }
 
 /// Writes the file and prints the next commands. `args` selects the cluster.
@@ -209,6 +215,9 @@ fn validate(text: &str) -> Result<Package, Failed> {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failed> {
+    if path == Path::new("-") {
+        return Err(Failed::usage("cannot write to standard output; specify a file with -f".to_owned()));
+    }
     let shown = path.display();
     new_file::write(path, text, 0o644).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => Failed::usage(format!(
@@ -263,6 +272,12 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn pacemakers_class_is_removed_and_a_dash_is_not_a_file_name() {
+        assert_eq!(verb("--unit systemd:nginx --unit a:b").unit, ["nginx", "a:b"]);
+        assert!(write(Path::new("-"), "").unwrap_err().message.contains("standard output"));
     }
 
     #[test]

@@ -192,6 +192,13 @@ fn kind(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<&'static Schema> {
     if keys.get("kind").is_none() && meant.is_some() {
         return meant;
     }
+    // `type` is also a key of filesystems, so it is not reported as unknown.
+    if let (None, Some(value)) = (keys.get("kind"), keys.get("type"))
+        && let Some(kind) = value.get_ref().as_str().and_then(kind_named)
+    {
+        report.add(value.span(), "a resource needs 'kind'".to_owned(), format!("write kind = \"{}\"", kind.word));
+        return None;
+    }
     let given = keys.need_text("kind", KIND, report)?;
     let word = *given.get_ref();
     if kind_of_word(word).is_none() {

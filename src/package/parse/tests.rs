@@ -104,6 +104,7 @@ const SLIPS: &[(&str, &str, usize, &str)] = &[
     ("\"n1\", \"n2\"]", "\n\"n1\",\n\"n2\" # both\n", 2, "end it with ]"),
     ("[[resource]]\nkind = \"ip\"", "[[resource\nkind = \"ip\"", 4, "write [[resource]]"),
     ("kind = \"ip\"\n", "\n", 4, "needs 'kind'"),
+    ("kind = \"ip\"", "type = \"Filesystem\"", 5, "write kind = \"filesystem\""),
     ("kind = \"ip\"", "kind = \"IP\"", 5, "did you mean 'ip'?"),
     ("kind = \"ip\"", "Kind = \"ip\"", 5, "did you mean 'kind'?"),
     ("address = ", "adress = ", 7, "did you mean 'address'?"),
