@@ -1,19 +1,19 @@
-//! What the key/value tree counts is what it takes: measured at glibc's allocator, for the sizes and orders of keys that are
-//! worst. `cargo test --test kv_memory -- --nocapture` prints the table.
+//! Checks the key/value tree's memory accounting against glibc's allocator, with worst-case key sizes and orders.
+//! `cargo test --test kv_memory -- --nocapture` prints the table.
 
 use pkgctl::engine::LogIndex;
 use pkgctl::engine::kv::{Change, ITEM_COST_BYTES, Key, REQUESTS_MAX_BYTES, RequestId, Tree, Txn};
 
 const ITEMS: u64 = 100_000;
 
-/// Bytes that the allocator has given out, its own part of each included.
+/// The allocated bytes, including the allocator's overhead.
 fn in_use() -> u64 {
-    // SAFETY: it takes nothing, and fills a structure of numbers.
+    // SAFETY: mallinfo2 takes no arguments and returns a struct of integers.
     let info = unsafe { libc::mallinfo2() };
     (info.uordblks + info.hblkhd) as u64
 }
 
-/// Spreads numbers over all of their range, each to another place.
+/// A bijection that spreads consecutive numbers over the whole range.
 fn scattered(n: u64) -> u64 {
     n.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -23,7 +23,7 @@ fn put(tree: &mut Tree, key: &str, value: &[u8], index: u64, request: Option<Req
     tree.carry_out(&Txn { then, request, ..Txn::default() }, LogIndex(index)).unwrap();
 }
 
-/// A tree of such keys and values, of which only every so many are left; bytes per item that it counts, and that it takes.
+/// Fills a tree, and keeps one key in `keep_every`. Returns the accounted and the allocated bytes per item.
 fn filled(name: fn(u64) -> String, value_bytes: usize, left: u64) -> (u64, u64) {
     let before = in_use();
     let (mut tree, value) = (Tree::default(), vec![b'x'; value_bytes]);
@@ -36,7 +36,7 @@ fn filled(name: fn(u64) -> String, value_bytes: usize, left: u64) -> (u64, u64) 
     (tree.bytes() / items, (in_use() - before) / items)
 }
 
-/// One test, because what others allocate meanwhile would be counted.
+/// This must be the only test in the binary, because allocations by concurrent tests would be counted.
 #[test]
 fn what_is_counted_of_a_tree_and_its_requests_is_at_least_what_they_take() {
     println!("keys       left  value  counted/item  taken/item");

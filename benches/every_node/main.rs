@@ -1,9 +1,9 @@
-//! HAProxy on two nodes and its address where it is well, under load: how many requests fail when it ends, hangs or loses its
-//! backends, when its node is cut off, and when the address is moved.
+//! Runs HAProxy under load on two nodes, with a floating IP on a healthy one. Counts the requests that fail when
+//! HAProxy exits, hangs or loses its backends, when its node is cut off, and when the address is moved.
 //!
 //! `cargo bench --bench every_node`. Needs the Debian package `haproxy`; takes about two minutes.
 //!
-//! - `proxy`: HAProxy's configuration and the package. `trouble`: what is done to it.
+//! `proxy` has HAProxy's configuration and the package, and `fault` injects the faults.
 
 mod proxy;
 mod trouble;
@@ -25,11 +25,11 @@ use crate::proxy::Backends;
 use crate::trouble::Trouble;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// Each sends a request every 5 ms, over a connection of its own.
+/// Each client opens a connection and sends a request every 5 ms.
 const CLIENTS: usize = 5;
-/// How often one more asks, who measures for how long nobody is answered.
+/// The probe interval of an additional client, which measures the outage.
 const WATCHED_EVERY: Duration = Duration::from_millis(1);
-/// How long they go on after the address answers again.
+/// How long the clients continue after the address answers again.
 const AFTERMATH: Duration = Duration::from_millis(500);
 
 /// Measure what clients of an address notice whose service runs on every node
@@ -88,16 +88,16 @@ fn measure(runs: u32) -> Result<()> {
     Ok(())
 }
 
-/// What clients noticed of a trouble.
+/// The effect of a fault on the clients.
 struct Noticed {
-    /// The longest time without an answer, as one more client sees it that asks every millisecond.
+    /// The longest time without an answer, to a resolution of [`WATCHED_EVERY`].
     outage: Duration,
-    /// Requests that failed, and all of them.
+    /// The number of failed requests, out of `sent`.
     failed: usize,
     sent: usize,
 }
 
-/// Does it under load, and undoes it.
+/// Injects a fault under load, and undoes it.
 fn once(cluster: &DemoCluster, backends: &mut Backends, trouble: Trouble) -> Result<Noticed> {
     let nodes = &NODES[..2];
     let well = || {

@@ -1,4 +1,4 @@
-//! HAProxy as it runs on each node, its backends, and the package that has it.
+//! HAProxy's configuration, backends and package.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,11 +12,12 @@ use anyhow::{Context, Result};
 use pkgctl::lab::floating_address;
 
 pub const PROGRAM: &str = "/usr/sbin/haproxy";
-/// By which its processes are known.
+/// The configuration's file name, which also identifies HAProxy's processes.
 pub const CONFIGURATION: &str = "haproxy.cfg";
 pub const PORT: u16 = 8080;
 
-/// Writes the configuration, which all nodes share, and answers the package file. Without its backend the service is ill.
+/// Writes the configuration, which all nodes share, and returns the package file. The health check fails without a
+/// backend.
 pub fn package(scratch: &Path) -> Result<String> {
     let (configuration, scratch) = (scratch.join(CONFIGURATION), scratch.display());
     let text = format!(
@@ -38,7 +39,7 @@ pub fn package(scratch: &Path) -> Result<String> {
     ))
 }
 
-/// What HAProxy has behind it, by node; they outlive its restarts.
+/// HAProxy's backends by node. They survive restarts of HAProxy.
 pub struct Backends {
     scratch: PathBuf,
     there: BTreeMap<String, Backend>,
@@ -49,7 +50,7 @@ impl Backends {
         Self { scratch: scratch.to_owned(), there: BTreeMap::new() }
     }
 
-    /// A node has its backend, if it had none.
+    /// Starts a node's backend unless it is running.
     pub fn put(&mut self, node: &str) -> Result<()> {
         if !self.there.contains_key(node) {
             let backend = Backend::listen(self.scratch.join(format!("{node}.app")))?;
@@ -63,7 +64,7 @@ impl Backends {
     }
 }
 
-/// Takes connections, which is all that HAProxy's check asks for.
+/// Accepts connections, which is all that HAProxy's check requires.
 struct Backend {
     path: PathBuf,
     over: Arc<AtomicBool>,

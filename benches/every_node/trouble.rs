@@ -1,4 +1,4 @@
-//! What is done to a service that runs on every node.
+//! Faults of a service that runs on every node.
 
 use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
@@ -33,7 +33,7 @@ impl Trouble {
     }
 }
 
-/// Does it to the owner; when clients could be served again at the earliest.
+/// Injects a fault on the owner. Returns the earliest moment at which clients could be served again.
 pub fn inject(
     cluster: &DemoCluster,
     backends: &mut Backends,
@@ -48,7 +48,7 @@ pub fn inject(
         Trouble::Hung => signal(cluster, owner, Signal::SIGSTOP)?,
         Trouble::Ill => backends.take(owner),
         Trouble::IllOnBoth => {
-            // The other first: the address is to stay.
+            // The standby fails first, so that the address does not move.
             for node in [other, owner] {
                 backends.take(node);
                 let is_ill = || cluster.view().ok().filter(|view| !cluster.well_nodes(view).contains(&node.to_owned()));
@@ -62,7 +62,7 @@ pub fn inject(
     Ok(at)
 }
 
-/// What hangs or has ended is started again by the node itself.
+/// Restores the link and the backend. The node restarts a hung or killed HAProxy automatically.
 pub fn undo(cluster: &DemoCluster, backends: &mut Backends, trouble: Trouble, owner: &str) -> Result<()> {
     if trouble == Trouble::CutOff {
         cluster.lab.heal(owner)?;

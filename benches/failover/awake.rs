@@ -1,5 +1,5 @@
-//! Keeps the cores awake while outages are timed. On a virtual machine the hypervisor wakes one that sleeps, which takes longer than
-//! most steps of a move and says nothing about them; on a real one it would be `/dev/cpu_dma_latency`.
+//! Keeps the cores awake while outages are timed. A hypervisor takes longer to wake an idle core than most steps of a
+//! switchover take, which would distort the results. The equivalent on physical hardware is `/dev/cpu_dma_latency`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 
 use pkgctl::host::sched::only_when_idle;
 
-/// A thread per core that gives way to everything else. They end with it.
+/// One spinning thread per core, at idle priority. The threads exit when this value is dropped.
 pub struct Awake {
     over: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
@@ -18,7 +18,7 @@ impl Awake {
         let over = Arc::new(AtomicBool::new(false));
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let spin = |over: Arc<AtomicBool>| {
-            // As an ordinary one it would be in everybody's way.
+            // At normal priority, the thread would compete with the cluster.
             while only_when_idle().is_ok() && !over.load(Ordering::Relaxed) {
                 (0..10_000).for_each(|_| std::hint::spin_loop());
             }

@@ -1,4 +1,4 @@
-//! What is promised of each fault: docs and README claim no more than this.
+//! The limit for each fault. The docs and the README claim no more than this.
 
 use pkgctl::engine::Profile;
 use pkgctl::lab::demo::fault::Fault;
@@ -11,20 +11,20 @@ use crate::run::ms;
 const FAILOVER_MS: f64 = 200.0;
 /// The shortest lease must be as fast as keepalived with adverts every 100 ms.
 const FASTEST_MS: f64 = 300.0;
-/// Added to what the program itself takes.
+/// Added to the program's own start and stop times.
 const HANDLING_MS: f64 = 50.0;
-/// An address alone that moves as planned.
+/// The limit for a switchover of a package that has only an address.
 const ADDRESS_MS: f64 = 15.0;
 /// From the return of the network to the first answer, after a loss of quorum.
 const RESTART_MS: f64 = 500.0;
 
-/// What a series has to keep.
+/// The requirement that a series must meet.
 pub enum Bound {
-    /// The median of its outages, in milliseconds.
+    /// The limit for the median outage, in milliseconds.
     Outage(f64),
     /// No probe failed.
     Undisturbed,
-    /// Healed, and nothing else.
+    /// Only recovery is required.
     Healed,
 }
 
@@ -45,7 +45,7 @@ pub fn bound(series: &Series) -> Bound {
     }
 }
 
-/// What a series missed, in a sentence each.
+/// Describes each requirement that a series missed.
 pub fn missed(series: &Series) -> Vec<String> {
     let mut missed = Vec::new();
     let bad = series.runs.iter().filter(|run| !run.outcome.good).count();

@@ -1,6 +1,6 @@
 //! Medians and ranges.
 
-/// The middle one, or the mean of the two in the middle; 0 of none.
+/// The median, or 0 if there are no values.
 pub fn median(values: &[f64]) -> f64 {
     let sorted = sorted(values);
     let middle = sorted.len() / 2;
@@ -11,7 +11,7 @@ pub fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// The smallest and the largest; zeros of none.
+/// The minimum and maximum, or zeros if there are no values.
 pub fn range(values: &[f64]) -> (f64, f64) {
     let sorted = sorted(values);
     (sorted.first().copied().unwrap_or_default(), sorted.last().copied().unwrap_or_default())

@@ -1,4 +1,4 @@
-//! The peer: keepalived with VRRPv3 and adverts every 100 ms, in the same lab and under the same observer.
+//! The baseline: keepalived with VRRPv3 and adverts every 100 ms, in the same lab and under the same observer.
 
 use std::fs;
 use std::net::SocketAddr;

@@ -1,12 +1,15 @@
-//! How long a package is away: every fault of the demo, many times, on a real cluster in the lab, as a table, as JSON,
-//! and with `--check` against the bounds that are promised.
+//! Measures a package's downtime by repeating every fault of the demo on a real cluster in the lab. Prints a table or
+//! JSON; `--check` compares the results with the documented bounds.
 //!
 //! `cargo bench --bench failover -- --runs 10 --check`. One lab at a time; a full run of all profiles takes about
 //! twenty minutes.
 //!
-//! - `run`: one fault, once, with the phases that the cluster's own ledger records. `own`: what the program itself needs.
-//! - `awake`: cores that do not sleep meanwhile. `bounds`: what is promised. `figures`: medians. `report`: tables and JSON.
-//! - `keepalived`: the peer. `load`: false failovers under load.
+//! - `run`: one fault, with the phases that the cluster's ledger records.
+//! - `program_times`: the program's own start and stop times.
+//! - `awake`: keeps the cores from sleeping.
+//! - `bounds`, `statistics`, `report`: the limits, the medians and the output.
+//! - `keepalived`: the baseline.
+//! - `load`: false failovers under load.
 
 mod awake;
 mod bounds;
@@ -74,7 +77,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether everything was healed and, if that is checked, within its bounds.
+/// Returns whether every run recovered and, with `--check`, every bound was met.
 fn measure(arguments: &Arguments) -> Result<bool> {
     let asked = !arguments.profile.is_empty();
     let profiles = if asked { arguments.profile.clone() } else { DemoProfile::value_variants().to_vec() };
@@ -87,7 +90,7 @@ fn measure(arguments: &Arguments) -> Result<bool> {
     for profile in profiles {
         match build(profile.into()) {
             Ok(cluster) => all.extend(series(&cluster, profile.into(), &faults, arguments.runs)?),
-            // Without a profile on the command line, what this machine cannot do is left out, and said.
+            // Unless profiles were requested, skip one that this machine cannot run.
             Err(error) if !asked && profile != DemoProfile::Default => eprintln!("failover: left out: {error:#}"),
             Err(error) => return Err(error),
         }

@@ -1,4 +1,4 @@
-//! What the program itself takes to start and to stop, outside of any cluster.
+//! Measures how long the program takes to start and stop outside a cluster.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The table for people and the line for machines.
+//! Prints the results as a table and as JSON.
 
 use pkgctl::cli::print_table;
 use pkgctl::engine::Profile;
@@ -39,7 +39,8 @@ impl Series {
     }
 }
 
-/// Prints what was measured; how many bounds were missed. Without `check` only what was not healed counts.
+/// Prints the results and returns the number of missed bounds. Without `check`, only series that failed to recover
+/// count.
 pub fn tables(all: &[Series], check: bool) -> usize {
     let head: Vec<&str> = ["PROFILE", "FAULT", "RUNS", "MIN ms", "MEDIAN ms", "MAX ms", "BOUND ms"]
         .into_iter()
@@ -93,7 +94,7 @@ pub fn keepalived(all: &[Series], outages: &[f64]) {
     }
 }
 
-/// One line with everything, every run's outage included.
+/// Prints all results as one line, including each run's outage.
 pub fn json(all: &[Series], keepalived: Option<&[f64]>, missed: usize) {
     let series: Vec<Value> = all.iter().map(one).collect();
     println!("{}", json!({"ok": missed == 0, "series": series, "keepalived_outages_ms": keepalived}));

@@ -1,7 +1,7 @@
-//! One fault, once: what the observer saw, and where the time went by the cluster's own ledger.
+//! One run of a fault: the observer's verdict, and the phases according to the cluster's ledger.
 //!
-//! The ledger carries its proposers' wall clocks, and all nodes of the lab share one. On separate machines the phases
-//! compare as well as the machines' clocks do.
+//! The ledger records its proposers' wall clocks, and all nodes of the lab share one clock. On separate machines, the
+//! phases would be only as accurate as the clock synchronization.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use serde_json::Value;
 /// Names of the phases, in order. A package counts as running once it has stayed up for a second.
 pub const PHASES: [&str; 5] = ["noticed", "agreed", "committed", "answering", "running"];
 
-/// A fault that was done and healed.
+/// The result of one fault and the recovery from it.
 pub struct Run {
     pub outcome: FaultOutcome,
     /// Milliseconds from the fault to each of [`PHASES`]; none where there is no such phase.
@@ -21,7 +21,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// For people who watch.
+    /// A progress message.
     pub fn line(&self) -> String {
         let (verdict, good) = (&self.outcome.verdict, if self.outcome.good { "" } else { ", NOT HEALED AS IT SHOULD" });
         let (outage, stall) = (ms(verdict.outage), ms(verdict.stall));
@@ -29,7 +29,7 @@ impl Run {
     }
 }
 
-/// Does it and undoes it.
+/// Injects a fault and undoes it.
 pub fn once(cluster: &DemoCluster, fault: Fault) -> Result<Run> {
     let outcome = fault::run(cluster, fault, &|_| ())?;
     let answering = outcome.verdict.first_other.map(ms);
@@ -37,12 +37,11 @@ pub fn once(cluster: &DemoCluster, fault: Fault) -> Result<Run> {
     Ok(Run { phases: [noticed, agreed, committed, answering, running], outcome })
 }
 
-/// Milliseconds of a duration.
 pub fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
-/// The first of each after the fault. The wall clock counts whole milliseconds, so one is allowed for.
+/// The first occurrence of each phase after the fault. The tolerance of 1 ms is the resolution of the ledger's clock.
 fn from_ledger(ledger: &[Value], fault: f64) -> [Option<f64>; 4] {
     let since = |event: &Value| event["wall"].as_f64().map(|wall| wall - fault).filter(|at| *at >= -1.0);
     let first = |what: &str| ledger.iter().find(|e| e["what"] == what && since(e).is_some());

@@ -1,15 +1,15 @@
-//! What processes hold, and what their disk was given to write, by the kernel's word.
+//! Memory and disk usage, as reported by the kernel.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-/// Memory and disk of one node, the largest of three.
+/// The highest memory and disk usage among the three nodes.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct Figures {
     /// Resident memory, in bytes.
     pub rss: u64,
-    /// Bytes that its files take.
+    /// Disk usage, in bytes.
     pub disk: u64,
 }
 
@@ -18,9 +18,8 @@ pub fn rss(pid: i32) -> Result<u64> {
     field(pid, "status", "VmRSS:").map(|kib| kib * 1024)
 }
 
-/// What the disk below a directory has been given to write since the machine's start, in bytes; none where the file system
-/// is on no disk of its own. Everything on it counts. (What the kernel says of a process counts each touch of a page cache's
-/// folio as all of it.)
+/// The bytes written since boot, by any process, to the block device that holds `dir`, if there is such a device.
+/// Per-process counters are unsuitable because they count a whole page cache folio whenever a part of it is modified.
 pub fn written(dir: &Path) -> Option<u64> {
     nix::unistd::sync();
     let disk = nix::sys::stat::stat(dir).ok()?.st_dev;
@@ -39,7 +38,7 @@ fn field(pid: i32, file: &str, name: &str) -> Result<u64> {
     line.split_whitespace().next().unwrap_or_default().parse().with_context(|| format!("{path}: {line}"))
 }
 
-/// What the files below a directory take on disk, in bytes.
+/// The disk usage of a directory tree, in bytes.
 pub fn disk(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(entries) = std::fs::read_dir(dir) else { return 0 };

@@ -1,4 +1,5 @@
-//! Writes across the loss of a leader: one client, one write after another, the next endpoint when one does not answer.
+//! Measures the write outage when the leader fails. One client writes sequentially, and tries the next endpoint after a
+//! failure.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,12 +12,12 @@ use tokio::time::timeout;
 use crate::load::Connection;
 use crate::target::{Op, Target};
 
-/// How long one endpoint may take; then the next is asked.
+/// The timeout for one endpoint.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// Pause after a failure.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// What the process does.
+/// The parameters of the writer process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Spec {
     pub target: Target,
@@ -24,7 +25,7 @@ pub struct Spec {
     pub seconds: u64,
 }
 
-/// Runs as that process: prints the longest time between two acknowledged writes, in milliseconds.
+/// The writer process. Prints the longest time between two acknowledged writes, in milliseconds.
 pub fn main(spec: &str) -> Result<()> {
     let spec: Spec = serde_json::from_str(spec)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

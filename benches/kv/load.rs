@@ -1,4 +1,4 @@
-//! Clients in a loop: each has a connection of its own and asks again when it is answered.
+//! Closed-loop load: each client has its own connection, and sends the next request after receiving a response.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,12 +14,11 @@ use tokio::net::TcpStream;
 
 use crate::target::{Ask, Op, Target};
 
-/// Bytes of every value.
 pub const VALUE_BYTES: usize = 256;
 /// Keys that the clients of one measurement share.
 const KEYS: u64 = 1000;
 
-/// What one load process does.
+/// The parameters of a load process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Spec {
     pub target: Target,
@@ -27,23 +26,22 @@ pub struct Spec {
     pub at: SocketAddr,
     pub clients: usize,
     pub seconds: u64,
-    /// Store that many distinct keys once, instead of going on for `seconds`.
+    /// Store this many distinct keys once, instead of running for `seconds`.
     pub fill: Option<u64>,
 }
 
-/// What came of it.
+/// The result of a load process.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Measured {
-    /// Operations answered in a second.
+    /// Operations per second.
     pub rate: f64,
     /// Median latency, in milliseconds.
     pub p50: f64,
-    /// The latency that one in a hundred exceeds, in milliseconds.
+    /// 99th percentile latency, in milliseconds.
     pub p99: f64,
 }
 
 impl Measured {
-    /// For people.
     pub fn sentence(&self) -> String {
         format!("{:.0}/s, p50 {:.3} ms, p99 {:.3} ms", self.rate, self.p50, self.p99)
     }
@@ -96,7 +94,7 @@ async fn client(spec: Spec, number: u64, mut connection: Connection, begun: Mome
         turn += step;
         let asked = Moment::now();
         let (status, body) = connection.ask(spec.at, spec.target.ask(spec.op, &key, &value)).await?;
-        // A key that was never written is no failure of a read.
+        // A read of a key that was never written is not a failure.
         if status != 200 && !(status == 404 && spec.op != Op::Put) {
             bail!("{} answered {status}: {}", spec.at, String::from_utf8_lossy(&body));
         }
@@ -104,11 +102,9 @@ async fn client(spec: Spec, number: u64, mut connection: Connection, begun: Mome
     }
 }
 
-/// One connection.
 pub struct Connection(SendRequest<Full<Bytes>>);
 
 impl Connection {
-    /// Connects.
     pub async fn open(at: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(at).await.with_context(|| format!("cannot connect to {at}"))?;
         stream.set_nodelay(true)?;
@@ -117,7 +113,7 @@ impl Connection {
         Ok(Self(sender))
     }
 
-    /// Asks and reads the whole answer.
+    /// Sends a request, and returns the status and body of the response.
     pub async fn ask(&mut self, at: SocketAddr, ask: Ask) -> Result<(u16, Bytes)> {
         let request = hyper::Request::builder()
             .method(ask.method)

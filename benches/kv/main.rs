@@ -1,11 +1,14 @@
-//! The key/value tree beside etcd: same machine, same minute, same values, three nodes, durable on both sides, over HTTP
-//! for both (etcd by its JSON gateway).
+//! Compares the key/value store with etcd on the same machine and with the same values. Both have three nodes, write
+//! durably and are accessed over HTTP (etcd through its JSON gateway).
 //!
-//! `cargo bench --bench kv -- --seconds 5`. Needs `apt install etcd-server etcd-client`. Both clusters stand in one lab; while one is
-//! measured the other is idle. Every point is measured in turns, and the table prints ratios.
+//! `cargo bench --bench kv -- --seconds 5`. Needs `apt install etcd-server etcd-client`. Both clusters run in one lab;
+//! while one is measured the other is idle. Measurements alternate between them, and the table prints ratios.
 //!
-//! - `testbed`: the two clusters. `load`: clients in a loop, as a process of their own in the lab's client. `gap`: writes across
-//!   the loss of a leader. `figures`: memory and disk. `report`: tables and JSON.
+//! - `testbed`: the two clusters.
+//! - `load`: the load generator, a separate process in the lab's client.
+//! - `gap`: the write outage when the leader fails.
+//! - `figures`: memory and disk usage.
+//! - `report`: tables and JSON.
 
 mod figures;
 mod gap;

@@ -1,4 +1,5 @@
-//! The tables for people and the line for machines. Ratios are ours to etcd's; the goals are the project's own.
+//! Prints the results as tables and as JSON. Ratios are pkgctl's value divided by etcd's; the goals are the project's
+//! own.
 
 use pkgctl::cli::print_table;
 use serde_json::{Value, json};
@@ -7,16 +8,16 @@ use crate::figures::Figures;
 use crate::load::Measured;
 use crate::target::{Op, Target};
 
-/// Our rate is to be at least so many times etcd's.
+/// The minimum ratio of the write rates.
 const RATE_GOAL: f64 = 1.5;
-/// Our median latency is to be at most so many times etcd's.
+/// The maximum ratio of the median write latencies.
 const P50_GOAL: f64 = 2.0 / 3.0;
-/// Longest time from the leader's end to the next acknowledged write, in milliseconds.
+/// The maximum time from killing the leader to the next acknowledged write.
 const GAP_GOAL_MS: f64 = 600.0;
-/// Largest memory after 100,000 distinct keys, in bytes.
+/// The maximum resident memory with 100,000 distinct keys, in bytes.
 const RSS_GOAL: u64 = 100_000_000;
 
-/// One operation at one width, both sides.
+/// The results of both targets for one operation and one number of clients.
 pub struct Point {
     op: Op,
     clients: usize,
@@ -24,15 +25,14 @@ pub struct Point {
     theirs: Vec<Measured>,
 }
 
-/// What one side holds.
+/// The resource usage of one target.
 pub struct Memory {
     pub target: Target,
     pub figures: Figures,
-    /// Bytes; none where that cannot be said.
+    /// In bytes, if it could be measured.
     pub written_per_write: Option<u64>,
 }
 
-/// Everything measured.
 pub struct Report {
     pub points: Vec<Point>,
     pub idle: Vec<Memory>,
@@ -97,7 +97,7 @@ impl Point {
     }
 }
 
-/// Milliseconds, where they were measured.
+/// Formats whole milliseconds, or a dash if nothing was measured.
 fn whole(ms: f64) -> String {
     if ms.is_nan() { "-".to_owned() } else { format!("{ms:.0}") }
 }

@@ -1,4 +1,4 @@
-//! The two sides, and how each is asked over HTTP.
+//! The two systems under test, and their HTTP requests.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +16,6 @@ pub enum Target {
     Etcd,
 }
 
-/// What a client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Op {
@@ -24,12 +23,11 @@ pub enum Op {
     Put,
     /// Reads a key, linearizable.
     Get,
-    /// Reads a key as the node that is asked has it.
+    /// Reads a key from the local state of the queried node.
     GetStale,
 }
 
 impl Op {
-    /// For tables.
     pub fn word(self) -> &'static str {
         match self {
             Op::Put => "write",
@@ -39,7 +37,6 @@ impl Op {
     }
 }
 
-/// An HTTP request.
 pub struct Ask {
     pub method: &'static str,
     pub path: String,
@@ -47,10 +44,8 @@ pub struct Ask {
 }
 
 impl Target {
-    /// Both.
     pub const BOTH: [Target; 2] = [Target::Pkgctl, Target::Etcd];
 
-    /// For tables.
     pub fn word(self) -> &'static str {
         match self {
             Target::Pkgctl => "pkgctl",
@@ -58,7 +53,7 @@ impl Target {
         }
     }
 
-    /// Where its HTTP is served.
+    /// The HTTP port.
     pub fn port(self) -> u16 {
         match self {
             Target::Pkgctl => 8420,

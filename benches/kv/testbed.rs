@@ -15,22 +15,21 @@ use crate::load::{Measured, Spec};
 use crate::target::{Op, Target};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// Longest that anything but a measurement may take.
+/// The timeout for every step other than a measurement.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Clients that fill a tree.
+/// The number of clients that fill the store.
 const FILLERS: usize = 64;
-/// Seconds of writing across the loss of a leader, and how long after their beginning it is lost.
+/// How long the client writes in a leader failure test. The leader is killed `KILL_AFTER` into this time.
 const GAP_SECONDS: u64 = 5;
 const KILL_AFTER: Duration = Duration::from_secs(1);
 
-/// Both clusters.
 pub struct Testbed {
     lab: Lab,
     binary: PathBuf,
     own: PathBuf,
 }
 
-/// Both programs; whichever ends is started again.
+/// Runs etcd and the agent. Each is restarted if it exits.
 fn command(place: &LabNode) -> Vec<String> {
     let (disk, binary, ip) = (place.disk.display(), place.binary.display(), place.address);
     let peers: Vec<String> = place.nodes.iter().map(|(name, ip)| format!("{name}=http://{ip}:2380")).collect();
@@ -93,7 +92,7 @@ impl Testbed {
         Ok(output.stdout)
     }
 
-    /// Waits for one, because a machine that stood still for a second has an election behind it.
+    /// Waits for a leader, because a machine stall of a second causes an election.
     fn leader(&self, target: Target) -> Result<String> {
         let mut missing = None;
         let leader = wait_until(PATIENCE, || self.leader_now(target).map_err(|e| missing = Some(e)).ok());
@@ -152,7 +151,7 @@ impl Testbed {
         self.itself("--load", &spec, 10 * PATIENCE).map(drop)
     }
 
-    /// The processes of one side on one node.
+    /// The processes of one target on one node.
     fn processes(&self, node: &str, target: Target) -> Result<Vec<NodeProcess>> {
         let is = |process: &NodeProcess| match target {
             Target::Pkgctl => {
@@ -164,7 +163,7 @@ impl Testbed {
         Ok(self.lab.processes(node)?.into_iter().filter(is).collect())
     }
 
-    /// Memory (agent and keeper together) and disk of the node that has most.
+    /// The highest memory (agent and keeper together) and disk usage of any node.
     pub fn figures(&self, target: Target) -> Result<Figures> {
         let mut largest = Figures::default();
         for node in NODES {
@@ -180,12 +179,13 @@ impl Testbed {
         Ok(largest)
     }
 
-    /// What the disk below all nodes has been given to write, in bytes for each node.
+    /// The bytes written to the disk that all nodes share, divided by the number of nodes.
     pub fn written(&self) -> Option<u64> {
         written(self.lab.scratch()).map(|bytes| bytes / NODES.len() as u64)
     }
 
-    /// Kills the leader while one client writes; the longest time between two acknowledged writes, in milliseconds.
+    /// Kills the leader while one client writes. Returns the longest time between two acknowledged writes, in
+    /// milliseconds.
     pub fn kill_leader(&self, target: Target) -> Result<f64> {
         let leader = self.leader(target)?;
         let others = NODES.into_iter().filter(|node| *node != leader);
@@ -193,7 +193,7 @@ impl Testbed {
         let spec = gap::Spec { target, endpoints, seconds: GAP_SECONDS };
         let said = std::thread::scope(|scope| {
             let writing = scope.spawn(|| self.itself("--gap", &spec, PATIENCE));
-            #[allow(clippy::disallowed_methods)] // The leader is to die in the middle of the writing.
+            #[allow(clippy::disallowed_methods)] // The leader must be killed while the client is writing.
             std::thread::sleep(KILL_AFTER);
             let all = self.processes(&leader, target)?;
             let agent = |process: &&NodeProcess| target == Target::Etcd || process.argv.iter().any(|w| w == "agent");

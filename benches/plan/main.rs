@@ -1,6 +1,7 @@
-//! How long the planner takes: for a cluster at rest, for the loss of a node, and for one in which nothing runs yet.
+//! Times the planner for a stable cluster, after the loss of a node, and before any package runs.
 //!
-//! `cargo bench --bench plan -- --check` ends with 1 where 64 nodes and 1,000 packages with constraints take more than [`BOUND`].
+//! `cargo bench --bench plan -- --check` exits with 1 if 64 nodes and 1,000 packages with constraints take more than
+//! [`BOUND`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use pkgctl::package::{Constraints, NodeName, Package, PackageName, Preference};
 
 const BOUND: Duration = Duration::from_millis(20);
 const ROUNDS: usize = 15;
-/// Nodes that a package lists, and the largest number of voters.
+/// The number of nodes that each package lists.
 const LISTED: usize = 6;
 const VOTERS: usize = 5;
 const NOW: WallMillis = WallMillis(1_000_000_000);
@@ -109,7 +110,7 @@ fn cluster(nodes: usize, packages: usize) -> State {
     state
 }
 
-/// Of every ten packages one runs after another one, one with it, one apart from it; all need room.
+/// Of every ten packages, one each has an `after`, a `with` and an `apart_from` constraint. All need capacity.
 fn package(at: usize, nodes: usize) -> PackageEntry {
     let first = if at % 10 == 2 { at - 1 } else { at };
     let nodes: Vec<NodeName> = (0..LISTED).map(|next| name((first * 7 + next * 11) % nodes)).collect();
@@ -140,7 +141,7 @@ fn package(at: usize, nodes: usize) -> PackageEntry {
     }
 }
 
-/// Gives packages where the planner wants them, and has them run, until nothing is left to give.
+/// Applies the planner's assignments and marks the packages as running, until the planner assigns no more.
 fn settle(state: &mut State) {
     loop {
         let decisions = plan(state, &Observations { wall: NOW, ..Observations::default() }).decisions;
@@ -163,7 +164,7 @@ fn settle(state: &mut State) {
     }
 }
 
-/// The last node is silent, and enough voters let its session end.
+/// Observations in which the last node is unresponsive and the voters have agreed to expire its session.
 fn loss(state: &State) -> Observations {
     let session = *state.sessions.keys().next_back().expect("there is one");
     let agreed = state.voter_lives.iter().map(|(voter, life)| (*voter, life.incarnation)).collect();

@@ -39,7 +39,7 @@ impl Fault {
     }
 }
 
-/// What one fault has cost.
+/// The measurements for one fault.
 #[derive(Serialize)]
 pub struct Run {
     /// The longest interval between two acknowledged writes.
@@ -50,7 +50,7 @@ pub struct Run {
     pub rejoin_stall_ms: f64,
     /// Acknowledged writes that the primary lacks, including those of earlier runs.
     pub lost_writes: usize,
-    /// How long the machine itself stood still, if that was long enough to disturb a lease.
+    /// How long the machine itself stalled, if that was long enough to affect a lease.
     pub machine_stall_ms: f64,
     /// The steps of the outage, since the fault.
     pub outage_steps_ms: BTreeMap<&'static str, f64>,

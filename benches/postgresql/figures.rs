@@ -8,7 +8,6 @@ use pkgctl::engine::Profile;
 use crate::fault::{Fault, Run};
 use crate::throughput::Turn;
 
-/// Everything that was measured.
 #[derive(Default)]
 pub struct Results {
     pub scale: u32,

@@ -1,10 +1,10 @@
-//! Replicated PostgreSQL under pkgctl and under Patroni, with the same faults and the same writer, and its throughput beside
-//! replication that is configured by hand.
+//! Compares replicated PostgreSQL under pkgctl and under Patroni, with the same faults and the same writer. Also
+//! compares its throughput with manually configured replication.
 //!
 //! `cargo bench --bench postgresql -- --check`, as root. Patroni needs `benches/postgresql/install` and
 //! `apt install etcd-server curl`. The clusters run one after the other.
 //!
-//! - `manager`: what a fault needs of a cluster. `ours` and `patroni` implement it.
+//! - `manager`: the cluster interface that faults use. `ours` and `patroni` implement it.
 //! - `fault`: one fault and the recovery from it. `timeline`: where pkgctl has spent that time.
 //! - `pgbench`: the data and the load. `manual`: replication without a manager. `throughput`: the comparison of the two.
 //! - `figures`: the results. `targets`: what they must be. `report`: tables and JSON.

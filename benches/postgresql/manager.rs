@@ -1,4 +1,4 @@
-//! What a fault needs of a cluster, whichever manager runs it.
+//! The cluster interface that faults use, independent of the cluster manager.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub trait Manager {
     /// Waits until the replica could take over without loss, and returns the moment since which it could.
     fn until_in_sync(&self, since: Moment) -> Result<Moment>;
 
-    /// What the manager has recorded about its own steps.
+    /// The manager's record of its own steps.
     fn timeline(&self) -> Result<Timeline> {
         Ok(Timeline::default())
     }

@@ -47,7 +47,7 @@ impl Installation {
             let etcd = ["etcd", "--data-dir", &data, "--listen-client-urls", &url, "--advertise-client-urls", &url];
             return etcd.map(str::to_owned).into();
         }
-        // A new node reuses process ids at once, so the one in an old lock file would be taken for a live server.
+        // A restarted node reuses PIDs immediately, so the PID in an old lock file would be mistaken for a live server.
         let boot = format!(
             "[ -d {MOUNT} ] || {{ mkdir {MOUNT} && mount --bind \"$1\" {MOUNT}; install -d -o \"$2\" /run/postgresql; \
              rm -f \"$3/postmaster.pid\"; }}; shift 3; exec \"$@\""
@@ -82,7 +82,7 @@ fn config(lab: &Lab, database: &Database, node: &str) -> Value {
                 "synchronous_mode": true,
                 "postgresql": { "use_pg_rewind": true },
             },
-            // As pkgctl creates a database.
+            // The options that pkgctl uses.
             "initdb": ["data-checksums", { "encoding": "UTF8" }, { "locale": "C.UTF-8" }],
         },
         "postgresql": {

@@ -1,4 +1,4 @@
-//! The tables for people and the line for machines.
+//! Prints the results as tables and as JSON.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What the results must be. Targets apply to medians, and only to what was measured.
+//! Performance targets. They apply to medians, and are skipped for anything that was not measured.
 
 use pkgctl::engine::Profile;
 use serde::Serialize;

@@ -1,20 +1,21 @@
-//! What is promised of a cluster with many packages, on two cores: the documents claim no more than this.
+//! The limits for a cluster with many packages on two cores. The docs claim no more than this.
 
 use crate::testbed::{Measured, total};
 
-/// Everything is up again so soon after the loss of a node, whatever the number of packages up to the limit.
+/// The time to recover from the loss of a node, for any supported number of packages.
 const LOSS_S: f64 = 6.0;
-/// And after a power loss of all nodes.
+/// The time to recover from a power loss of all nodes.
 const POWER_S: f64 = 20.0;
-/// What a node takes of a core while nothing happens, for every so many packages.
+/// An idle node's share of a core per `IDLE_PACKAGES` packages.
 const IDLE_PERCENT: f64 = 4.0;
 const IDLE_PACKAGES: usize = 150;
 
-/// What ten open pages and a scrape every five seconds take of a core on the leader, with so many packages at most.
+/// The leader's share of a core for ten web UI sessions and a scrape every five seconds, with up to `WATCHED_PACKAGES`
+/// packages.
 const WATCHED_PERCENT: f64 = 2.0;
 const WATCHED_PACKAGES: usize = 300;
 
-/// What was missed, in a sentence each.
+/// Describes each missed bound.
 pub fn missed(packages: usize, measured: &Measured) -> Vec<String> {
     let mut missed = Vec::new();
     let mut late = |what: &str, time: Option<f64>, limit: f64| match time {

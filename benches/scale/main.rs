@@ -1,10 +1,10 @@
-//! How a cluster bears many packages: three nodes, each package an address and a program; all of them run at once, the loss of
-//! a node, a power loss of all, and what a node costs while nothing happens.
+//! Measures three nodes with many packages, each with an address and a program: starting all packages, the loss of a
+//! node, a power loss of all nodes, and idle CPU usage.
 //!
-//! `cargo bench --bench scale -- --packages 300,900 --check`. A full run takes some ten minutes.
+//! `cargo bench --bench scale -- --packages 300,900 --check`. A full run takes about ten minutes.
 //!
-//! - `testbed`: the cluster, and its faults with the times that it took. `bounds`: what is promised. `report`: table and JSON.
-//! - `pages`: open pages and a scrape every five seconds.
+//! - `testbed`: the cluster and the measurements. `bounds`: the limits. `report`: table and JSON.
+//! - `pages`: web UI sessions and a scrape every five seconds.
 //! - `pacemaker`: the same packages under Pacemaker, where it is installed.
 
 mod bounds;
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// How many bounds were missed.
+/// Returns the number of missed bounds.
 fn measure(arguments: &Arguments) -> Result<usize> {
     let beside = !arguments.alone && pacemaker::is_installed();
     let mut rows = Vec::new();

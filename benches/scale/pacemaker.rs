@@ -1,5 +1,5 @@
-//! The same crowd under Pacemaker on corosync: a group of an address and a program for each package, in the same lab, without
-//! fencing. Measured only where Pacemaker is installed and this is root.
+//! The same packages under Pacemaker and Corosync: a group of an address and a program for each, in the same lab,
+//! without fencing. Requires Pacemaker and root.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -10,14 +10,12 @@ use pkgctl::lab::{Lab, LabNode, LabSpec, Moment, wait_until};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const PROGRAMS: [&str; 4] = ["corosync", "pacemakerd", "cibadmin", "crm_mon"];
-/// Its first start, and whatever takes longer never ends.
+/// The timeout for Pacemaker's startup and for each measured step.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// How long one of its commands may take.
 const COMMAND_WITHIN: Duration = Duration::from_secs(60);
-/// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Seconds; none where it never ended.
+/// Durations in seconds, or `None` after a timeout.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Measured {
     pub up: Option<f64>,
@@ -29,7 +27,7 @@ pub fn is_installed() -> bool {
     PROGRAMS.iter().all(|program| std::env::split_paths(&path).any(|dir| dir.join(program).exists()))
 }
 
-/// Corosync and Pacemaker with files of the node's own.
+/// Runs Corosync and Pacemaker with per-node directories.
 fn command(place: &LabNode) -> Vec<String> {
     let mut nodes = String::new();
     for (number, (name, address)) in (1..).zip(&place.nodes) {
@@ -105,14 +103,14 @@ fn all_up(lab: &Lab, packages: usize, since: Moment, lost: Option<&str>) -> Opti
     let up = || {
         let said = monitored(lab)?;
         let started = said.matches("role=\"Started\"").count() == 2 * packages;
-        // Where a resource runs stands beside it.
+        // The XML nests the hosting node in each resource.
         let on_lost = lost.is_some_and(|lost| said.contains(&format!("<node name=\"{lost}\" id=\"3\" cached=")));
         (started && !on_lost).then(|| Moment::now().since(since).as_secs_f64())
     };
     wait_until(PATIENCE, paced(up))
 }
 
-/// Looks less often than a wait would: each look takes a node's time.
+/// Limits the polling rate, because each poll costs the node CPU time.
 fn paced<T>(mut look: impl FnMut() -> Option<T>) -> impl FnMut() -> Option<T> {
     let mut looked: Option<Moment> = None;
     move || {

@@ -1,4 +1,4 @@
-//! Pages that are open and a Prometheus that scrapes, as the leader of a cluster meets them.
+//! Simulates the load of web UI sessions and Prometheus scrapes on the leader.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -8,19 +8,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How many pages.
+/// The number of web UI sessions.
 const PAGES: usize = 10;
-/// Time between two scrapes.
 const SCRAPE_EVERY: Duration = Duration::from_secs(5);
 
-/// They look until they are told to go.
+/// Client threads that run until `end` is called.
 pub struct Watchers {
     over: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Watchers {
-    /// At a node's own socket.
+    /// Starts the clients against a node's API socket.
     pub fn begin(socket: &Path) -> Self {
         let over = Arc::<AtomicBool>::default();
         let page = |_| {
@@ -39,7 +38,7 @@ impl Watchers {
     }
 }
 
-/// As the page does it.
+/// Long-polls the overview, as the web UI does.
 fn follow(socket: &PathBuf, over: &AtomicBool) {
     let mut tag = String::new();
     while !over.load(Ordering::Relaxed) {

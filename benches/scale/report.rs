@@ -1,4 +1,4 @@
-//! The table for people and the line for machines.
+//! Prints the results as a table and as JSON.
 
 use pkgctl::cli::print_table;
 use serde_json::{Value, json};
@@ -7,15 +7,15 @@ use crate::bounds;
 use crate::pacemaker;
 use crate::testbed::{Measured, seconds, total};
 
-/// One number of packages.
+/// The results for one number of packages.
 pub struct Row {
     pub packages: usize,
     pub measured: Measured,
-    /// The same under Pacemaker, if it was measured.
+    /// Pacemaker's results, if it was measured.
     pub pacemaker: Option<pacemaker::Measured>,
 }
 
-/// Prints what was measured and what was missed; how many bounds that were.
+/// Prints the results, and returns the number of missed bounds.
 pub fn table(rows: &[Row]) -> usize {
     let mut head = vec!["PACKAGES", "ALL UP AFTER run", "AFTER A LOSS", "DISTURBED", "AFTER A POWER LOSS OF ALL"];
     head.extend(["IDLE % OF A CORE", "PAGES ADD", "CPU ms PER START"]);
@@ -55,7 +55,6 @@ fn cells(row: &Row) -> Vec<String> {
     cells
 }
 
-/// Everything, in one line.
 pub fn json(rows: &[Row]) -> Value {
     let one = |row: &Row| {
         let measured = &row.measured;

@@ -1,4 +1,4 @@
-//! A cluster of three nodes in the lab with a crowd of packages, what is done to it, and how long it took.
+//! Builds a three-node cluster with many packages, injects faults and times the recovery.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,11 +12,11 @@ use pkgctl::lab::{Crowd, Moment, Roll, wait_until};
 use crate::pages::Watchers;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// What takes longer never ends.
+/// The timeout for each step.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Time between two looks: each is an answer of a megabyte.
+/// Polling is infrequent because each response is about a megabyte.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Before anything is measured of a cluster in which nothing happens.
+/// The delay before an idle cluster is measured.
 const SETTLE: Duration = Duration::from_secs(5);
 /// A node is not idle while it still repeats the ARP announcements of its new addresses.
 const ANNOUNCING: Duration = Duration::from_secs(60);
@@ -29,21 +29,21 @@ pub struct Testbed {
     packages: usize,
 }
 
-/// What was measured with one number of packages. Times in seconds; none where it never ended.
+/// The results for one number of packages. Times are in seconds, or `None` after a timeout.
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
     pub run: Option<f64>,
     pub loss: Option<f64>,
-    /// Packages of the surviving nodes that did not stay as they were while the lost node's came up.
+    /// The number of packages on surviving nodes that were interrupted during the failover.
     pub disturbed: usize,
     pub power: Option<f64>,
-    /// Percent of a core that the node which used most of it took while nothing happened, by process.
+    /// CPU usage of the busiest node in an idle cluster, in percent of a core, by process.
     pub idle: BTreeMap<String, f64>,
     /// Packages on that node.
     pub idle_packages: usize,
-    /// Percent of a core that ten open pages and a scrape every five seconds add to that on the leader.
+    /// The leader's additional CPU usage for ten web UI sessions and a scrape every five seconds, in percent of a core.
     pub watched: f64,
-    /// Processor time per start, in milliseconds on all nodes, by process; while all came up after `run`.
+    /// CPU time per package start after `run`, in milliseconds summed over all nodes, by process.
     pub start_cost: BTreeMap<String, f64>,
 }
 
@@ -103,7 +103,7 @@ impl Testbed {
         Ok(measured)
     }
 
-    /// Seconds from then until the first node says that it is so.
+    /// The seconds from `since` until the first node's status meets the condition.
     fn until(&self, crowd: &Crowd, since: Moment, is_so: impl Fn(&Roll) -> bool) -> Option<f64> {
         let mut looked = None;
         wait_until(PATIENCE, || {
@@ -131,7 +131,7 @@ impl Testbed {
         Ok(all)
     }
 
-    /// What those who look cost the leader.
+    /// The leader's CPU cost of web UI sessions and scrapes.
     fn watched(&self, crowd: &Crowd) -> Result<f64> {
         let leader = self.cluster.leader()?;
         let used = || Ok::<_, anyhow::Error>(crowd.processor_time(&leader)?.values().sum::<Duration>());
@@ -142,14 +142,14 @@ impl Testbed {
         };
         let alone = share()?;
         let watchers = Watchers::begin(&self.cluster.lab.place(&leader).disk.join("run/pkgctl/api.sock"));
-        // The first overview is sent to everybody.
+        // Exclude the initial overview that every session receives.
         pause(Duration::from_secs(1));
         let watched = share()?;
         watchers.end();
         Ok(watched - alone)
     }
 
-    /// The dearest node while nothing happens, and its packages.
+    /// The CPU usage and package count of the busiest node in an idle cluster.
     fn idle(&self, crowd: &Crowd) -> Result<(BTreeMap<String, f64>, usize)> {
         let times = || NODES.iter().map(|node| Ok(crowd.processor_time(node)?)).collect::<Result<Vec<_>>>();
         let (before, at) = (times()?, Moment::now());
@@ -171,7 +171,7 @@ pub fn total(shares: &BTreeMap<String, f64>) -> f64 {
     shares.values().sum()
 }
 
-/// Processes that have ended meanwhile count no more; leashes do not end while everything comes up.
+/// CPU milliseconds per start. Processes that have exited are not counted, but no leash exits while the packages start.
 fn per_start(
     before: &BTreeMap<String, Duration>,
     after: &BTreeMap<String, Duration>,
@@ -188,7 +188,7 @@ pub fn seconds(time: Option<f64>) -> String {
     time.map_or_else(|| "never".to_owned(), |time| format!("{time:.1} s"))
 }
 
-#[allow(clippy::disallowed_methods)] // What is measured is how much happens while nothing is done.
+#[allow(clippy::disallowed_methods)] // Idle CPU usage is measured over a fixed period.
 fn pause(time: Duration) {
     std::thread::sleep(time);
 }

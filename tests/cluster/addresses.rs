@@ -1,17 +1,17 @@
-//! Where clients and other nodes reach a machine: interfaces that lose their link, and names that lead nowhere else.
+//! Reachability of a node: interfaces that lose their link, and host names that resolve to a loopback address.
 
 use pkgctl::lab::{LabNode, LabSpec};
 
 use super::bench::{Bench, PATIENCE, PKGCTL, agent, lab_of};
 
-/// Types a line on a node that must succeed.
+/// Runs a command on a node, and asserts that it succeeds.
 fn on(bench: &Bench, node: &str, line: &str) {
     let argv: Vec<&str> = line.split_whitespace().collect();
     let output = bench.lab.run_in(node, &argv, PATIENCE).unwrap();
     assert!(output.success(), "{line} on {node}: {output:?}");
 }
 
-/// An address on an interface for clients, apart from the cluster's, and a program.
+/// A program, and an address on a client-facing interface that the cluster itself does not use.
 const SERVICE: &str = "name = \"testpkg1\"\nnodes = [\"n1\", \"n2\"]\n\n[[resource]]\nkind = \"ip\"\naddress = \
                        \"10.99.0.100/24\"\ndevice = \"eth1\"\n\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \
                        \"100000\"]\n";
@@ -40,7 +40,7 @@ fn a_package_leaves_an_interface_that_lost_its_link_for_one_that_has_it_and_stay
     on(&bench, "n1", "ip link set wire down");
     bench.until("it runs where clients reach it", || runs_on("n2"));
 
-    // Now nobody has a link: it goes on where it is.
+    // No node has a link now, so the package stays on n2.
     let (token, pid) = (bench.token(), bench.program_pid());
     on(&bench, "n2", "ip link set wire down");
     bench.until("status says that nobody reaches it", is_unreached);
@@ -71,7 +71,7 @@ fn a_switch_that_dies_for_all_stops_nothing_and_who_has_no_link_takes_over_when_
     bench.until("it runs on n2", || bench.owner() == "n2" && bench.package()["view"]["state"] == "running");
 }
 
-/// The second node's agent listens where Debian's /etc/hosts puts the machine's name.
+/// Makes n2's agent listen on the address that Debian's /etc/hosts gives to the host name.
 fn as_debian_names_it(place: &LabNode) -> Vec<String> {
     let mut words = agent(place);
     if place.name == "n2"

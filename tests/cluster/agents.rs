@@ -1,4 +1,4 @@
-//! Agents of Debian's resource-agents with the real programs: started, killed, without power, stopped.
+//! Debian's OCF resource agents with the real services, through a start, a kill, a power loss and a stop.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -14,16 +14,16 @@ use pkgctl::package::kind::ocf::metadata;
 
 use super::bench::{Bench, PATIENCE};
 
-/// An agent and what it runs. `DIR` is a directory of its own, which outlasts the power of its node.
+/// An OCF agent and its service. `DIR` stands for the service's directory, which survives a power loss.
 struct Service {
     agent: &'static str,
-    /// What must be installed for it.
+    /// The programs that must be installed.
     programs: &'static [&'static str],
-    /// Words of its main process; empty where it has none, and any will do.
+    /// Part of the main process's command line. Empty if there is no such process; any process then matches.
     process: &'static str,
-    /// Whose the directory is.
+    /// The owner of the directory.
     user: &'static str,
-    /// Its configuration, as `DIR/conf`.
+    /// The contents of `DIR/conf`.
     conf: &'static str,
     parameters: &'static str,
 }
@@ -129,7 +129,7 @@ const AGENTS: &str = "/usr/lib/ocf/resource.d/heartbeat";
 const INITDB: &str = "/usr/lib/postgresql/15/bin/initdb";
 
 impl Service {
-    /// Its package and directory are called so.
+    /// The name of the package and of the directory.
     fn name(&self) -> &'static str {
         self.agent.trim_start_matches("heartbeat:")
     }
@@ -143,7 +143,7 @@ impl Service {
             .is_none()
     }
 
-    /// Its directory with what it needs there, and the file of its package.
+    /// Populates the service's directory, and returns the package file.
     fn prepare(&self, scratch: &Path) -> String {
         let dir = scratch.join(self.name());
         let text = |text: &str| text.replace("DIR", dir.to_str().unwrap());
@@ -165,7 +165,7 @@ impl Service {
         )
     }
 
-    /// The first of its processes.
+    /// The root of the service's process tree.
     fn process(&self, bench: &Bench) -> Option<NodeProcess> {
         let mut own = bench.lab.processes("n1").unwrap();
         own.retain(|process| process.argv.join(" ").contains(self.process));
@@ -188,7 +188,7 @@ fn every_agent_here_describes_itself_in_words_that_are_understood() {
     }
 }
 
-/// Waits until that is so for each of them; says what the others' logs say.
+/// Waits until every service meets the condition. After a timeout, panics with the logs of those that do not.
 fn each(bench: &Bench, services: &[&Service], what: &str, is_so: impl Fn(&Service, &str) -> bool) {
     let rest = || -> Vec<&Service> {
         let packages = bench.cluster()["packages"].as_array().cloned().unwrap_or_default();
@@ -230,7 +230,7 @@ pub(super) fn agents_start_their_programs_again_after_a_kill_and_a_power_loss_an
         state == "running" && now.is_some() && now != killed.get(service.name()).map(|process| process.pid)
     });
 
-    // What was written to their directories is still there, process numbers included.
+    // The services' directories survive, including their stale PID files.
     bench.lab.power_off("n1").unwrap();
     bench.lab.power_on("n1").unwrap();
     bench.agent_up("n1");

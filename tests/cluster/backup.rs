@@ -14,7 +14,7 @@ fn json(bench: &Bench, words: &[&str]) -> Value {
     said.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap_or_else(|| panic!("{said}"))
 }
 
-/// The settings and the keys in a backup file, without what identifies the cluster and its log.
+/// The settings and the keys in a backup file, without the fields that identify the cluster and its log.
 fn contents(file: &str) -> Vec<Value> {
     let text = std::fs::read_to_string(file).unwrap();
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -42,7 +42,7 @@ fn a_backup_restores_a_cluster_whose_nodes_were_all_destroyed() {
     let Some(bench) = Bench::unhurried(&NODES).map(Bench::grown) else { return };
     let path = |name: &str| bench.lab.scratch().join(name).display().to_string();
     let (file, app) = (path("backup"), path("app.toml"));
-    // It sorts before the package that it depends on.
+    // `app` sorts before the package that it depends on.
     let text = "name = 'app'\nnodes = ['n1', 'n2']\nafter = ['testpkg1']\n[[resource]]\nkind = 'program'\n\
                 command = ['/bin/sleep', '9999']\nenvironment = { PASSWORD = 'gehe\u{ef}m' }\n";
     std::fs::write(&app, text).unwrap();

@@ -1,4 +1,5 @@
-//! A cluster in the lab with `testpkg1` running on its first node, and what tests ask of it.
+//! The test fixture: a cluster in the lab, usually with `testpkg1` on its first node, and queries and assertions for
+//! it.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -18,15 +19,15 @@ use serde_json::Value;
 
 pub const PKGCTL: &str = env!("CARGO_BIN_EXE_pkgctl");
 const PORT: u16 = 8080;
-/// Where a node of [`plain`] serves plain HTTP.
+/// The plain HTTP port of a node that runs [`plain`].
 pub const PLAIN: u16 = 8091;
-/// How long anything is waited for. A test that passes waits as long as it takes; this is for emulated machines on a loaded
-/// one, where everything takes twenty times as long.
+/// The timeout for every wait. It allows for emulated machines on a loaded host, which are twenty times slower, and
+/// does not delay a passing test.
 pub const PATIENCE: Duration = Duration::from_secs(120);
-/// What is said when the claim that this project lives on does not hold.
+/// The panic message for a split-brain.
 pub const DOUBLE: &str = "two nodes acted at once";
 
-/// What a panic said, if it was words.
+/// A panic's message, if its payload is a string.
 pub fn words_of(panic: &(dyn Any + Send)) -> Option<&str> {
     panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied())
 }
@@ -36,14 +37,14 @@ pub struct Bench {
     nodes: Vec<String>,
 }
 
-/// An observer, and since when it looks; and the machine that both it and the cluster run on.
+/// A running observation of the package, which also records machine stalls.
 pub struct Watch {
     observer: Observer,
     since: Moment,
     stalls: Stalls,
 }
 
-/// An answer that came.
+/// The reply to a successful probe.
 pub struct Healed {
     pub token: u64,
 }
@@ -67,7 +68,7 @@ impl Drop for Bench {
     }
 }
 
-/// What a node runs.
+/// The command line of a node's agent.
 pub fn agent(place: &LabNode) -> Vec<String> {
     let (disk, listen) = (place.disk.display().to_string(), format!("{}:7420", place.address));
     [PKGCTL, "--root", &disk, "agent", "--name", &place.name, "--listen", &listen].map(str::to_owned).to_vec()
@@ -81,7 +82,7 @@ pub fn plain(place: &LabNode) -> Vec<String> {
     agent(place)
 }
 
-/// An address and a program that beats.
+/// A package with an address and a program that records heartbeats.
 pub fn definition(lab: &Lab, owners: &[&str]) -> String {
     let beats = lab.place(owners[0]).beats.display().to_string();
     format!(
@@ -92,17 +93,17 @@ pub fn definition(lab: &Lab, owners: &[&str]) -> String {
     )
 }
 
-/// The lab of a test; none where namespaces are refused.
+/// Builds a lab whose nodes run `command`. Returns `None` if namespaces are unavailable.
 fn lab(nodes: &[&str], command: fn(&LabNode) -> Vec<String>) -> Option<Lab> {
     lab_of(LabSpec::new(PKGCTL, nodes).command(command))
 }
 
 thread_local! {
-    /// This thread's labs have the machine for themselves.
+    /// Whether this thread's labs get exclusive use of the machine.
     pub static ALONE: Cell<bool> = const { Cell::new(true) };
 }
 
-/// Any lab; none where namespaces are refused.
+/// Builds a lab. Reports a skip and returns `None` if namespaces are unavailable.
 pub fn lab_of(spec: LabSpec) -> Option<Lab> {
     let spec = if ALONE.get() { spec } else { spec.beside_others() };
     match Lab::build(spec) {
@@ -115,18 +116,18 @@ pub fn lab_of(spec: LabSpec) -> Option<Lab> {
     }
 }
 
-/// The program, for a test that builds its lab otherwise; none where namespaces are refused.
+/// The path of pkgctl, for a test that builds its own lab. Returns `None` if namespaces are unavailable.
 pub fn binary_where_labs_are_allowed() -> Option<PathBuf> {
     lab(&["n1"], |_| Vec::new()).map(|_| PathBuf::from(PKGCTL))
 }
 
 impl Bench {
-    /// A cluster of these nodes; `testpkg1` may run on the first two. None where namespaces are refused.
+    /// A cluster of these nodes; `testpkg1` may run on the first two. Returns `None` if namespaces are unavailable.
     pub fn new(nodes: &[&str]) -> Option<Self> {
         Some(Self::founded(nodes)?.grown())
     }
 
-    /// All its nodes in the cluster; `testpkg1` may run on the first two.
+    /// Joins the remaining nodes and runs `testpkg1`, which lists the first two.
     pub fn grown(self) -> Self {
         self.nodes[1..].iter().for_each(|node| self.join(node));
         let owners: Vec<&str> = self.nodes.iter().take(2).map(String::as_str).collect();
@@ -134,34 +135,35 @@ impl Bench {
         self
     }
 
-    /// The same nodes, but only the first is in a cluster, and there is no package.
+    /// Starts these nodes, and creates a cluster of only the first, without packages.
     pub fn founded(nodes: &[&str]) -> Option<Self> {
         Self::founded_in(lab(nodes, agent)?, nodes, "default")
     }
 
-    /// The same with leases that outlast what holds up a busy machine, for a long lab in which nobody may notice anything.
+    /// Like `founded`, with leases that outlast the stalls of a busy machine. For long tests that allow no
+    /// interruption.
     pub fn unhurried(nodes: &[&str]) -> Option<Self> {
         Self::founded_with(nodes, "vm", agent)
     }
 
-    /// The same with another profile of lease times, in a lab whose nodes may run something else than the plain agent.
+    /// Like `founded`, with a lease profile and the command that the nodes run.
     pub fn founded_with(nodes: &[&str], profile: &str, command: fn(&LabNode) -> Vec<String>) -> Option<Self> {
         Self::founded_in(lab(nodes, command)?, nodes, profile)
     }
 
-    /// The same nodes, none of them in a cluster.
+    /// Starts these nodes without creating a cluster.
     pub fn bare(nodes: &[&str]) -> Option<Self> {
         let bench = Self::over(lab(nodes, agent)?, nodes);
         nodes.iter().for_each(|node| bench.agent_up(node));
         Some(bench)
     }
 
-    /// A lab that a test has built itself, as it stands.
+    /// Wraps an existing lab without changing it.
     pub fn over(lab: Lab, nodes: &[&str]) -> Self {
         Self { lab, nodes: nodes.iter().map(|n| (*n).to_owned()).collect() }
     }
 
-    /// The same in a lab that a test has built itself.
+    /// Like `founded`, in an existing lab.
     pub fn founded_in(lab: Lab, nodes: &[&str], profile: &str) -> Option<Self> {
         let bench = Self::over(lab, nodes);
         bench.agent_up(nodes[0]);
@@ -179,7 +181,7 @@ impl Bench {
         self.ctl(&self.nodes[0], &["cluster", "token"]).lines().next().unwrap().to_owned()
     }
 
-    /// Takes a node in, by a token of the first node.
+    /// Joins a node with a token from the first node.
     pub fn join(&self, node: &str) {
         self.agent_up(node);
         self.ctl(node, &["cluster", "join", &self.join_token()]);
@@ -190,7 +192,7 @@ impl Bench {
         self.run_definition(&definition(&self.lab, owners));
     }
 
-    /// The same with a file of the test's own for `testpkg1`.
+    /// Stores and runs this definition of `testpkg1`.
     pub fn run_definition(&self, text: &str) {
         let file = self.lab.scratch().join("testpkg1.toml");
         std::fs::write(&file, text).unwrap();
@@ -198,7 +200,7 @@ impl Bench {
         self.ctl(&self.nodes[0], &["run", "testpkg1"]);
     }
 
-    /// Runs a verb on a node; its exit code, and what it printed.
+    /// Runs a subcommand on a node, and returns its exit code and output.
     pub fn try_ctl(&self, node: &str, words: &[&str]) -> (i32, String) {
         let disk = self.lab.place(node).disk.display().to_string();
         let argv: Vec<&str> = [PKGCTL, "--root", &disk].into_iter().chain(words.iter().copied()).collect();
@@ -207,14 +209,14 @@ impl Bench {
         (output.code.unwrap_or(-1), said)
     }
 
-    /// Runs a verb that must succeed.
+    /// Runs a subcommand that must succeed.
     pub fn ctl(&self, node: &str, words: &[&str]) -> String {
         let (code, said) = self.try_ctl(node, words);
         assert_eq!(code, 0, "pkgctl {words:?} on {node}: {said}");
         said
     }
 
-    /// The status of the answer to one request on a node's own socket; none when nobody listens there.
+    /// Sends a request to a node's API socket. Returns the HTTP status, or `None` if it cannot connect.
     pub fn request(&self, node: &str, method: &str, path: &str, body: &str) -> Option<u16> {
         let socket = self.lab.place(node).disk.join("run/pkgctl/api.sock");
         let mut stream = UnixStream::connect(socket).ok()?;
@@ -224,7 +226,7 @@ impl Bench {
          Connection: close\r\n\r\n",
             body.len()
         );
-        // A server that refuses a body without reading it may close the connection under its own answer.
+        // A server that rejects a body without reading it may reset the connection after responding.
         let written = stream.write_all(format!("{head}{body}").as_bytes());
         let mut said = Vec::new();
         let ended = stream.read_to_end(&mut said);
@@ -235,7 +237,7 @@ impl Bench {
     }
 
     fn json(&self, words: &[&str]) -> Value {
-        // Whoever can be asked: nodes may be down or cut off.
+        // Use the first node that has a current view, because nodes may be down or cut off.
         for node in &self.nodes {
             if self.lab.init_pid(node).is_err() {
                 continue;
@@ -282,7 +284,7 @@ impl Bench {
         self.cluster()["cluster"]["leader"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// The program's process, by the owner's word.
+    /// The program's PID, as reported by the owner.
     pub fn program_pid(&self) -> String {
         self.package()["view"]["resources"][1]["detail"].as_str().unwrap_or_default().to_owned()
     }
@@ -299,13 +301,13 @@ impl Bench {
         }
     }
 
-    /// Waits until the package runs under a later token than this one. Until the lease of a lost owner has ended, the log still
-    /// says that it runs.
+    /// Waits until the package runs with a higher token. The state alone is not enough, because it remains `running`
+    /// until a lost owner's lease expires.
     pub fn runs_anew(&self, token: u64) {
         self.until("a new ownership runs", || self.token() > token && self.package()["view"]["state"] == "running");
     }
 
-    /// Waits until every node has a live session, is not silent, and a leader is known.
+    /// Waits until every node is responsive and has a session, and a leader is known.
     pub fn whole(&self) {
         self.until("every node is back", || {
             let status = self.cluster();
@@ -315,7 +317,7 @@ impl Bench {
         });
     }
 
-    /// Waits until `by` knows a leader that is not the one that was lost.
+    /// Waits until node `by` knows a leader other than `lost`.
     pub fn new_leader_than(&self, by: &str, lost: &str) {
         self.until("another leader", || {
             let (_, said) = self.try_ctl(by, &["status", "--json"]);
@@ -324,7 +326,7 @@ impl Bench {
         });
     }
 
-    /// Kills every process of that role on a node; when that was done.
+    /// Kills every process with this role on a node, and returns the time.
     pub fn kill_role(&self, node: &str, role: &str) -> Moment {
         self.signal_role(node, role, Signal::SIGKILL)
     }
@@ -339,7 +341,7 @@ impl Bench {
         Moment::now()
     }
 
-    /// Stops every process of that role on a node; to be thawed.
+    /// Sends SIGSTOP to every process with this role on a node, and returns the processes for thawing.
     pub fn freeze_role(&self, node: &str, role: &str) -> Vec<NodeProcess> {
         let mut processes = self.lab.processes(node).unwrap();
         processes.retain(|p| p.argv.iter().any(|word| word == role));
@@ -348,7 +350,7 @@ impl Bench {
         processes
     }
 
-    /// The words of the ledger about the package since a moment, by one node.
+    /// The kinds of the package's ledger events since a moment, as one node reports them.
     pub fn ledger_by(&self, node: &str, since: Moment) -> Vec<String> {
         let (_, said) = self.try_ctl(node, &["status", "testpkg1", "--json"]);
         let value: Value = said.lines().find_map(|l| serde_json::from_str(l).ok()).unwrap_or_default();
@@ -357,7 +359,7 @@ impl Bench {
         after.map(|e| e["what"].as_str().unwrap_or_default().to_owned()).collect()
     }
 
-    /// Starts to observe, once the package is answered.
+    /// Starts an observation, which begins with the package's first answer.
     pub fn watch(&self) -> Watch {
         let (since, stalls) = (Moment::now(), Stalls::watch());
         let observer = Observer::start(&self.lab, SocketAddr::from((floating_address(0), PORT))).unwrap();
@@ -380,7 +382,7 @@ impl Bench {
         assert!(probe.is_some(), "{node} did not answer");
     }
 
-    /// Waits until another node answers; which.
+    /// Waits until a node other than `owner` answers, and returns its name.
     pub fn answered_elsewhere(&self, watch: &Watch, since: Moment, owner: &str) -> String {
         let probe = watch.observer.wait_for_answer(since, PATIENCE, |reply| reply.node != owner);
         match probe.expect("no other node answered").result {
@@ -389,7 +391,7 @@ impl Bench {
         }
     }
 
-    /// Waits until so many more probes have been answered.
+    /// Waits until `count` more probes have been answered.
     pub fn still_answering(&self, watch: &Watch, count: usize) {
         let since = Moment::now();
         let enough = watch.observer.wait_for(PATIENCE, |probes| {
@@ -399,7 +401,7 @@ impl Bench {
         assert!(enough.is_some(), "it is not answering any more");
     }
 
-    /// For how long clients had no answer at most; ends the observation.
+    /// Ends the observation, asserts that there was no split-brain, and returns the longest outage.
     pub fn outage(&self, watch: Watch) -> Duration {
         let window = FaultWindow { at: watch.since, owner: String::new(), from: watch.since, to: Moment::now() };
         let verdict = judge(&window, &watch.observer.finish(), &self.lab.lives().unwrap(), PROBE_EVERY);
@@ -411,7 +413,8 @@ impl Bench {
         self.judged(watch.observer, watch.since);
     }
 
-    /// Which nodes answered, one after the other: for what has no token, and so one life on each.
+    /// The sequence of nodes that answered. For every-node services, which have no token and run on all nodes
+    /// simultaneously.
     pub fn answered_in_turn(&self, watch: Watch) -> Vec<String> {
         let answers = watch.observer.finish().into_iter().filter_map(|probe| match probe.result {
             ProbeResult::Answered(reply) => Some((reply.at, reply.node)),
@@ -424,7 +427,7 @@ impl Bench {
         nodes
     }
 
-    /// Ends the observation; what it saw since then.
+    /// Ends the observation, asserts that there was no split-brain, and returns the probes sent since `from`.
     fn judged(&self, observer: Observer, from: Moment) -> Vec<Probe> {
         let to = Moment::now();
         let mut probes = observer.finish();
@@ -436,7 +439,7 @@ impl Bench {
         probes
     }
 
-    /// Every probe was answered, but for those whose packets a core may have held that stood still just then.
+    /// Asserts that every probe was answered, except those that overlapped a machine stall.
     pub fn nothing_failed(&self, watch: Watch) {
         let mut probes = self.judged(watch.observer, watch.since);
         probes.retain(|probe| !matches!(probe.result, ProbeResult::Answered(_)));

@@ -1,4 +1,4 @@
-//! Checks: what comes up only when it answers, hangs, or is ill on one node.
+//! Health checks of services that start slowly, hang, or are unhealthy on one node.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 
 use super::bench::Bench;
 
-/// Answers by HTTP a second after its start.
+/// A service that begins to answer HTTP requests one second after its start.
 const SLOW_WEB: &str = r#"name = "testpkg1"
 nodes = ["n1", "n2"]
 
@@ -52,7 +52,7 @@ fn a_service_that_its_own_command_finds_ill_moves_with_the_reason_that_it_gave()
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     let flag = bench.lab.scratch().join("ill-on-n1");
-    // Beside the program, as it sees its processes and environment.
+    // The check shares the program's PID namespace and environment.
     let script = format!(
         "ps -e | grep -q sleep || exit 9; [ $PKG_NODE = n1 ] && [ -e {} ] && echo replication is broken >&2 && exit 4; exit 0",
         flag.display()
@@ -84,6 +84,6 @@ fn what_a_check_leaves_running_ends_with_it() {
     });
     let processes = bench.lab.processes("n1").unwrap();
     let left = processes.iter().filter(|process| process.argv.iter().any(|word| word == "77777")).count();
-    // One may be about to end.
+    // The latest check's child may not have been killed yet.
     assert!(left <= 1, "{left} are left of ten");
 }

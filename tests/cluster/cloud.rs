@@ -20,7 +20,7 @@ pub(super) struct Provider {
     is_throttled: bool,
     /// This machine's assignments are accepted, but not carried out.
     delayed: Option<u8>,
-    /// The latest of those.
+    /// The latest delayed assignment.
     pending: Option<u8>,
 }
 

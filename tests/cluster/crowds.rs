@@ -1,4 +1,4 @@
-//! Many packages at once on cores that have other things to do: what runs stays, whatever is being started.
+//! Starting many packages simultaneously on busy cores does not interrupt running packages.
 
 use std::process::{Child, Command};
 
@@ -8,7 +8,7 @@ use crate::bench::{Bench, PATIENCE};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
-/// Processes that want all of this machine, until this is dropped.
+/// Processes that saturate every core until this value is dropped.
 struct Busy(Vec<Child>);
 
 impl Busy {
@@ -33,7 +33,7 @@ fn all_up(crowd: &Crowd, nodes: &[&str]) -> Roll {
     wait_until(PATIENCE, up).unwrap_or_else(|| panic!("{:?}", crowd.roll(nodes[0]).map(|roll| roll.up_on(nodes))))
 }
 
-/// Runs that many packages, takes the power of one of three nodes, and waits until everything is up on the other two.
+/// Runs this many packages, powers off one of three nodes, and waits until all packages run on the other two.
 fn outlives_a_lost_node(packages: usize, busy: impl FnOnce() -> Option<Busy>) {
     let Some(bench) = Bench::founded(&NODES) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));

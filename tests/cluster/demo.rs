@@ -64,7 +64,7 @@ impl Installed {
 
 impl Drop for Installed {
     fn drop(&mut self) {
-        // The testbed removes the lab's files once the others are gone.
+        // The testbed process removes the lab's files once the other processes have exited.
         wait_until(PATIENCE, || {
             let processes = self.processes();
             for (pid, _) in processes.iter().filter(|(_, line)| !line.contains("lab-bed")) {

@@ -1,5 +1,5 @@
-//! The OpenAPI description against what a node answers, by schemathesis: no 5xx, no status, header or shape that is not
-//! described. And one form for every refusal, whoever makes it.
+//! Uses schemathesis to check a node's responses against the OpenAPI description: no 5xx, and no undocumented status,
+//! header or schema. Also checks that all error responses have the same format.
 
 use std::io::copy;
 use std::net::{Shutdown, SocketAddr, TcpListener};
@@ -15,14 +15,14 @@ use serde_json::{Value, json};
 use super::bench::{Bench, PATIENCE};
 use super::kv::{PLAIN, ask, get, plain};
 
-/// Requests made up for each operation, beside those that its schema suggests by itself.
+/// The number of generated requests per operation, in addition to the schema's examples.
 const EXAMPLES: u32 = 3;
-/// The same requests every time.
+/// Fixed, so that every run sends the same requests.
 const SEED: u32 = 1;
-/// A minute on an idle machine, with our numbers.
+/// With the default settings, a run takes a minute on an idle machine.
 const RUN_WITHIN: Duration = Duration::from_secs(1800);
 
-/// Where it is: in the virtual environment that `tests/support/schemathesis/install` makes, or on the search path.
+/// Finds schemathesis in the virtual environment that `tests/support/schemathesis/install` creates, or in `PATH`.
 fn schemathesis() -> Option<PathBuf> {
     let made = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/schemathesis/bin/schemathesis");
     let named = std::env::var_os("PATH").unwrap_or_default();
@@ -43,7 +43,7 @@ fn schemathesis() -> Option<PathBuf> {
     found
 }
 
-/// Lets whoever connects to a port of this machine speak to the socket.
+/// Forwards a loopback TCP port to the socket.
 fn forwarded(socket: PathBuf) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -64,19 +64,18 @@ fn forwarded(socket: PathBuf) -> SocketAddr {
     address
 }
 
-/// The description as the node serves it, in a file.
+/// Saves the description that the node serves, and returns the file's path.
 fn description(bench: &Bench) -> String {
     let file = bench.lab.scratch().join("openapi.json");
     std::fs::write(&file, get(bench, "n1", "/v1/openapi.json").body).unwrap();
     file.display().to_string()
 }
 
-/// A number of the environment's, or ours.
 fn said(name: &str, otherwise: impl ToString) -> String {
     std::env::var(name).unwrap_or_else(|_| otherwise.to_string())
 }
 
-/// What is asked of the listener there.
+/// The command line that tests the listener at the URL `at`.
 fn words(tool: &Path, file: &str, at: &str) -> Vec<String> {
     let config = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/schemathesis/config.toml");
     let tool = tool.display().to_string();
@@ -88,7 +87,7 @@ fn words(tool: &Path, file: &str, at: &str) -> Vec<String> {
     fixed.iter().chain(&bounds).chain(&["--no-color", "--warnings", "off"]).map(|word| (*word).to_owned()).collect()
 }
 
-/// What it printed must end with everything having passed.
+/// Asserts that schemathesis ran tests and that all passed.
 fn passed(code: Option<i32>, printed: &str) {
     let tested = printed.lines().find(|line| line.contains("Tested:")).unwrap_or_default();
     assert!(code == Some(0) && !tested.is_empty(), "{code:?}\n{printed}");
@@ -107,7 +106,7 @@ fn whatever_the_nodes_own_socket_answers_is_described() {
     let at = format!("http://{}", forwarded(bench.lab.place("n1").disk.join("run/pkgctl/api.sock")));
     let words = words(&tool, &description(&bench), &at);
     let mut command = Command::new(&words[0]);
-    // It leaves files where it is.
+    // schemathesis leaves files in its working directory.
     command.args(&words[1..]).current_dir(bench.lab.scratch()).stdin(Stdio::null());
     let output = command.output().unwrap();
     passed(output.status.code(), &String::from_utf8_lossy(&output.stdout));
@@ -122,7 +121,7 @@ fn whatever_plain_http_answers_is_described() {
     let scratch = bench.lab.scratch().display().to_string();
     let mut all = ["env", "-C", &scratch].map(str::to_owned).to_vec();
     all.extend(words(&tool, &description(&bench), &at));
-    // What else there is, it does not serve.
+    // The plain HTTP listener serves only these routes.
     let served = "^(/v1/(kv|save|watch|openapi.json|status|changes)|/key|/db|/join)".to_owned();
     all.extend(["--include-path-regex".to_owned(), served]);
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
@@ -130,7 +129,7 @@ fn whatever_plain_http_answers_is_described() {
     passed(output.code, &format!("{}{}", output.stdout, output.stderr));
 }
 
-/// Whether it is a refusal of that status and code, with something to read.
+/// Asserts that a request fails with this status and code, and with a message.
 fn refused(bench: &Bench, node: &str, line: &str, body: &[u8], status: u16, code: &str) {
     let said = ask(bench, node, line, body);
     assert_eq!(said.code(), (status, code.to_owned()), "{line}: {}", String::from_utf8_lossy(&said.body));
@@ -194,7 +193,7 @@ fn every_refusal_says_its_code_and_its_message_on_members_and_on_nodes_in_no_clu
     assert_eq!(get(&bench, "n2", "/v1/openapi.json").json()["openapi"], "3.1.0");
     let method = ask(&bench, "n1", "PUT /v1/status", b"");
     assert_eq!(method.header("allow"), Some("GET,HEAD"));
-    // What would end the run of schemathesis, or cannot be made up by it.
+    // Requests that would end a schemathesis run, or that it cannot generate.
     let founded = ask(&bench, "n2", "POST /v1/cluster/init", b"{\"name\":\"two\",\"profile\":\"default\"}");
     assert!(founded.status == 200 && founded.json()["cluster"].as_str().is_some_and(|id| id.len() == 16));
     assert_eq!(founded.json()["node"], 1);

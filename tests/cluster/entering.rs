@@ -1,4 +1,4 @@
-//! How a directory's node comes into a cluster, or makes one, when the others are slow, silent or many.
+//! Joining or creating a cluster with `pkgctl serve` while other nodes are slow, unresponsive or also joining.
 
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -7,7 +7,7 @@ use pkgctl::lab::{Direction, LabNode, LabSpec};
 
 use super::bench::{Bench, PATIENCE, PKGCTL, agent, lab_of};
 
-/// A program that goes on in a node, and what it has said.
+/// A background process on a node, and the file that receives its output.
 struct Served {
     child: Child,
     printed: PathBuf,
@@ -40,7 +40,7 @@ impl Drop for Served {
     }
 }
 
-/// A cluster of the first node, which has made the secret; the others run nothing yet, and have it too.
+/// A cluster of the first node. The other nodes have its shared secret, but run nothing yet.
 fn founded(nodes: &[&str]) -> Option<Bench> {
     let command = |place: &LabNode| if place.name == "n1" { agent(place) } else { Vec::new() };
     let bench = Bench::founded_in(lab_of(LabSpec::new(PKGCTL, nodes).command(command))?, nodes, "default")?;
@@ -75,7 +75,7 @@ fn who_waits_for_a_silent_node_goes_on_once_a_cluster_is_made_by_hand() {
     let mut served = Served::start(&bench, "n2", &["--patient", "--init", "--unless-known-by", &other]);
     bench.until("it says what to do", || served.said().contains("cluster init --profile default"));
     bench.ctl("n2", &["cluster", "init", "--profile", "default"]);
-    // What it would have asked next is answered: nobody was asked again, and the node goes on.
+    // n1 is reachable again, but n2 has stopped querying it and keeps its own cluster.
     bench.lab.heal("n1").unwrap();
     bench.ctl("n2", &["kv", "set", "a", "1"]);
     assert!(served.child.try_wait().unwrap().is_none(), "{}", served.said());
@@ -98,7 +98,7 @@ fn several_nodes_that_come_at_the_same_moment_all_come_in() {
 #[lab]
 fn a_node_whose_port_is_taken_makes_nothing() {
     let Some(bench) = Bench::bare(&["n1", "n2"]) else { return };
-    // The agent in n1's directory listens on nothing yet; somebody else takes the port that is its own.
+    // n1's agent is not listening yet, so another process can take its port.
     let address = bench.lab.address("n1").to_string();
     let (held, beats) = (format!("{address}:7420"), bench.lab.place("n1").beats.display().to_string());
     let printed = bench.lab.scratch().join("holder");
@@ -127,6 +127,6 @@ fn a_node_whose_port_is_taken_makes_nothing() {
     }
     drop(holder);
     bench.until("the port is free", || !is_held());
-    // Nothing is in the way of another try.
+    // The failed attempts left nothing that prevents a retry.
     bench.ctl("n1", &["cluster", "init"]);
 }

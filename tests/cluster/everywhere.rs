@@ -1,4 +1,5 @@
-//! A service on every node, and the address where it is well: what clients notice when it ends, hangs or is ill.
+//! An every-node service with a floating IP on a healthy node: the effect on clients when it exits, hangs or is
+//! unhealthy.
 
 use std::path::PathBuf;
 
@@ -8,7 +9,7 @@ use serde_json::Value;
 
 use super::bench::{Bench, PKGCTL};
 
-/// Answers on every address that its node has; `PKG_NODE` says who it is.
+/// The service listens on all of its node's addresses, and identifies itself by `PKG_NODE`.
 fn definition(check: &str) -> String {
     format!(
         "name = \"testpkg1\"\nnodes = [\"n1\", \"n2\"]\n\n[[resource]]\nkind = \"program\"\nname = \"proxy\"\non = \
@@ -49,7 +50,7 @@ fn runs_on(bench: &Bench, node: &str) -> bool {
     bench.owner() == node && bench.package()["view"]["state"] == "running"
 }
 
-/// Whichever node was well first has it in the beginning.
+/// The initial owner is the node that became healthy first, so the package may have to be moved.
 fn well_on_both_and_owned_by_n1(bench: &Bench) {
     bench.until("it is well on both", || is_well_on(bench, "n1") && is_well_on(bench, "n2"));
     if !runs_on(bench, "n1") {
@@ -72,7 +73,7 @@ fn a_service_runs_on_every_node_and_its_address_goes_where_it_is_well() {
     bench.answered_by(&watch, Moment::now(), "n2");
     assert_eq!([pid(&bench, "n1"), pid(&bench, "n2")], pids);
 
-    // It is killed where the address is.
+    // The service is killed on the owner.
     assert!(proxy(&bench, "n2").unwrap().send(Signal::SIGKILL).unwrap());
     bench.answered_by(&watch, Moment::now(), "n1");
     bench.until("it is back there", || is_well_on(&bench, "n2"));
@@ -81,7 +82,7 @@ fn a_service_runs_on_every_node_and_its_address_goes_where_it_is_well() {
     let last = history.as_array().and_then(|all| all.last()).unwrap();
     assert_eq!((&last["kind"], &last["reason"]), (&"failover".into(), &"unreached".into()), "{last}");
 
-    // It hangs.
+    // The service hangs.
     assert!(proxy(&bench, "n1").unwrap().send(Signal::SIGSTOP).unwrap());
     bench.answered_by(&watch, Moment::now(), "n2");
     bench.until("it was started again there", || is_well_on(&bench, "n1"));
@@ -95,7 +96,7 @@ fn a_service_runs_on_every_node_and_its_address_goes_where_it_is_well() {
     assert_eq!(pid(&bench, "n2"), before);
     assert_eq!(bench.answered_in_turn(watch), ["n1", "n2", "n1", "n2", "n1"]);
 
-    // Nobody runs it any more.
+    // A halt stops the service on every node.
     bench.ctl("n1", &["halt", "testpkg1"]);
     bench.until("it has ended everywhere", || pid(&bench, "n1").is_none() && pid(&bench, "n2").is_none());
 }
@@ -127,7 +128,7 @@ fn a_service_that_is_ill_everywhere_keeps_its_address_says_so_and_outlives_its_a
     std::fs::remove_file(flag("n1")).unwrap();
     bench.until("it is well on both again", || is_well_on(&bench, "n1") && is_well_on(&bench, "n2"));
 
-    // An agent that was killed finds it running; one that comes back to a package that was stopped meanwhile ends it.
+    // A restarted agent adopts the running service.
     let before = pid(&bench, "n1");
     bench.kill_role("n1", "agent");
     bench.until("the agent is back", || bench.try_ctl("n1", &["status"]).0 == 0 && is_well_on(&bench, "n1"));

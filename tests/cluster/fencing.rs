@@ -1,5 +1,5 @@
-//! A package whose end nothing enforces, on real processes: it waits until a real fence agent has switched its old owner
-//! off, until the old owner is back, or until an operator confirms.
+//! A package with the guarantee `none` fails over only after a real fence agent has powered off its old owner, the old
+//! owner has returned, or an operator has confirmed that it is off.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -9,12 +9,12 @@ use pkgctl::lab::{Moment, SharedDisk};
 use super::bench::{self, Bench};
 
 const AGENT: &str = "/usr/sbin/fence_dummy";
-/// Where the package may run. All nodes of a lab share one kernel, and so one disk: one that was its owner can come back
-/// only while nobody else has it mounted.
+/// The package's nodes. All nodes of a lab share one kernel and one disk, so a former owner can return only while no
+/// other node has the disk mounted.
 const OWNERS: [&str; 3] = ["n1", "n2", "n3"];
 
-/// A cluster whose package has an unenforced filesystem, and whose owners have fence devices: the real agent
-/// behind a gate. While the gate is shut, switching off fails.
+/// A cluster whose package has an unfenced filesystem. The owners' fence devices wrap the real agent, and fail to power
+/// off until the file `gate` exists.
 struct Fenced {
     bench: Bench,
     scratch: PathBuf,
@@ -52,7 +52,7 @@ impl Fenced {
         bench::definition(&self.bench.lab, &OWNERS).replacen("[[resource]]", &format!("{filesystem}\n[[resource]]"), 1)
     }
 
-    /// The gate stands before what ends a machine; the rest is the real agent's.
+    /// Configures the fence devices. The gate blocks only the `off` action.
     fn devices(&self) {
         let gate = self.scratch.join("gate");
         let body = format!(
@@ -83,7 +83,7 @@ impl Fenced {
         std::fs::read_to_string(self.power_file(node)).unwrap_or_default().trim().to_owned()
     }
 
-    /// A secret goes in by a file that nobody else can read, and is never shown.
+    /// A secret is accepted only from a private file, and is never shown.
     fn shows_no_secret(&self) {
         let file = self.scratch.join("secret");
         std::fs::write(&file, "# of n4\npasswd=hunter2\n").unwrap();
@@ -108,12 +108,12 @@ impl Fenced {
         std::fs::write(self.scratch.join("gate"), "").unwrap();
     }
 
-    /// Why the package is as it is.
+    /// The reason for the package's current state.
     fn reason(&self) -> String {
         self.bench.package()["view"]["reason"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// Waits until the fencing of a node has failed; until then, and now, nobody owns the package.
+    /// Waits until an attempt to fence the node has failed, and asserts that the package has no owner.
     fn waits_for(&self, node: &str) {
         let words = format!("waiting until {node} is fenced (attempt");
         self.bench.until("an attempt to fence fails", || self.reason().starts_with(&words));
@@ -138,7 +138,7 @@ fn an_unenforced_package_waits_for_a_real_fence_agent_a_confirmation_or_its_old_
 
     fenced.shows_no_secret();
 
-    // Its old node comes back by itself.
+    // The old owner returns.
     bench.lab.power_off("n1").unwrap();
     fenced.waits_for("n1");
     bench.lab.power_on("n1").unwrap();
@@ -154,7 +154,7 @@ fn an_unenforced_package_waits_for_a_real_fence_agent_a_confirmation_or_its_old_
     fenced.owned_by("n2");
     assert_eq!(fenced.power("n1"), "on", "nothing was done to it");
 
-    // The agent switches it off, once the gate is open.
+    // The fence agent powers off the old owner once the gate is open.
     let lost = Moment::now();
     bench.lab.power_off("n2").unwrap();
     fenced.waits_for("n2");

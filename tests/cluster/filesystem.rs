@@ -1,5 +1,5 @@
-//! A filesystem moves with its package. All nodes of a lab are on one kernel: a device that one of them still has
-//! mounted can be mounted by no other, so that a move that works shows that it was free before the release.
+//! A filesystem moves with its package. All nodes of a lab share one kernel, so no node can mount a device that another
+//! still has mounted. A successful move therefore shows that the device was free before the release.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The address guard beside other people's firewalls.
+//! The address guard and cluster traffic together with a host's own firewall.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use pkgctl::lab::{Direction, Moment};
 
 use super::bench::Bench;
 
-/// What `systemctl reload nftables` does with a file that was saved while the package was up.
+/// Imitates `systemctl reload nftables` with a ruleset that was saved while the package was up.
 const RELOAD: &str = "set -e; PATH=$PATH:/usr/sbin:/sbin; saved=$(nft list ruleset); printf 'flush ruleset\\n%s\\n' \"$saved\" | nft -f -";
 
 #[lab]
@@ -35,12 +35,12 @@ fn a_firewall_reloaded_on_the_owner_disturbs_nobody_and_its_address_ends_with_th
     bench.no_double_activity(watch);
 }
 
-/// Has a node's own firewall drop the datagrams that keepers say to each other, and nothing else. False without nft.
+/// Makes a node's firewall drop only the keepers' datagrams. Returns false if nft is missing.
 fn drops_datagrams(bench: &Bench, node: &str, hook: &str) -> bool {
     drops(bench, node, hook, "udp dport 7420")
 }
 
-/// The same with anything else. False without nft.
+/// Makes a node's firewall drop matching packets. Returns false if nft is missing.
 pub fn drops(bench: &Bench, node: &str, hook: &str, what: &str) -> bool {
     let rule = format!(
         "add table inet fw; add chain inet fw {hook} {{ type filter hook {hook} priority 0; }}; \
@@ -90,7 +90,7 @@ fn a_node_that_no_keeper_hears_is_given_nothing_is_named_and_fills_no_log() {
     let names_it =
         |said: &str| said.contains(deaf) && said.contains("a firewall at either end is blocking UDP port 7420");
     bench.until("the others name it", || names_it(&bench.ctl(&owner, &["status"])));
-    // Its sessions come ever more slowly: a second of each in ten at most.
+    // The node backs off between sessions, until it has one for at most one second in ten.
     let refused = || bench.try_ctl(&owner, &["move", "testpkg1", "--to", deaf]);
     for _ in 0..20 {
         let (code, said) = refused();
@@ -100,7 +100,7 @@ fn a_node_that_no_keeper_hears_is_given_nothing_is_named_and_fills_no_log() {
     let applied = || bench.cluster()["applied"].as_u64().unwrap();
     let (before, since) = (applied(), Moment::now());
     bench.until("five seconds have passed", || Moment::now().since(since) >= Duration::from_secs(5));
-    // It was eight entries a second.
+    // Without the backoff, the log grew by eight entries a second.
     assert!(applied() - before < 20, "{} entries in five seconds", applied() - before);
 }
 
@@ -109,7 +109,7 @@ fn an_owner_that_is_reached_by_datagrams_alone_hands_over_what_it_has_and_comes_
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     for leads in [true, false] {
         let owner = bench.owner();
-        // Raft goes on naming the leader that a follower has lost.
+        // Raft continues to report a leader that a follower can no longer reach.
         bench.ctl(if leads { &owner } else { "n3" }, &["raft", "start-election"]);
         let (watch, at) = (bench.watch(), Moment::now());
         for hook in ["input", "output"] {

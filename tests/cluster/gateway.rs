@@ -64,7 +64,7 @@ fn a_package_follows_its_gateway_and_stays_if_the_gateway_answers_no_node() {
     assert_eq!(token(), second, "the drain must not move it to n1");
     bench.ctl("n3", &["node", "undrain", "n2"]);
 
-    // Removing the key restarts nothing, and n1 is as good as before.
+    // Removing the key restarts nothing, and makes n1 eligible again.
     let file = bench.lab.scratch().join("gateway.toml");
     let template = std::fs::read_to_string(format!("{SOURCE}/pkg-templates/gateway.toml")).unwrap();
     std::fs::write(&file, template.replace("\nping =", "\n# ping =")).unwrap();

@@ -1,4 +1,4 @@
-//! What happened to a package, and where the time went, as every node tells it afterwards.
+//! `pkgctl history`: every node reports a package's incidents and the duration of their phases.
 
 use nix::sys::signal::Signal;
 use pkgctl::lab::Moment;
@@ -6,20 +6,20 @@ use serde_json::Value;
 
 use super::bench::Bench;
 
-/// What a node tells of the package, the newest last.
+/// The package's incidents according to a node, oldest first.
 fn told(bench: &Bench, node: &str) -> Vec<Value> {
     let said = bench.ctl(node, &["history", "testpkg1", "--json"]);
     serde_json::from_str(said.trim()).unwrap()
 }
 
-/// The newest incident, once it is over and of that kind.
+/// Waits until the newest incident is of this kind and has ended, and returns it.
 pub fn last(bench: &Bench, node: &str, kind: &str) -> Value {
     let over = |incident: &Value| incident["kind"] == kind && incident["until"].is_u64();
     bench.until(kind, || told(bench, node).last().is_some_and(over));
     told(bench, node).pop().unwrap()
 }
 
-/// Which phases there were, each with its resource.
+/// An incident's phases, each with its resource.
 fn phases(incident: &Value) -> Vec<String> {
     let each = incident["phases"].as_array().cloned().unwrap_or_default();
     let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -53,12 +53,12 @@ fn every_node_tells_where_the_time_of_a_failover_a_move_and_a_restart_went() {
         (&"n2".into(), &"n1".into(), &"silent".into())
     );
     assert_eq!(phases(&failover), ["silence", "agreement", "start ip", "start program"], "{failover}");
-    // Its lease, which began with the last renewal, has run out in between.
+    // The downtime includes the owner's whole lease, counted from its last renewal.
     assert!(failover["away"].as_u64().is_some_and(|away| (1000..60_000).contains(&away)), "{failover}");
     let bars = bench.ctl("n3", &["history", &failover["id"].to_string()]);
     assert!(bars.contains("failover n2 → n1") && bars.matches('█').count() > 20, "{bars}");
 
-    // A later life of the agent tells the same, and so does the other node.
+    // A restarted agent reports the same incident, and so does the other node.
     bench.kill_role("n3", "agent");
     bench.agent_up("n3");
     for node in ["n3", "n1"] {

@@ -1,4 +1,4 @@
-//! Bytes from outside: datagrams, connections and requests that nobody of the cluster sent.
+//! Malformed datagrams, connections and requests from outside the cluster.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::bench::Bench;
 
-/// Sends to the agents' port from the client: random and well-known beginnings, over both protocols.
+/// Sends random bytes over UDP and TCP, and HTTP and TLS prefixes over TCP, to an agent's port.
 const NOISE: &str = r#"
 use strict; use IO::Socket::INET; srand(7);
 my ($target, $rounds) = @ARGV;
@@ -110,7 +110,7 @@ fn cpu_ticks(pid: i32) -> u64 {
     fields[11..13].iter().map(|ticks| ticks.parse::<u64>().unwrap()).sum()
 }
 
-/// Everything below a directory, with its mode.
+/// Lists a directory tree with each entry's metadata.
 fn modes(below: &Path) -> Vec<(PathBuf, std::fs::Metadata)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(below).unwrap() {

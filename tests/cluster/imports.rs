@@ -1,4 +1,5 @@
-//! What `pkgctl import` wrote of another manager's configuration runs, and moves for the reasons that it had there.
+//! Packages that `pkgctl import` converted run, and fail over under the same conditions as with the original cluster
+//! manager.
 
 use std::fs;
 
@@ -9,7 +10,7 @@ use super::postgresql::Pair;
 use super::steering::{NODES, get, install, output};
 use super::templates::on;
 
-/// A balancer's keepalived.conf, whose address is where its script is content.
+/// A load balancer's keepalived.conf, which puts the address on a node whose tracking script succeeds.
 fn keepalived(name: &str, priority: u32, script: &str) -> String {
     format!(
         "global_defs {{\n    router_id {name}\n}}\nvrrp_script content {{\n    script \"{script}\"\n    interval 0.1\n    fall 2\n}}\n\
@@ -59,7 +60,7 @@ fn what_was_imported_runs_and_moves_for_the_reasons_that_it_had() {
     bench.ctl("n1", &["halt", "testpkg1"]);
     bench.ctl("n1", &["delete", "testpkg1"]);
 
-    // What keepalived's script looks at is outside of the package, as there.
+    // As under keepalived, the script checks a condition outside the package.
     let ill = bench.lab.scratch().join("ill-on-");
     let script = format!("! test -e {}$PKG_NODE", ill.display());
     let files = [("lb1.conf", keepalived("n1", 150, &script)), ("lb2.conf", keepalived("n2", 100, &script))];

@@ -1,9 +1,9 @@
-//! Nodes that share a secret come to one cluster knowing an address only, from either side; without it, or with another one,
-//! nobody does.
+//! Joining with a shared secret and only an address, initiated from either side. A missing or different secret is
+//! rejected.
 
 use super::bench::Bench;
 
-/// Makes the secret on the first node, and copies it to these.
+/// Creates the secret on n1, and copies it to `nodes`.
 pub fn share(bench: &Bench, nodes: &[&str]) {
     bench.ctl("n1", &["cluster", "secret"]);
     let file = |node: &str| bench.lab.place(node).disk.join("etc/pkgctl/secret");
@@ -32,11 +32,11 @@ fn a_cluster_grows_by_a_shared_secret_from_either_side_and_says_what_it_survives
         code == 7 && said.contains("requires the shared secret") && said.contains("which is missing"),
         "{code} {said}"
     );
-    // On one only: the other does not even listen.
+    // Only n1 has a secret, so n2 does not even listen.
     share(&bench, &[]);
     let (code, said) = bench.try_ctl("n1", &["raft-add", "n2", &address("n2")]);
     assert!(code == 3 && said.contains("and has this node's secret"), "{code} {said}");
-    // Another one there.
+    // n2 has a different secret.
     bench.ctl("n2", &["cluster", "secret"]);
     bench.until("it listens", || bench.lab.console("n2").contains("for an invitation"));
     let (code, said) = bench.try_ctl("n1", &["raft-add", "n2", &address("n2")]);

@@ -1,4 +1,4 @@
-//! The key of the keepers' datagrams is replaced: whoever has the one before is heard by nobody, and no package notices.
+//! Rotation of the keepers' datagram key: every node rejects the old key, and no package is interrupted.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,13 +17,13 @@ use serde_json::Value;
 use super::bench::Bench;
 use super::membership::session_of;
 
-/// Waits until the datagrams' key of that id is used and no other is accepted.
+/// Waits until this datagram key is in use and no other is accepted.
 pub fn only_key_becomes(bench: &Bench, id: u32) {
     let wanted = serde_json::json!({"accepted": [id], "used": id, "wanted": false});
     bench.until("the key of the datagrams is replaced", || bench.cluster()["cluster"]["datagram_keys"] == wanted);
 }
 
-/// Sends datagrams once each, and then the last of them until something has come back. Prints what came, in hex.
+/// Sends each datagram once, and repeats the last until a reply arrives. Prints the replies in hex.
 const SENDER: &str = r#"
 use strict; use IO::Socket::INET;
 my ($target, @datagrams) = @ARGV;
@@ -43,7 +43,7 @@ for (1..30) {
 }
 "#;
 
-/// A key on its way, as it is written into the log.
+/// The payload of an `add_key` log entry.
 #[derive(Deserialize)]
 struct Added {
     id: u32,
@@ -55,7 +55,7 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
     entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }
 
-/// Every datagram key that the files of a node's store speak of: what somebody has who has its disk.
+/// Every datagram key that can be recovered from the Raft store on a node's disk.
 fn keys_on(disk: &Path) -> BTreeMap<u32, DatagramKey> {
     let mut found = BTreeMap::new();
     for file in files_below(&disk.join("var/lib/pkgctl/raft")) {
@@ -91,7 +91,7 @@ fn a_burst_is_counted_across_summaries() {
     assert_eq!(logged_unknown_keys(&log), 3);
 }
 
-/// Somebody in the cluster's network who has its id and keys.
+/// A non-member on the cluster's network that knows the cluster's ID and keys.
 struct Stranger<'a> {
     bench: &'a Bench,
     cluster: ClusterId,
@@ -99,7 +99,7 @@ struct Stranger<'a> {
 }
 
 impl Stranger<'_> {
-    /// A question to that node's keeper, as if from `from`, sealed with that key.
+    /// A hex-encoded ping to the keeper of `to`, sealed with `key`, that claims to come from `from`.
     fn ping(&self, from: u64, to: u64, key: u32, nonce: u64) -> String {
         let keys = Keys::new(&self.keys).sealing(Some(key));
         let (from, to) = (NodeId(from), NodeId(to));
@@ -107,7 +107,7 @@ impl Stranger<'_> {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Sends them to a node; the nonces that were answered.
+    /// Sends datagrams to a node, and returns the nonces of the replies.
     fn answers(&self, node: &str, datagrams: &[String]) -> Vec<u64> {
         let target = format!("{}:7420", self.bench.lab.address(node));
         let argv: Vec<&str> =
@@ -142,7 +142,7 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
     bench.whole();
     let (token, pid, watch) = (bench.token(), bench.program_pid(), bench.watch());
 
-    // Whoever reads its disk can speak to all of them.
+    // Every node accepts the key on n4's disk.
     bench.lab.cut("n4", Direction::Both).unwrap();
     let cluster: ClusterId = serde_json::from_value(cluster).unwrap();
     let thief = Stranger { bench: &bench, cluster, keys: keys_on(&disk("n4")) };
@@ -159,7 +159,7 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
     bench.nothing_failed(watch);
 
-    // What is on its disk still is worth nothing on any of the others, whoever it pretends to be; the new key is.
+    // The remaining nodes reject n4's key, whichever sender it claims, and accept the new key.
     let keys = thief.keys.clone().into_iter().chain(keys_on(&disk("n1"))).collect();
     let both = Stranger { bench: &bench, cluster, keys };
     assert_eq!(both.keys.keys().copied().collect::<Vec<_>>(), [1, 2]);
@@ -173,7 +173,7 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
         bench.until("the keeper logs the forged datagrams", || logged_unknown_keys(&log()) >= forged.len());
         assert_eq!(logged_unknown_keys(&log()), forged.len(), "{}", log());
     }
-    // It finds its way back to them, is told that it was removed, and is not sent the new one.
+    // n4 reconnects and learns that it was removed, but does not receive the new key.
     bench.lab.heal("n4").unwrap();
     bench.until("it says that it was removed", || {
         bench.try_ctl("n4", &["cluster", "status"]).1.contains("was removed from cluster test")
@@ -191,7 +191,7 @@ fn a_keeper_that_cannot_learn_a_new_key_is_waited_for_and_loses_no_lease() {
     bench.run_package(&["n3", "n1"]);
     bench.whole();
     let (token, pid, watch) = (bench.token(), bench.program_pid(), bench.watch());
-    // The owner's keeper hears nothing from its agent, for less than what makes it give up.
+    // The owner's agent is unresponsive for less than `agent_grace`.
     let frozen = bench.freeze_role("n3", "agent");
     bench.ctl("n1", &["cluster", "rotate-key"]);
     let waits = "waiting for the keepers of n3 to confirm the key";

@@ -1,4 +1,4 @@
-//! The key/value tree over HTTP on real nodes: every route, what each level shows, plain HTTP with curl, watches.
+//! The key/value store over HTTP on real nodes: every route, the consistency levels, plain HTTP with curl, and watches.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -44,7 +44,7 @@ pub fn connect(bench: &Bench, node: &str, head: &str, body: &[u8]) -> UnixStream
     stream
 }
 
-/// One request on the node's own socket; `line` may have headers after it.
+/// Sends a request to the node's API socket. `line` is the method and path, optionally followed by headers.
 pub fn ask(bench: &Bench, node: &str, line: &str, body: &[u8]) -> Said {
     let (line, headers) = line.split_once("\r\n").map_or((line, String::new()), |(l, h)| (l, format!("\r\n{h}")));
     let mut all = Vec::new();
@@ -58,14 +58,14 @@ pub fn get(bench: &Bench, node: &str, path: &str) -> Said {
     ask(bench, node, &format!("GET {path}"), b"")
 }
 
-/// Puts a key, which must be taken.
+/// Writes a key, asserts success, and returns the revision.
 pub fn put(bench: &Bench, node: &str, key: &str, value: &[u8]) -> u64 {
     let said = ask(bench, node, &format!("PUT /v1/kv/{key}"), value);
     assert_eq!(said.status, 200, "{}", said.json());
     said.json()["revision"].as_u64().unwrap()
 }
 
-/// Waits for a line of a watch that begins so; all lines until then.
+/// Reads a watch up to and including the first line with this prefix.
 pub fn until_line(watch: &mut impl BufRead, begin: &str) -> Vec<String> {
     let mut lines = Vec::new();
     loop {
@@ -73,7 +73,7 @@ pub fn until_line(watch: &mut impl BufRead, begin: &str) -> Vec<String> {
         let read = watch.read_line(&mut line).unwrap_or_else(|e| panic!("no '{begin}': {e}; {lines:?}"));
         assert!(read > 0, "it ended without '{begin}': {lines:?}");
         lines.push(line.trim_end().to_owned());
-        // One comes every ten seconds.
+        // The server sends a keep-alive every ten seconds.
         let idle = lines.iter().filter(|line| *line == ": alive").count();
         assert!(idle < 6, "waited in vain for '{begin}': {lines:?}");
         if line.starts_with(begin) {
@@ -105,7 +105,7 @@ fn keys_are_written_read_listed_and_taken_away_and_every_refusal_says_why() {
     assert_eq!((&page["next"], page["items"][0].get("value")), (&json!("app/odd"), None));
     assert_eq!(get(&bench, "n2", "/v1/kv/app/?depth=1").json()["dirs"], json!(["app/db/"]));
 
-    // Conditions, and what was found.
+    // Conditional writes report the value that they found.
     let exists = ask(&bench, "n2", "PUT /v1/kv/app/odd?if_revision=0", b"x");
     assert_eq!((exists.code(), &exists.json()["found"]["value"]), ((412, "exists".into()), &json!("text")));
     assert_eq!(ask(&bench, "n2", "PUT /v1/kv/none?if_value=1", b"x").code(), (412, "no_such_key".into()));
@@ -114,7 +114,7 @@ fn keys_are_written_read_listed_and_taken_away_and_every_refusal_says_why() {
     assert_eq!(ask(&bench, "n1", "PUT /v1/kv/n?if_value=10&op=%3C", b"11").status, 200);
     assert_eq!(ask(&bench, "n1", "PUT /v1/kv/n?package=web&token=4", b"12").code(), (404, "no_such_package".into()));
 
-    // A repeated request is answered as it was and not carried out again.
+    // A repeated request gets the original response and is not applied again.
     let named = "PUT /v1/kv/once?if_revision=0\r\nidempotency-key: 6ccd780c-baba-1026-9564-5b8c656024db";
     let (one, two) = (ask(&bench, "n1", named, b"1"), ask(&bench, "n3", named, b"1"));
     assert_eq!((one.status, two.status, one.json()), (200, 200, two.json()));
@@ -130,7 +130,7 @@ fn keys_are_written_read_listed_and_taken_away_and_every_refusal_says_why() {
     let (code, said) = bench.try_ctl("n2", &["kv", "txn", "-f", file.to_str().unwrap()]);
     assert!(code == 4 && said.contains("was used for another request; nothing was changed"), "{code} {said}");
 
-    // A transaction, both ways.
+    // Both branches of a transaction.
     let txn = |value: &str| {
         json!({"when":[{"key":"n","op":"=","value":value}], "then":[{"put":"t","value":"then"},{"delete":"app/"}],
                "else":[{"put":"t","base64":"/w=="}]})
@@ -179,7 +179,7 @@ fn the_routes_of_raftdb_and_raftd_answer_curl_on_any_node_and_nothing_else_is_se
             .collect();
         bench.lab.run_in(follower, &argv, PATIENCE).unwrap().stdout
     };
-    // Every node has said where it answers.
+    // Redirects begin once the nodes have published their HTTP addresses.
     bench.until("a follower sends on to the leader", || curl(follower, "/key/foo", &[]).ends_with("\n307 0"));
     let said = curl(follower, "/key", &["-X", "POST", "-d", r#"{"foo": "bar", "dir/x": "y"}"#, "-L"]);
     assert!(said.ends_with("\n200 1"), "{said}");
@@ -191,7 +191,7 @@ fn the_routes_of_raftdb_and_raftd_answer_curl_on_any_node_and_nothing_else_is_se
     assert_eq!(curl(&leader, "/db/raw", &[]), "as it is\n200 0");
     assert!(curl(follower, "/key/foo", &["-X", "DELETE", "-L"]).contains("\"deleted\":1}\n200 1"));
     assert!(curl(follower, "/key/foo", &["-L"]).ends_with("\n404 1"));
-    // Our own routes are served by the node that is asked.
+    // The `/v1` routes are served without a redirect.
     assert_eq!(curl(follower, "/v1/kv/raw", &[]), "as it is\n200 0");
     assert!(curl(follower, "/v1/status", &[]).ends_with("\n200 0"));
     let join = curl(follower, "/join", &["-d", r#"{"id":"n4"}"#, "-L"]);
@@ -202,7 +202,7 @@ fn the_routes_of_raftdb_and_raftd_answer_curl_on_any_node_and_nothing_else_is_se
         }
     }
     assert!(curl(&leader, "/db/raw", &["-d", "x", "-H", "Origin: http://evil.example"]).ends_with("\n403 0"));
-    // On the node's own socket nobody is sent anywhere.
+    // The Unix socket never redirects.
     assert_eq!(ask(&bench, follower, "GET /key/raw", b"").json(), json!({"raw": "as it is"}));
     assert_eq!(ask(&bench, follower, "POST /join", b"{}").code(), (403, "join_by_token".into()));
 }
@@ -229,7 +229,7 @@ fn a_stale_read_shows_the_past_and_a_consistent_one_is_refused_where_a_majority_
     assert_eq!(value(others[0], "consistent").0, 503);
     bench.lab.heal(others[0]).unwrap();
     bench.until("the follower has caught up", || value(others[0], "default") == is("newer"));
-    // The leader, cut off: the others go on without it. Whoever it is by now.
+    // Cut off the leader, which may have changed. The others continue without it.
     let leader = bench.leader();
     let others: Vec<&str> = ["n1", "n2", "n3"].into_iter().filter(|node| *node != leader).collect();
     bench.lab.cut(&leader, Direction::Both).unwrap();
@@ -237,7 +237,7 @@ fn a_stale_read_shows_the_past_and_a_consistent_one_is_refused_where_a_majority_
     bench.until("the others have a leader", wrote);
     assert_eq!(value(&leader, "consistent").0, 503);
     assert_eq!(value(&leader, "stale"), is("newer"));
-    // No majority has answered it for longer than an election takes, so its own word is worth nothing.
+    // The old leader has lacked a quorum for longer than an election takes, so it cannot trust its own state.
     assert_eq!(value(&leader, "default").0, 503);
     let (_, said) = bench.try_ctl(&leader, &["raft", "status"]);
     assert!(said.contains(&format!("{leader} has had no response from a quorum for")), "{said}");
@@ -277,15 +277,15 @@ fn a_watch_goes_on_over_a_change_of_leader_and_misses_nothing() {
         "{lines:?}"
     );
 
-    // Another node goes on from where that one was; what it says is the same.
+    // A watch that resumes on another node receives the same events.
     let mut two = watch(others[1], &format!("GET /v1/watch/w/ HTTP/1.1\r\nlast-event-id: {first}"));
     let again = until_line(&mut two, &format!("id: {gone}"));
     let datas = |lines: &[String]| lines.iter().filter(|l| l.starts_with("data: ")).cloned().collect::<Vec<_>>();
     assert!(datas(&again).ends_with(&datas(&lines)[datas(&lines).len() - 2..]), "{again:?} {lines:?}");
-    // One key alone.
+    // A watch on a single key.
     let mut key = watch(others[1], &format!("GET /v1/watch/w/a?after={} HTTP/1.1", first - 1));
     assert_eq!(datas(&until_line(&mut key, &format!("id: {gone}"))).len(), 2);
-    // An agent that ends says so, and the stream has its proper end.
+    // An agent that shuts down sends an `end` event and terminates the stream cleanly.
     bench.signal_role(others[0], "agent", nix::sys::signal::Signal::SIGTERM);
     until_line(&mut one, "event: end");
     let mut rest = String::new();

@@ -1,4 +1,4 @@
-//! `pkgctl kv` against real nodes: what it prints, how it exits, and that a change is made once.
+//! `pkgctl kv` against real nodes: output, exit codes and exactly-once changes.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -38,7 +38,7 @@ fn every_outcome_has_its_exit_code_on_every_node() {
     let token = bench.token().to_string();
     bench.ctl("n3", &["kv", "set", "app", "x", "--package", "testpkg1", "--token", &token]);
 
-    // A majority is needed, and it is told that nothing was changed.
+    // Without quorum, a consistent read fails and a stale read succeeds.
     bench.lab.power_off("n1").unwrap();
     bench.lab.power_off("n2").unwrap();
     let (code, said) = bench.try_ctl("n3", &["kv", "get", "app", "--level", "consistent"]);
@@ -125,8 +125,8 @@ fn a_change_whose_agent_is_killed_before_it_answers_is_made_once() {
     bench.whole();
     let alice = operator(&bench, "alice");
     bench.ctl("n2", &["kv", "set", "n", "0"]);
-    // The member that is asked first is killed under each request: whether before or after it took it, each increment
-    // is made, and once.
+    // Kill the first endpoint's agent during each request. Whether or not it had accepted the request, the increment is
+    // applied exactly once.
     for n in 0..5 {
         bench.agent_up("n1");
         let (now, next) = (n.to_string(), (n + 1).to_string());
@@ -141,7 +141,7 @@ fn a_change_whose_agent_is_killed_before_it_answers_is_made_once() {
     }
 }
 
-/// A watch that runs on a node, and what it has printed.
+/// A running `kv watch` and its output.
 struct Watching {
     child: Child,
     lines: Arc<Mutex<Vec<String>>>,
@@ -162,7 +162,7 @@ impl Watching {
         Self { child, lines }
     }
 
-    /// What it has printed, without the revisions.
+    /// The lines printed so far, without their revisions.
     fn said(&self) -> Vec<String> {
         let lines = self.lines.lock().unwrap();
         lines.iter().map(|line| line.split_once(' ').map_or(line.clone(), |(_, rest)| rest.to_owned())).collect()

@@ -1,4 +1,4 @@
-//! The lab itself, around a bare program and no cluster: it must measure what is there, and do what it says.
+//! Tests the lab's own fault injection and measurements, with a bare program and no cluster.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -22,7 +22,7 @@ const LONG: Duration = Duration::from_secs(60);
 /// Set for a copy of this test binary that holds a lab until it is killed.
 const HOLD: &str = "PKGCTL_TEST_HOLD_LAB";
 
-/// Builds a lab, or says why the test is skipped. Written past the test harness's capture: a skip must be seen.
+/// Builds a lab, or reports why the test is skipped. The report bypasses the test harness's output capture.
 fn built(spec: LabSpec) -> Option<Lab> {
     match Lab::build(spec) {
         Ok(lab) => Some(lab),
@@ -109,7 +109,7 @@ fn two_nodes_with_one_address_are_seen_acting_at_once_and_one_alone_is_not() {
     let both = verdict(&lab, observer, &answering, from, to);
     assert!(both.double_activity <= to.since(from), "more double activity than time");
     assert!(both.double_activity > to.since(from) / 4, "both programs ran all the time, yet only {both:?}");
-    // Why beats are needed at all: the client's answers alone usually come from one node.
+    // The client usually gets answers from only one node, which is why detection needs the programs' heartbeats.
     eprintln!("the client saw answers of {nodes:?}");
 
     let other = if answering == "n1" { "n2" } else { "n1" };
@@ -163,7 +163,7 @@ fn a_cut_stops_what_it_says_and_a_heal_brings_it_back() {
     lab.heal("n1").unwrap();
     whole(Moment::now());
 
-    // A handshake that the cut falls into stays half open for long, as if something had crossed it.
+    // A handshake that the cut interrupts stays half open for a long time, as if a packet had crossed the cut.
     let cut_between_handshakes = |direction: Direction, deaf: &str| {
         for _ in 0..20 {
             lab.cut("n1", direction).unwrap();
@@ -176,7 +176,7 @@ fn a_cut_stops_what_it_says_and_a_heal_brings_it_back() {
         panic!("every cut fell into a handshake");
     };
 
-    // n1 is not heard, but hears.
+    // n1 can receive but not send.
     cut_between_handshakes(Direction::Out, "n2");
     silence(Moment::now());
     arrives("n1", two).expect("n1 should still hear n2");
@@ -184,12 +184,12 @@ fn a_cut_stops_what_it_says_and_a_heal_brings_it_back() {
     lab.heal("n1").unwrap();
     whole(Moment::now());
 
-    // n1 hears nothing, but is heard.
+    // n1 can send but not receive.
     cut_between_handshakes(Direction::In, "n1");
     silence(Moment::now());
     arrives("n2", one).expect("n2 should still hear n1");
     assert!(half_open(&lab, "n1").is_empty(), "n1 heard n2");
-    // One cut replaces another, and a heal takes back whatever is there.
+    // A cut replaces the previous one, and `heal` removes any cut.
     lab.cut("n1", Direction::Both).unwrap();
     lab.cut("n1", Direction::Out).unwrap();
     silence(Moment::now());
@@ -213,7 +213,7 @@ fn two_nodes_apart_are_heard_by_a_third_and_loss_takes_a_share() {
     all_fail(&by_two, since, 50);
     answered(&by_three, since, "n1");
 
-    // Half of the packets: many probes still get through, and many do not.
+    // With 50 % packet loss, some probes succeed and some fail.
     lab.cable("n1", Cable { loss_percent: 50, ..Cable::default() }).unwrap();
     let since = Moment::now();
     let both = by_two.wait_for(LONG, |probes| {
@@ -223,7 +223,7 @@ fn two_nodes_apart_are_heard_by_a_third_and_loss_takes_a_share() {
     });
     assert!(both.is_some(), "{:?}", tail(&by_two));
 
-    // A cable that is changed while something is wrong with it, and whole in the end.
+    // A faulty cable can be reconfigured, and then healed.
     lab.cable("n1", Cable { loss_percent: 30, ..apart }).unwrap();
     all_fail(&by_two, Moment::now(), 50);
     lab.heal("n1").unwrap();
@@ -273,7 +273,7 @@ fn a_node_without_power_is_gone_and_comes_back_over_its_disk() {
     answered(&observer, Moment::now(), "n1");
     assert_eq!(starts(), 2, "the disk was not the same");
 
-    // As systemd would, init starts again what has ended.
+    // Like systemd, the node's init restarts a command that has exited.
     let before = lab.processes("n1").unwrap();
     lab.kill(&before[0]).unwrap();
     wait_until(LONG, || before[0].again().is_none().then_some(())).expect("a killed process should end");
@@ -285,7 +285,7 @@ fn a_node_without_power_is_gone_and_comes_back_over_its_disk() {
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
 fn the_frozen_stand_still_and_freezing_ours_leaves_the_program_alone() {
-    // Something called pkgctl that is neither the lab's nor the user's stands for an agent.
+    // A copy of `sleep` named pkgctl stands in for an agent.
     let spec = LabSpec::new(PKGCTL, &["n1"]).command(|place| {
         let (disk, serve) = (place.disk.display(), program(place, Ipv4Addr::UNSPECIFIED).join(" "));
         shell(format!("cp /bin/sleep {disk}/pkgctl; {disk}/pkgctl 100000 & exec {serve}"))
@@ -327,7 +327,7 @@ fn a_command_in_a_node_gives_its_output_and_its_code_and_is_killed_when_it_takes
     let run = |script: &str, limit| lab.run_in("n1", &["/bin/sh", "-c", script], limit);
     let output = run("cat /proc/sys/kernel/hostname; echo oh >&2; exit 7", LONG).unwrap();
     assert_eq!((output.code, output.stdout.as_str(), output.stderr.as_str()), (Some(7), "n1\n", "oh\n"));
-    // A daemon left behind keeps the outputs open; the command has ended all the same.
+    // The command counts as finished although its background process keeps the output pipes open.
     assert!(run("sleep 100000 & echo started", LONG).unwrap().success());
     let late = run("echo begun; sleep 100000", Duration::from_millis(300)).unwrap_err();
     assert!(matches!(&late, LabError::TimedOut { printed, .. } if printed == "begun\n"), "{late}");
@@ -338,7 +338,7 @@ fn a_command_in_a_node_gives_its_output_and_its_code_and_is_killed_when_it_takes
     assert!(matches!(lab.run_in("n1", &["/bin/true"], LONG), Err(LabError::NotRunning { .. })));
 }
 
-/// Not a test by itself: the process that the next one kills.
+/// Not a real test: the next test runs this function in a child process and kills it.
 #[test]
 fn holds_a_lab_when_told_to() {
     if std::env::var_os(HOLD).is_none() {
@@ -389,7 +389,7 @@ fn when_the_owner_of_a_lab_is_killed_nothing_of_the_lab_remains() {
 fn another_user_than_root_gets_the_same_lab_without_real_time_scheduling() {
     const NOBODY: u32 = 65534;
     if !geteuid().is_root() {
-        // Then all other tests here have just shown it.
+        // The other tests in this module have already run unprivileged.
         let Some(lab) = built(LabSpec::new(PKGCTL, &["n1"])) else { return };
         assert!(!lab.privileged());
         return;

@@ -1,8 +1,8 @@
-//! Who leads, as an operator asks for it; the package never notices.
+//! Leadership transfers and elections that an operator requests. They do not interrupt packages.
 
 use super::bench::Bench;
 
-/// Consensus as a node shows it.
+/// A node's `raft status`.
 fn raft(bench: &Bench, node: &str) -> serde_json::Value {
     serde_json::from_str(bench.ctl(node, &["raft", "status", "--json"]).trim()).unwrap()
 }

@@ -1,5 +1,5 @@
-//! Where the key/value tree's interfaces end: watches from too long ago, too many watches, and a leader that dies under
-//! requests that other nodes pass on to it.
+//! Limits of the key/value API: watches from expired revisions, too many watches, and the loss of the leader during
+//! forwarded requests.
 
 use std::cell::Cell;
 use std::io::{BufReader, Read};
@@ -12,7 +12,7 @@ use pkgctl::raft::watched::CHANGES_MAX_BYTES;
 use super::bench::{Bench, PATIENCE};
 use super::kv::{PLAIN, Said, ask, connect, get, plain, put, three, until_line};
 
-/// docs/guides/kv.md.
+/// The limits that docs/guides/kv.md documents.
 const WATCHES_MAX: usize = 128;
 const VALUE_MAX_BYTES: usize = 128 << 10;
 
@@ -21,7 +21,7 @@ fn a_watch_from_before_what_is_kept_is_told_to_read_again_and_then_goes_on() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let first = put(&bench, "n1", "w/first", b"1");
     let from = |after: u64| format!("GET /v1/watch/w/?after={after} HTTP/1.1");
-    // Still kept.
+    // The change is still retained.
     until_line(&mut BufReader::new(connect(&bench, "n1", &from(first - 1), b"")), &format!("id: {first}"));
     let value = vec![b'x'; VALUE_MAX_BYTES];
     for _ in 0..=CHANGES_MAX_BYTES / VALUE_MAX_BYTES {
@@ -36,7 +36,7 @@ fn a_watch_from_before_what_is_kept_is_told_to_read_again_and_then_goes_on() {
     );
     let named = ask(&bench, "n1", &format!("GET /v1/watch/w/\r\nlast-event-id: {}", first - 1), b"");
     assert_eq!(named.code(), (410, "behind".to_owned()));
-    // Of another cluster's log: what changes until it comes so far would be passed over.
+    // A future revision comes from another cluster's log. Accepting it would skip all changes up to that revision.
     let ahead = get(&bench, "n1", "/v1/watch/w/?after=4294967300");
     assert_eq!(ahead.code(), (410, "behind".to_owned()));
     assert!(
@@ -44,13 +44,13 @@ fn a_watch_from_before_what_is_kept_is_told_to_read_again_and_then_goes_on() {
         "{}",
         ahead.json()
     );
-    // As it says.
+    // Follow the error's advice: read the keys again, and watch from there.
     let list = get(&bench, "n1", "/v1/kv/w/?keys").json();
     assert_eq!(list["items"].as_array().unwrap().len(), 2);
     let mut watch = BufReader::new(connect(&bench, "n1", &from(list["applied"].as_u64().unwrap()), b""));
     let next = put(&bench, "n1", "w/next", b"2");
     until_line(&mut watch, &format!("id: {next}"));
-    // An agent that begins again knows nothing of before.
+    // A restarted agent retains no earlier changes.
     bench.kill_role("n1", "agent");
     bench.agent_up("n1");
     let after = |after: u64| get(&bench, "n1", &format!("/v1/watch/w/?after={after}")).code();
@@ -77,7 +77,7 @@ fn a_watch_too_many_is_refused_on_its_listener_alone_until_another_ends() {
         until_line(watch, &format!("id: {last}"));
     }
     watches.pop();
-    // It is over when the node has seen that its client is gone.
+    // The slot is free once the node has noticed the disconnect.
     bench.until("there is room again", || {
         let mut head = [0; 12];
         let mut stream: UnixStream = connect(&bench, "n1", "GET /v1/watch/ HTTP/1.1", b"");
@@ -86,7 +86,7 @@ fn a_watch_too_many_is_refused_on_its_listener_alone_until_another_ends() {
     });
 }
 
-/// A request to a node that passes it on; what was answered each time until it was 200.
+/// Repeats a write through a follower until it succeeds. Returns the errors and the final response.
 fn until_done(bench: &Bench, node: &str, n: usize) -> (Vec<(u16, String)>, Said) {
     let line = format!("PUT /v1/kv/dying/{n}?if_revision=0\r\nidempotency-key: {n:032x}");
     let (refusals, last) = (Cell::new(Vec::new()), Cell::new(None));

@@ -1,4 +1,5 @@
-//! A second network for datagrams (`links`): what its nodes bear, and what they do not keep to themselves.
+//! A second network for datagrams (`links`): which failures of the first network are tolerated, and which cause a
+//! failover.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -10,10 +11,10 @@ use super::firewalls::drops;
 use super::history::last;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// Of the profile `default`.
+/// The lease duration of the profile `default`.
 const TTL: Duration = Duration::from_millis(1500);
 
-/// The same host in the second network.
+/// The host's address in the second network.
 fn second(own: Ipv4Addr) -> Ipv4Addr {
     let [a, _, c, host] = own.octets();
     Ipv4Addr::new(a, 78, c, host)
@@ -32,7 +33,7 @@ fn with_links() -> Option<Bench> {
     Bench::founded_in(lab_of(spec)?, &NODES, "default")
 }
 
-/// Cuts the network of `listen`, and of clients. False without nft.
+/// Cuts the network that `listen` and the clients use. Returns false if nft is missing.
 fn cut(bench: &Bench, node: &str) -> bool {
     drops(bench, node, "input", "iifname eth0 ip saddr 10.77.0.0/24")
         && drops(bench, node, "output", "oifname eth0 ip daddr 10.77.0.0/24")
@@ -46,7 +47,7 @@ fn heal(bench: &Bench, node: &str) {
 #[lab]
 fn where_all_nodes_lose_the_first_network_nothing_stops() {
     let Some(bench) = with_links() else { return };
-    // The last node comes last: its lease set is asked about shortly before the cut.
+    // n3 joins last, so that the keepers are queried about the new lease set shortly before the cut.
     bench.join("n2");
     bench.run_package(&["n1", "n2"]);
     bench.join("n3");
@@ -57,7 +58,7 @@ fn where_all_nodes_lose_the_first_network_nothing_stops() {
         votes == NODES.len() && cluster["lease_sets_changing"] == false
     });
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
-    // The owner is the last that is cut off and the first that is back: nobody else ever has a leader meanwhile.
+    // The owner is cut off last and reconnected first, so the others never have a leader without it.
     assert_eq!(owner, NODES[0]);
     if !NODES.iter().rev().all(|node| cut(&bench, node)) {
         return;

@@ -10,26 +10,27 @@ use pkgctl::lab::Stalls;
 
 use super::bench::{ALONE, DOUBLE, words_of};
 
-/// What is said when something acknowledged is not there.
+/// The panic message for the loss of acknowledged data.
 pub const LOST: &str = "something acknowledged is lost";
 
-/// How often a lab is run at most.
+/// The maximum number of attempts.
 const RUNS_MAX: u32 = 3;
 
-/// Runs a lab beside others.
+/// Runs a lab concurrently with others.
 pub fn running(lab: impl Fn()) {
     ALONE.set(false);
     run(lab);
 }
 
-/// Runs a lab that needs all of the machine, or files of it that another lab has too.
+/// Runs a lab exclusively, because it needs the whole machine or uses the same files as another lab.
 pub fn running_alone(lab: impl Fn()) {
     ALONE.set(true);
     run(lab);
 }
 
-/// Runs a lab, and again where it failed while a core was given to nobody for longer than a lease bears: then leases end and
-/// leaders change as they should, and the lab has met a fault that it did not make. Nothing excuses [`DOUBLE`] and [`LOST`].
+/// Runs a lab, and retries it if it failed after a core stalled for longer than a lease tolerates. Such a stall
+/// correctly expires leases and changes leaders, which the test does not expect. [`DOUBLE`] and [`LOST`] are never
+/// retried.
 fn run(lab: impl Fn()) {
     for run in 1.. {
         let stalls = Stalls::watch();

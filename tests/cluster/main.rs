@@ -1,8 +1,8 @@
 //! Whole clusters of real processes in network namespaces, with real faults and an outside observer.
 //!
 //! Most assert ordering and the absence of split-brain, restarts and failed requests, and allow 120 s for recovery.
-//! Where namespaces are refused each test says so and passes. `#[lab]` is `#[test]`, and runs a lab
-//! again that failed while the machine itself stood still (`machine`).
+//! If namespaces are unavailable, each test reports a skip and passes. `#[lab]` is like `#[test]`, but retries a test
+//! that failed while the machine itself stalled; see `machine`.
 //!
 //! `.cargo/runner` runs four threads more than there are cores, unless `RUST_TEST_THREADS` is set. The reported
 //! time of an exclusive test includes waiting for the others.
@@ -168,7 +168,7 @@ fn an_agent_that_is_told_to_end_on_the_leading_owner_disturbs_nothing_and_hands_
 #[lab]
 fn the_loss_of_the_leader_alone_disturbs_no_package() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
-    // The package goes to a node that does not lead.
+    // Move the package off the leader.
     let leader = bench.leader();
     let other = ["n1", "n2"].into_iter().find(|n| *n != leader).unwrap();
     if bench.owner() == leader {

@@ -1,4 +1,4 @@
-//! Growing, giving nodes up, coming back, tokens, and several operators at once.
+//! Joining, removal of lost nodes, rejoining, join tokens, and concurrent operators.
 
 use std::thread;
 
@@ -42,7 +42,7 @@ fn one_of_two_lost_nodes_is_given_up_without_the_other_and_what_a_removal_waits_
     let members = || bench.cluster()["cluster"]["nodes"].as_array().cloned().unwrap_or_default();
     bench.until("both are known to be down", || ["n4", "n5"].iter().all(|node| session_of(&bench, node).is_null()));
 
-    // Of the four that stay, three must be ready, and one of these is frozen.
+    // Three of the four remaining voters must be ready, but n4 is down and n3 is frozen.
     let frozen = bench.freeze_role("n3", "keeper");
     bench.ctl("n1", &["cluster", "remove", "n5", "--no-wait"]);
     let told = "only 2 of the required 3 voters can grant leases; bring at least 1 of n3, n4 back";
@@ -55,13 +55,13 @@ fn one_of_two_lost_nodes_is_given_up_without_the_other_and_what_a_removal_waits_
         ["n1", "n2", "n3"].iter().any(|node| bench.lab.console(node).contains(told))
     });
 
-    // It goes on without n4, which stays lost, and is given up next.
+    // The removal continues without n4, which stays down and is removed next.
     frozen.iter().for_each(|process| assert!(process.send(Signal::SIGCONT).unwrap()));
     for lost in ["n5", "n4"] {
         let said = bench.ctl("n2", &["cluster", "remove", lost]);
         assert!(said.contains("is removed"), "{said}");
     }
-    // What they knew is worth nothing any more. Each removal is followed by a key of its own; an operator has another made.
+    // Each removal rotates the key, which invalidates the removed node's copy. An operator then rotates it once more.
     only_key_becomes(&bench, 3);
     bench.run_package(&["n1", "n2"]);
     let (token, pid, watch) = (bench.token(), bench.program_pid(), bench.watch());
@@ -84,7 +84,7 @@ fn a_node_that_was_cut_off_while_it_was_removed_is_told_and_comes_back_as_a_new_
         nodes.iter().find(|n| n["name"] == name).and_then(|n| n["id"].as_u64())
     };
     let old = ["n3", "n4"].map(|node| id(node).unwrap());
-    // One is cut off and campaigns for all it is worth, the other is down; neither hears of its removal.
+    // n4 is cut off and keeps campaigning, and n3 is down. Neither learns of its removal.
     let give_up = |node: &str| {
         bench.until("it is known to be down", || session_of(&bench, node).is_null());
         bench.ctl("n1", &["cluster", "remove", node]);
@@ -105,13 +105,13 @@ fn a_node_that_was_cut_off_while_it_was_removed_is_told_and_comes_back_as_a_new_
         assert!(said.contains("pkgctl cluster join TOKEN") && said.contains("at log entry"), "{said}");
         let (code, said) = bench.try_ctl(node, &["run", "testpkg1"]);
         assert!(code == 4 && said.contains("was removed from cluster test"), "{code}: {said}");
-        // That its keeper has let its port go is shown by the join below, which binds it.
+        // The join below binds the keeper's port, which shows that the keeper has released it.
     }
     let noise: usize =
         ["n1", "n2"].iter().map(|node| bench.lab.console(node).matches("notified of its removal").count()).sum();
     assert!((1..=4).contains(&noise), "{noise} lines about two removed nodes");
 
-    // It is known after a restart too, a wrong token changes nothing of that, and a good one brings it back.
+    // The node remembers its removal across a restart and a failed join. A valid token lets it rejoin.
     bench.lab.power_off("n3").unwrap();
     bench.lab.power_on("n3").unwrap();
     bench.until("it still says so", || bench.try_ctl("n3", &["status"]).1.contains("was removed from cluster test"));
@@ -146,7 +146,7 @@ fn a_leader_that_joined_late_takes_in_a_node_that_has_nothing_yet() {
     for node in ["n2", "n3"] {
         bench.join(node);
     }
-    // Whoever leads hands over until the last to have joined does.
+    // Restart each leader until n3, which joined last, is elected.
     bench.until("n3 leads", || {
         let leader = bench.leader();
         if !leader.is_empty() && leader != "n3" {
@@ -169,7 +169,7 @@ fn a_join_token_lets_one_node_in_and_no_other_under_its_name() {
     let (code, said) = bench.try_ctl("n3", &["cluster", "join", &token]);
     assert_eq!(code, 4, "{said}");
     assert!(said.contains("already used") && said.contains("pkgctl cluster token"), "{said}");
-    // One character wrong is noticed before anybody is asked.
+    // A mistyped character is detected before any member is contacted.
     let mut wrong = bench.join_token();
     let last = if wrong.pop() == Some('a') { 'b' } else { 'a' };
     wrong.push(last);
@@ -196,7 +196,7 @@ fn operators_who_act_at_once_leave_one_owner_and_a_cluster_that_obeys() {
     for _ in 0..5 {
         thread::scope(|scope| {
             for (node, words) in verbs {
-                // Each either happens or is refused by another's; none may hang or break.
+                // Each command succeeds or conflicts with another; none may hang or crash.
                 scope.spawn(move || {
                     let (code, said) = bench.try_ctl(node, words);
                     assert!(matches!(code, 0 | 1 | 4), "{words:?} on {node}: {code}: {said}");

@@ -1,5 +1,5 @@
-//! A real Prometheus scrapes real nodes, and each alert is raised by the fault that it is for. Those for a slow disk and a slewed
-//! clock are raised in a guest: `tests/guests/alerts.rs`.
+//! A real Prometheus scrapes real nodes, and each fault raises its alert. The alerts for a slow disk and a slewed clock
+//! are tested in a guest: `tests/guests/alerts.rs`.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::bench::Bench;
 use super::prometheus::Prometheus;
 use super::status_listener::read_only;
 
-/// The lease of the profile is three times as long.
+/// Most of the default profile's lease of 1.5 s.
 const STALL: Duration = Duration::from_millis(1100);
 
 #[lab]
@@ -23,7 +23,7 @@ fn prometheus_raises_each_alert_by_its_fault_and_none_while_everything_is_well()
         return;
     };
     bench.until("every node is scraped", || prometheus.number("sum(up)") == Some(3.0));
-    // Where scheduling is best-effort, status warns of it; and the disk is everybody's.
+    // These alerts may fire: status warns about best-effort scheduling, and other tests share the disk.
     let lawful = ["PkgctlNeedsALook", "PkgctlDiskSlow"];
     let unwell = || prometheus.firing().into_keys().any(|alert| !lawful.contains(&alert.as_str()));
     bench.until("nothing is wrong", || !unwell());
@@ -43,7 +43,7 @@ fn prometheus_raises_each_alert_by_its_fault_and_none_while_everything_is_well()
     bench.ctl("n1", &["run", "broken", "--no-wait"]);
     raises("PackageNotServed");
 
-    // A keeper that stands still for most of its lease, again and again until one renewal was late and none too late.
+    // Stall a keeper for most of its lease, repeatedly, until a renewal is late without the lease expiring.
     bench.until("LeaseNearlyLost", || {
         let frozen = bench.freeze_role("n2", "keeper");
         let since = Moment::now();

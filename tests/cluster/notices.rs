@@ -1,4 +1,4 @@
-//! People are told of what happens: each event once, whoever leads.
+//! Each event causes exactly one notification, even across a change of leader.
 
 use std::path::Path;
 
@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::bench::{Bench, agent};
 
-/// Tells by a command that fails until `open` is there; what it was given is in `told`.
+/// An agent whose notification command fails until the file `open` exists, and then appends its input to the file
+/// `told`.
 fn telling(place: &LabNode) -> Vec<String> {
     let etc = place.disk.join("etc/pkgctl");
     std::fs::create_dir_all(&etc).unwrap();
@@ -20,7 +21,7 @@ fn telling(place: &LabNode) -> Vec<String> {
     agent(place)
 }
 
-/// Beside the disks of all nodes.
+/// The directory that contains the disks of all nodes.
 fn shared(disk: &Path) -> &Path {
     disk.parent().expect("a node's disk lies in the lab's directory")
 }
@@ -41,7 +42,8 @@ fn each_event_is_told_once_though_the_leader_dies_before_anybody_was_reached() {
     let tested = bench.ctl("n1", &["notify", "test"]);
     assert!(tested.contains("pager: delivered"), "{tested}");
     assert_eq!(told().pop().unwrap()["events"], serde_json::json!(["test"]));
-    // Nobody wants to be told of what was before: it begins with the first entry after this node has led for a moment.
+    // Earlier events are not reported: notifications begin shortly after the node becomes the leader, so the move is
+    // repeated.
     bench.until("a move is told", || {
         let to = if bench.owner() == "n1" { "n2" } else { "n1" };
         bench.ctl("n3", &["move", "testpkg1", "--to", to]);
@@ -52,7 +54,7 @@ fn each_event_is_told_once_though_the_leader_dies_before_anybody_was_reached() {
         told().last().is_some_and(|notice| notice["sentence"].to_string().contains("to n1"))
     });
 
-    // The leader knows of a move, reaches nobody, and dies.
+    // The leader commits a move, fails to deliver the notification, and loses power.
     std::fs::remove_file(shared.join("open")).unwrap();
     let before = told().len();
     bench.ctl("n3", &["raft", "start-election"]);

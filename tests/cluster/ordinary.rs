@@ -1,18 +1,18 @@
-//! What administrators, network managers and firewalls do to the interface of a package on an ordinary day: nothing of theirs
-//! goes with the package, and nothing of the package's is left without its guard.
+//! Routine changes to a package's interface by administrators, network managers and firewalls. Stopping the package
+//! removes no other addresses, and its own addresses never stay unguarded.
 
 use std::collections::BTreeSet;
 
 use super::bench::{Bench, PATIENCE};
 
-/// Types a line on the only node; what it printed, if it went well.
+/// Runs a shell command on the only node, and returns its output if it succeeds.
 fn shell(bench: &Bench, line: &str) -> Option<String> {
     let line = format!("PATH=$PATH:/usr/sbin:/sbin; {line}");
     let output = bench.lab.run_in("n1", &["/bin/sh", "-c", &line], PATIENCE).unwrap();
     output.success().then_some(output.stdout)
 }
 
-/// One node with an interface for clients, on which the kernel treats the addresses of a subnet in one of its two ways.
+/// One node with a client-facing interface that has this value of the sysctl `promote_secondaries`.
 fn with_an_interface(promote_secondaries: bool) -> Option<Bench> {
     let bench = Bench::founded(&["n1"])?;
     let promote = u8::from(promote_secondaries);
@@ -27,7 +27,7 @@ fn with_an_interface(promote_secondaries: bool) -> Option<Bench> {
     Some(bench)
 }
 
-/// Stores a package of addresses on that interface and runs it; the exit code, and what was said.
+/// Stores and runs a package with addresses on the client-facing interface. Returns the exit code and output.
 fn run(bench: &Bench, name: &str, addresses: &[String]) -> (i32, String) {
     let resource =
         |address: &String| format!("\n[[resource]]\nkind = \"ip\"\naddress = \"{address}\"\ndevice = \"eth1\"\n");
@@ -47,7 +47,7 @@ fn runs(bench: &Bench, name: &str, address: &str) {
 fn a_package_that_stops_leaves_the_addresses_of_others_in_its_subnet() {
     let Some(bench) = with_an_interface(false) else { return };
     runs(&bench, "testpkg1", "10.99.0.100/24");
-    // It came later, so the kernel would take it away with the first.
+    // A later address in the subnet is a secondary, which the kernel would delete together with the primary.
     shell(&bench, "ip addr add 10.99.0.5/24 dev eth1").expect("an address of the node's own");
     bench.ctl("n1", &["stop", "testpkg1", "--everywhere"]);
     let there = shell(&bench, "ip -o -4 addr show dev eth1").expect("a list");

@@ -1,4 +1,5 @@
-//! Services that outlive the lease: their stop is owed until it is confirmed.
+//! Services that outlive the lease. The former owner must still stop them ("owes" the stop) until the stop is
+//! confirmed.
 
 use std::fs;
 

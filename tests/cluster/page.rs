@@ -1,4 +1,4 @@
-//! The page in a real browser, beside real nodes: what it shows while something happens, and what can be done there.
+//! The web UI in a real browser against real nodes: live updates, actions and access control.
 
 use pkgctl::lab::Moment;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use super::status_listener::read_only;
 /// Where `pkgctl ui` and the browser's driver listen, on the node's own loopback.
 const PAGE: u16 = 9000;
 const DRIVER: u16 = 9515;
-/// No update, no report, no first steps: the browser speaks with the page and nobody else.
+/// Disables updates, telemetry and first-run dialogs, so that the browser contacts only the web UI.
 const FLAGS: [&str; 8] = [
     "--headless",
     "--no-sandbox",
@@ -21,7 +21,7 @@ const FLAGS: [&str; 8] = [
     "--disable-sync",
 ];
 
-/// A browser on a node, led by the WebDriver protocol.
+/// A browser on a node, controlled through WebDriver.
 struct Browser<'a> {
     bench: &'a Bench,
     node: &'a str,
@@ -29,7 +29,7 @@ struct Browser<'a> {
 }
 
 impl<'a> Browser<'a> {
-    /// None where Debian's chromium is not installed.
+    /// Returns `None` if Debian's chromium is not installed.
     fn open(bench: &'a Bench, node: &'a str, address: &str) -> Option<Self> {
         let driver = format!("command -v chromedriver curl && {{ chromedriver --port={DRIVER} >/dev/null 2>&1 & }}");
         let found = bench.lab.run_in(node, &["/bin/sh", "-c", &driver], PATIENCE).unwrap();
@@ -49,7 +49,7 @@ impl<'a> Browser<'a> {
         Some(browser)
     }
 
-    /// What the driver answers; null where it does not.
+    /// Sends a WebDriver request, and returns the response's value, or null if there is no response.
     fn ask(&self, method: &str, path: &str, body: &Value) -> Value {
         let url = format!("http://127.0.0.1:{DRIVER}{}{path}", self.session);
         let body = body.to_string();
@@ -65,12 +65,12 @@ impl<'a> Browser<'a> {
         self.ask("POST", "/url", &json!({ "url": url }));
     }
 
-    /// What a script on the page returns.
+    /// Runs JavaScript in the page, and returns its result.
     fn run(&self, script: &str) -> Value {
         self.ask("POST", "/execute/sync", &json!({"script": script, "args": []}))
     }
 
-    /// The text of the first element of that kind.
+    /// The text of the first element that matches the selector.
     fn text(&self, selector: &str) -> String {
         let said = self.run(&format!("return document.querySelector({selector:?})?.innerText ?? ''"));
         said.as_str().unwrap_or_default().to_owned()
@@ -81,7 +81,7 @@ impl<'a> Browser<'a> {
         assert!(came.is_some(), "'{words}' is not in {selector}: {}", self.text("body"));
     }
 
-    /// Presses the button with these words, as soon as there is one.
+    /// Waits for a button with this label, and clicks it.
     fn press(&self, words: &str) {
         let button = format!(
             "const found = [...document.querySelectorAll('button')].find((one) => one.innerText === {words:?}); \
@@ -91,7 +91,7 @@ impl<'a> Browser<'a> {
     }
 }
 
-/// Has a node serve the page for root there; its address.
+/// Runs `pkgctl ui` as root on a node, and returns its URL.
 fn served(bench: &Bench, node: &str) -> String {
     let disk = bench.lab.place(node).disk.display().to_string();
     let said = bench.lab.scratch().join("ui").display().to_string();
@@ -213,7 +213,7 @@ fn a_restart_is_previewed_and_carried_out_in_a_browser() {
 fn the_page_is_for_whoever_opened_it_and_what_users_wrote_stays_text() {
     let Some(bench) = Bench::new(&["n1"]) else { return };
     let address = served(&bench, "n1");
-    // Anybody else on the machine, a page of another site, and a name that leads here.
+    // Imitates other local users, cross-origin requests and DNS rebinding.
     let status = |headers: &[&str]| {
         let url = format!("http://127.0.0.1:{PAGE}/v1/status");
         let mut argv = vec!["curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", &url];
@@ -266,7 +266,7 @@ fn a_viewer_sees_everything_that_is_for_viewers_and_can_do_nothing() {
         let (code, said) = ctl(words);
         assert!(code == 4 && said.contains("permission denied for operator noc"), "{words:?}: {code}, {said}");
     }
-    // Its certificate is the same; what it may do is asked at every request.
+    // The role is checked on every request, so the certificate need not change.
     bench.ctl("n1", &["cluster", "role", "noc", "operator", "--packages", "testpkg1"]);
     assert_eq!(ctl(&["stop", "testpkg1", "--everywhere"]).0, 0);
     let file = bench.lab.scratch().join("testpkg1.toml").display().to_string();

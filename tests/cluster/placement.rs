@@ -1,4 +1,4 @@
-//! Constraints of packages and what operators say of nodes, on real ones: what `plan` foresees is what then happens.
+//! Placement constraints, drains and capacities on real nodes. The outcome matches the preview of `plan`.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::bench::Bench;
 
-/// A package of a program alone.
+/// Stores a package that has only a program.
 fn store(bench: &Bench, name: &str, nodes: &[&str], wishes: &str) {
     store_program(bench, name, nodes, wishes, &["/bin/sleep", "100000"]);
 }
@@ -19,7 +19,7 @@ fn store_program(bench: &Bench, name: &str, nodes: &[&str], wishes: &str, comman
     bench.ctl("n1", &["init", name, "-f", file.to_str().unwrap()]);
 }
 
-/// Where each package is, by name.
+/// Each package's name and owner.
 fn owners(bench: &Bench) -> Vec<(String, String)> {
     let status: Value = serde_json::from_str(&bench.ctl("n3", &["status", "--json"])).unwrap();
     let each = status["packages"].as_array().unwrap().iter();
@@ -62,7 +62,7 @@ fn a_drained_node_has_what_was_foreseen_and_gets_nothing_until_it_takes_part_aga
     bench.ctl("n1", &["move", "web", "--to", "n1"]);
     assert_eq!(owner(&bench, "web"), "n1");
 
-    // What `leave` has said is taken back too.
+    // `undrain` also reverses `node leave`.
     let (code, said) = bench.try_ctl("n1", &["node", "leave"]);
     assert!(code == 1 && said.contains("cannot move tape"), "{said}");
     assert_eq!(owner(&bench, "web"), "n2");
@@ -90,7 +90,7 @@ fn where_not_all_fit_the_important_ones_run_and_the_others_come_back_by_themselv
         said.contains("lacks capacity: the package needs memory = 10, with only 6 free")
     });
     assert!(["shop", "bank"].iter().all(|name| owner(&bench, name) != "-"), "{:?}", owners(&bench));
-    // One that has never run is told for what, too, on every node.
+    // Every node also reports the reason for a package that has never run.
     store(&bench, "new", &["n1"], "priority = -20\nneeds = { memory = 16 }");
     bench.ctl("n1", &["run", "new", "--no-wait"]);
     for node in ["n1", "n2", "n3"] {
@@ -199,7 +199,7 @@ fn what_somebody_works_on_is_left_alone_through_restarts_and_ends_by_itself() {
     assert!(status.contains("'web' is in maintenance, set by") && owner(&bench, "web") == "n1", "{status}");
     std::fs::write(&flag, "").unwrap();
     assert!(is_down(), "nobody starts it but who works on it");
-    // Said again, it counts from then.
+    // Repeating the command replaces the deadline.
     bench.ctl("n1", &["maintenance", "on", "web", "--for", "1s"]);
     bench.until("it runs again by itself", || !is_down() && bench.ctl("n1", &["maintenance"]).contains("nothing is"));
     assert_eq!(owner(&bench, "web"), "n1");

@@ -1,4 +1,4 @@
-//! Programs as they come: that end at once, go into the background, write to /dev/stdout; and what operators are told.
+//! Programs that exit immediately, daemonize or write to /dev/stdout, and how pkgctl reports them.
 
 use super::bench::{Bench, definition};
 
@@ -8,7 +8,7 @@ fn program(nodes: &[&str], words: &[&str]) -> String {
 }
 
 impl Bench {
-    /// Stores `testpkg1` by a file's text, with further options.
+    /// Stores this definition of `testpkg1`, with additional options for `init`.
     fn store(&self, text: &str, options: &[&str]) -> (i32, String) {
         let file = self.lab.scratch().join("testpkg1.toml");
         std::fs::write(&file, text).unwrap();
@@ -43,7 +43,7 @@ fn a_program_that_does_not_stay_is_never_said_to_run_and_must_stay_in_the_foregr
 fn a_move_and_an_update_that_restarts_say_that_it_runs_only_if_it_stays() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
-    // It ends at once on n2.
+    // The program exits immediately on n2.
     let picky = "[ $PKG_NODE = n1 ] && exec sleep 1000";
     assert_eq!(bench.store(&program(&["n1", "n2"], &["/bin/sh", "-c", picky]), &[]).0, 0);
     bench.ctl("n1", &["run", "testpkg1"]);
@@ -71,7 +71,7 @@ fn nothing_waits_until_a_program_is_known_to_stay_but_the_word() {
     let Some(bench) = Bench::new(&["n1", "n2"]) else { return };
     bench.ctl("n1", &["move", "testpkg1", "--to", "n2"]);
     let events = bench.package()["events"].clone();
-    // By the owner's clock, since it learned that the package is its own.
+    // Milliseconds on the owner's clock since it learned of the assignment.
     let after = |what: &str, words: &str| {
         let mut newest = events.as_array().unwrap().iter().rev();
         let event = newest.find(|event| event["what"] == what && event["why"].as_str().unwrap().contains(words));
@@ -81,7 +81,7 @@ fn nothing_waits_until_a_program_is_known_to_stay_but_the_word() {
     assert!(up < 500 && runs >= 1000, "{up} ms and {runs} ms");
 }
 
-/// What `testpkg1` has in its log on n1, without pkgctl's own lines.
+/// The log of `testpkg1` on n1, without pkgctl's own lines.
 fn written(bench: &Bench) -> Vec<String> {
     let path = bench.lab.place("n1").disk.join("var/log/pkgctl/packages/testpkg1.log");
     let text = std::fs::read_to_string(path).unwrap_or_default();
@@ -127,7 +127,7 @@ fn everything_that_a_program_writes_is_in_its_log_until_its_last_word_and_whoeve
     }
     assert_eq!(pid(), before);
 
-    // A signal that ends the whole namespace at once.
+    // No output is lost when SIGKILL tears down the whole namespace.
     bench.ctl("n1", &["halt", "testpkg1"]);
     assert_eq!(bench.store(&program(&["n1"], &["/bin/sh", "-c", "seq 1 5000; kill -9 $$"]), &restart).0, 0);
     assert_eq!(bench.try_ctl("n1", &["run", "testpkg1"]).0, 1);

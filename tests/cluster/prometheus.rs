@@ -1,4 +1,4 @@
-//! A real Prometheus on the lab's client, with the shipped alert rules, and what it says of the nodes that it scrapes.
+//! A real Prometheus on the lab's client, with the shipped alert rules.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ pub struct Prometheus<'a> {
 }
 
 impl<'a> Prometheus<'a> {
-    /// Starts one that looks so often, with alerts that wait for nothing. `get` is a command that prints what is at a URL. None
-    /// where either is not installed.
+    /// Starts Prometheus with the scrape interval `every`, and without the rules' `for` delays. `get` is a command that
+    /// prints the contents of a URL. Returns `None` if either program is not installed.
     pub fn start(bench: &'a Bench, nodes: &[&str], every: &str, get: &'a [&'a str]) -> Option<Self> {
         let place = bench.lab.scratch().join("prometheus");
         std::fs::create_dir(&place).unwrap();
@@ -48,13 +48,13 @@ impl<'a> Prometheus<'a> {
         serde_json::from_str::<Value>(&output.stdout).map_or(Value::Null, |mut answer| answer["data"].take())
     }
 
-    /// The number that an expression comes to now, if it comes to one.
+    /// The current value of a PromQL expression, if it is a number.
     pub fn number(&self, expression: &str) -> Option<f64> {
         let answer = self.asked(&format!("query?query={expression}"));
         answer["result"][0]["value"][1].as_str()?.parse().ok().filter(|number: &f64| !number.is_nan())
     }
 
-    /// Every alert that fires, with what it tells people.
+    /// The name and summary of every firing alert.
     pub fn firing(&self) -> BTreeMap<String, String> {
         let alerts = self.asked("alerts")["alerts"].as_array().cloned().unwrap_or_default();
         let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();

@@ -210,7 +210,7 @@ impl Volatile {
         });
     }
 
-    /// Lets n2 claim after `fault`, and holds its promotion until n1 has had the chance to start.
+    /// Lets n2 claim the primary role after `fault`, and delays its promotion until n1 has had the chance to start.
     fn fail_over_slowly(&self, fault: impl FnOnce()) {
         self.create("n2/hold-promote");
         fault();
@@ -297,7 +297,7 @@ fn a_restarted_primary_waits_for_an_unreachable_replica_unless_it_is_persistent(
 /// Crashes the service on n1 and freezes pkgctl on n2, whose service still follows.
 fn lose_primary_and_replica(service: &Volatile) -> Vec<NodeProcess> {
     let (bench, token) = (&service.bench, service.bench.token());
-    // A frozen controller cannot claim.
+    // A frozen controller cannot claim the primary role.
     bench.freeze_role("n2", "replica-controller");
     service.remove("n1/running");
     bench.until("n1 has given up the package", || bench.token() != token);

@@ -1,29 +1,28 @@
-//! The tables of tests/cluster/raft_stores.md as lines to be typed.
+//! Parses the tables of tests/cluster/raft_stores.md into commands and expected results.
 
 const PAGE: &str = include_str!("raft_stores.md");
 
-/// A line of a table.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// What is typed.
+    /// The command or answer to type.
     pub line: String,
     pub typed: Typed,
-    /// With which code it ends; of a program that goes on, nothing.
+    /// The expected exit code. Unused for a program that keeps running.
     pub code: i32,
-    /// Words that it prints.
+    /// Text that the output must contain.
     pub words: String,
 }
 
-/// How.
+/// How and where a row is executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Typed {
     Nothing,
-    /// At the question of the program that was started last.
+    /// Input for the prompt of the most recently started program.
     Answer,
     Once {
         on: String,
     },
-    /// It goes on.
+    /// A program that keeps running.
     Stays {
         on: String,
     },

@@ -1,4 +1,4 @@
-//! Types every line of tests/cluster/raft_stores.md on real nodes, as the page says it: on which nodes, what it answers.
+//! Runs every command of tests/cluster/raft_stores.md on real nodes, and checks the results that the document lists.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,23 +11,24 @@ use pkgctl::lab::{CLIENT, Lab, LabSpec, wait_until};
 use super::bench::{PATIENCE, PKGCTL, definition, lab_of};
 use super::raft_store_rows::{Row, Typed, rows};
 
-/// A line that ends, ends within this.
+/// The timeout for a foreground command.
 const LINE_WITHIN: Duration = Duration::from_secs(150);
 const LINKS: [&str; 6] = ["pkgctl", "lite-raft", "lite-raft-client", "pkg", "raftdb", "raftd"];
 
-/// Nodes on which a document is followed.
+/// The nodes on which a tutorial is followed.
 struct Desk {
     lab: Lab,
-    /// What the page calls a node, and the lab's name of it.
+    /// Each node's name in the document and in the lab.
     nodes: Vec<(&'static str, &'static str)>,
-    /// Where the next line is typed.
+    /// Each node's working directory.
     at: BTreeMap<String, PathBuf>,
-    /// Programs that go on, what they print, and where answers go.
+    /// The background programs, each with its standard input and its output file.
     open: Vec<(Child, ChildStdin, PathBuf)>,
 }
 
 impl Desk {
-    /// Nodes that know each other's names, and these further ones; none where namespaces are refused.
+    /// Builds nodes that resolve each other's names and the aliases in `names`. Returns `None` if namespaces are
+    /// unavailable.
     fn new(nodes: &[(&'static str, &'static str)], names: &[(&str, &str)]) -> Option<Self> {
         let labs: Vec<&str> = nodes.iter().map(|(_, node)| *node).collect();
         let lab = lab_of(LabSpec::new(PKGCTL, &labs))?;
@@ -53,7 +54,7 @@ impl Desk {
         self.lab.place(node).disk.join("home")
     }
 
-    /// A line as a shell on that node runs it.
+    /// The command that runs a line in a shell on this node.
     fn shell(&self, node: &str, line: &str) -> Vec<String> {
         let (home, scratch) = (self.home(node), self.lab.scratch().display().to_string());
         let at = self.at.get(node).unwrap_or(&home).display().to_string();
@@ -83,20 +84,20 @@ impl Desk {
         }
     }
 
-    /// The lab's names of the nodes that the page means, with what it calls them.
+    /// The lab's names for the nodes that a row selects.
     fn named(&self, on: &str) -> Vec<String> {
         let named = self.nodes.iter().filter(|(called, _)| on == "each" || *called == on);
         let found: Vec<String> = named.map(|(_, node)| (*node).to_owned()).collect();
         if on == CLIENT { vec![CLIENT.to_owned()] } else { found }
     }
 
-    /// X is the node's letter.
+    /// The row's command, with `X` replaced by the node's letter.
     fn line(&self, node: &str, row: &Row) -> String {
         let letter = self.nodes.iter().find(|(_, named)| *named == node).map_or("", |(called, _)| called);
         if letter.len() == 1 { row.line.replace('X', letter) } else { row.line.clone() }
     }
 
-    /// All nodes at once where there are several.
+    /// Runs a row concurrently on these nodes, and checks the results.
     fn type_on(&mut self, nodes: &[String], row: &Row) {
         assert!(!nodes.is_empty(), "no node for {row:?}");
         if let Some(dir) = row.line.strip_prefix("cd ").filter(|dir| !dir.contains(';')) {
@@ -125,7 +126,7 @@ impl Desk {
         });
     }
 
-    /// On a terminal of its own, so that it may ask.
+    /// Starts a background program on its own terminal, so that it can prompt for input.
     fn begin(&mut self, node: &str, row: &Row) {
         let line = self.line(node, row);
         let printed = self.lab.scratch().join(format!("printed-{}", self.open.len()));
@@ -145,7 +146,7 @@ impl Desk {
         self.printed(row);
     }
 
-    /// Waits until the newest program has printed what the page says.
+    /// Waits until the most recently started program has printed the expected text.
     fn printed(&self, row: &Row) {
         let (_, _, printed) = self.open.last().expect("a program runs");
         let text = || std::fs::read_to_string(printed).unwrap_or_default();
@@ -177,7 +178,7 @@ impl Drop for Desk {
     }
 }
 
-/// A line of no document.
+/// A row that is not in the document.
 fn row(line: &str, code: i32, words: &str) -> Row {
     Row { line: line.to_owned(), typed: Typed::Nothing, code, words: words.to_owned() }
 }
@@ -199,7 +200,7 @@ fn jsimpledbs_document_can_be_followed_line_by_line() {
 fn raftds_document_can_be_followed_line_by_line_and_its_nodes_restart_from_their_directories() {
     let Some(mut desk) = Desk::new(&[("A", "localhost1")], &[]) else { return };
     desk.follow("raftd", |_, _| {});
-    // The second node ends, and starts again without a question.
+    // The second node stops, and restarts without prompting.
     let home = desk.home("localhost1");
     desk.at.insert("localhost1".to_owned(), home.join("raftd.2"));
     let here = desk.named("A");
@@ -210,7 +211,7 @@ fn raftds_document_can_be_followed_line_by_line_and_its_nodes_restart_from_their
         &here,
         &row("for i in $(seq 100); do curl -sS -L localhost:4002/db/foo && exit; sleep 0.2; done", 0, "bar"),
     );
-    // Where nobody can be asked the options are named.
+    // Without a terminal, the error names the required options.
     desk.at.insert("localhost1".to_owned(), home.clone());
     desk.type_on(&here, &row("mkdir raftd.3; cd raftd.3; raftd", 2, "--raft-addr"));
 }
@@ -231,7 +232,7 @@ fn raftdbs_document_can_be_followed_line_by_line() {
 fn lite_rafts_document_can_be_followed_line_by_line() {
     let nodes = [("1", "node1"), ("2", "node2"), ("3", "node3"), ("4", "node4")];
     let Some(mut desk) = Desk::new(&nodes, &[]) else { return };
-    // Its tarball, unpacked: programs, and a file to be configured.
+    // Imitates lite-raft's unpacked tarball, with its programs and configuration directory.
     let first = desk.home("node1").join("lite-raft");
     for dir in ["conf", "pkg"] {
         std::fs::create_dir_all(first.join(dir)).unwrap();
@@ -253,7 +254,7 @@ fn lite_rafts_document_can_be_followed_line_by_line() {
                 assert!(copied.success());
             }
         }
-        // node2 comes later.
+        // node2 joins later.
         desk.nodes =
             if matches!(&row.typed, Typed::Once { on } if on == "each") { members.clone() } else { nodes.to_vec() };
     });
@@ -261,11 +262,11 @@ fn lite_rafts_document_can_be_followed_line_by_line() {
     desk.type_on(&here, &row("./lite-raft first-boot", 0, "has booted before"));
     desk.type_on(&here, &row("./lite-raft start", 0, "the node is already running"));
     desk.type_on(&here, &row("pkgctl --root . kv list", 0, "key"));
-    // What was removed is told so, and is added again as a new node.
+    // A removed node learns of its removal, and is added again as a new node.
     let told = "for i in $(seq 150); do pkgctl --root . status | grep 'was removed' && exit; sleep 0.2; done; exit 1";
     desk.type_on(&there, &row(told, 0, "was removed"));
     desk.type_on(&here, &row("./lite-raft-client add-member node2", 0, "node2 is a voter"));
-    // A copy of a directory that has a life in it does not begin that life again.
+    // A copy of a member's directory refuses to start.
     let copied = "cp -a . ../copy && cd ../copy && sed -i s/^listen.*// etc/pkgctl/agent.toml && \
                   echo 'listen = \"10.77.0.250:7420\"' >> etc/pkgctl/agent.toml && pkgctl serve .";
     desk.type_on(&here, &row(copied, 4, "a node must never run twice"));

@@ -1,4 +1,5 @@
-//! Judges `doctor` from outside: breaks the standby, records the verdict, powers off the owner and asks a client.
+//! Checks `doctor` against the real outcome: breaks the standby, records the verdict, powers off the owner and runs a
+//! client.
 
 use std::fs;
 
@@ -22,7 +23,7 @@ const FUNCTIONS: &str = "site() { echo \"$1\" >/etc/nginx/conf.d/site.conf; }
 /// A template, a command for the standby, and the word by which `doctor` may name the requirement as unverified.
 type Breakage = (&'static str, &'static str, Option<&'static str>);
 
-/// The first three are the sample of the gate.
+/// The gate runs only the first three.
 const BREAKAGES: &[Breakage] = &[
     ("nginx", "site 'server { listen 443 ssl; ssl_certificate /x.pem; ssl_certificate_key /x.key; }'", None),
     ("nginx", "occupy 80", Some("port 80")),

@@ -1,4 +1,4 @@
-//! What is wrong with a package is said before it is stored, all at once: by its file, by its nodes, by the cluster.
+//! Before a package is stored, errors from its file, its nodes and the cluster are reported together.
 
 use std::path::Path;
 
@@ -7,7 +7,8 @@ use super::bench::{Bench, definition};
 const NOT_USABLE: i32 = 2;
 const LACKING: i32 = 1;
 
-/// An address without a prefix length, a key by another manager's name, and a parameter that only the agent knows to be none.
+/// An address without a prefix length, a Pacemaker key name, and a misspelled parameter that only the OCF agent can
+/// detect.
 const SLIPS: &str = r#"name = "slips"
 nodes = ["n1"]
 

@@ -1,7 +1,7 @@
-//! Members of two neighbouring releases in one cluster, and what an earlier release has stored.
+//! Mixed-version clusters, and data that earlier releases have stored.
 //!
-//! `tests/released/VERSION` holds a node's directory as that release left it, and what it must show. `tests/released/install`
-//! provides the binaries.
+//! `tests/released/VERSION` holds a node's directory as that release left it, and the expected output.
+//! `tests/released/install` provides the binaries.
 
 mod database;
 
@@ -37,7 +37,7 @@ fn released_program(release: &str) -> Option<PathBuf> {
     Some(root.join(format!("target/released/{release}/pkgctl")))
 }
 
-/// Puts a program where another may be running.
+/// Installs a binary by renaming, because the old one may be running.
 fn place(at: &Path, program: &Path) {
     let beside = at.with_extension("new");
     // Copied by another process: a parallel test could fork while we hold the file open, and executing it would fail (ETXTBSY).
@@ -49,7 +49,7 @@ fn json_of(text: &str) -> Value {
     text.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap_or_default()
 }
 
-/// What must not change of a package: everything but how it does at the moment.
+/// The parts of each package's status that an upgrade must preserve, which excludes runtime state.
 fn lasting(status: &Value) -> BTreeMap<String, Value> {
     let packages = status["packages"].as_array().cloned().unwrap_or_default();
     let lasting = |package: Value| {
@@ -94,11 +94,11 @@ fn stored_data_is_intact(release: &str) {
         return test_support::skip!("xz is not installed (Debian package xz-utils)");
     }
     let kept = |name: &str| released_file(release, name);
-    // It was made by a node that listens on its own loopback.
+    // The stored configuration listens on the loopback interface.
     let run =
         |place: &LabNode| [PKGCTL, "--root", &place.disk.display().to_string(), "agent"].map(str::to_owned).to_vec();
     let Some(lab) = lab_of(LabSpec::new(PKGCTL, &["n1"]).command(run).powered_off()) else { return };
-    // Its first directory is the node's disk.
+    // The archive's top-level directory is the node's disk.
     let unpacked =
         Command::new("tar").arg("-xJf").arg(kept("node.tar.xz")).arg("-C").arg(lab.scratch()).status().unwrap();
     assert!(unpacked.success(), "tar and xz are needed");
@@ -110,7 +110,7 @@ fn stored_data_is_intact(release: &str) {
         packages.into_iter().find(|package| package["name"] == "job").unwrap_or_default()
     };
     let expected_token = job(&expected)["token"].as_u64();
-    // Until the lease of that time has ended, what was stored of its owner stands: tokens only rise.
+    // The stored ownership is shown until its lease expires, so wait for a higher token.
     let again = |job: &Value| job["state"] == "running" && job["token"].as_u64() > expected_token;
     bench.until("its package runs again", || again(&job(&bench.cluster())));
     let status = bench.cluster();
@@ -125,7 +125,7 @@ fn stored_data_is_intact(release: &str) {
         assert_eq!(status["cluster"][key], expected["cluster"][key], "{key}");
     }
 
-    // Keys and values with all that is known of them; the first line says of what moment they are.
+    // Compare the keys with their values and metadata. The header identifies the moment of the backup, so it differs.
     let saved = bench.ctl("n1", &["kv", "save"]);
     let keys = |text: &str| text.lines().map(json_of).filter(|line| line["key"].is_string()).collect::<Vec<_>>();
     let was = fs::read_to_string(kept("expected-kv.txt")).unwrap();
@@ -138,7 +138,7 @@ fn stored_data_is_intact(release: &str) {
         assert_eq!(shown["devices"], *devices);
     }
 
-    // An operator's certificate of that time still opens the door.
+    // An operator certificate from the old release is still accepted.
     let config = bench.lab.scratch().join("config");
     fs::create_dir_all(&config).unwrap();
     fs::rename(bench.lab.scratch().join("alice"), config.join("pkgctl")).unwrap();
@@ -277,11 +277,11 @@ fn rolling_upgrade(release: &str, old_level: u64, newer: &[Setting]) {
     upgrade(&bench, "n3");
     bench.ctl("n3", &["kv", "set", "a", "from the new one"]);
     assert_eq!(bench.ctl("n1", &["kv", "get", "a"]).trim(), "from the new one");
-    // The leader is of the old release, and would store it without what it does not know.
+    // The leader runs the old release, which would silently drop unknown settings.
     assert_refused(&bench, old_level, newer);
     upgrade(&bench, "n2");
     assert_refused(&bench, old_level, newer);
-    // Whichever leads, nothing is written that the last one could not read: it goes on taking part.
+    // Whichever node leads, the remaining old member can read every entry and stays up to date.
     for node in ["n1", "n2", "n3"] {
         bench.ctl(node, &["kv", "set", "b", node]);
         assert_eq!(bench.ctl("n1", &["kv", "get", "b"]).trim(), node);
@@ -309,7 +309,7 @@ fn rolling_upgrade(release: &str, old_level: u64, newer: &[Setting]) {
     upgrade(&bench, "n1");
     assert_eq!(bench.owner(), "n2");
 
-    // Whoever is put back to the old release is told to install the new one, and harms nobody.
+    // A downgraded node is reported, and does not affect the others.
     place(&own_program(bench.lab.place("n3")), &released);
     bench.signal_role("n3", "agent", Signal::SIGTERM);
     bench.until("the others say who is too old", || {

@@ -1,4 +1,4 @@
-//! Operators on a machine that is no member: certificates, members tried in turn, and revocation.
+//! Remote users: certificates, fallback between endpoints, and revocation.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use pkgctl::lab::CLIENT;
 
 use super::bench::{Bench, PKGCTL};
 
-/// Makes a certificate on the first node; the words that make pkgctl use it.
+/// Issues a certificate on the first node, and returns the arguments that make pkgctl use it.
 pub fn operator(bench: &Bench, name: &str) -> Vec<String> {
     let dir = bench.lab.scratch().join(name).display().to_string();
     bench.ctl("n1", &["cluster", "client", name, "--out", &dir]);
     vec!["--client".to_owned(), format!("{dir}/client.toml")]
 }
 
-/// Runs a verb on the machine that is no member; its exit code, and what it printed.
+/// Runs a subcommand on the lab's client, which is not a member. Returns its exit code and output.
 pub fn remote(bench: &Bench, with: &[String], words: &[&str]) -> (i32, String) {
     let with = with.iter().map(String::as_str);
     let argv: Vec<&str> = [PKGCTL].into_iter().chain(with).chain(words.iter().copied()).collect();
@@ -35,7 +35,7 @@ fn an_operator_elsewhere_does_what_a_member_can_until_revoked() {
     assert!(must(&["run", "testpkg1"]).contains("runs on n2"));
     assert!(must(&["cluster", "clients"]).contains("alice"));
 
-    // What is about one node goes to nobody unless the node is named.
+    // A node-local command requires an explicit endpoint.
     let (code, said) = remote(&bench, &alice, &["node", "leave"]);
     assert!(code == 2 && said.contains("--endpoint"), "{code} {said}");
     let n3 = format!("{}:7420", bench.lab.address("n3"));
@@ -43,7 +43,7 @@ fn an_operator_elsewhere_does_what_a_member_can_until_revoked() {
     assert!(named(&["status", "--json"]).contains("\"node\":\"n3\""));
     named(&["node", "leave"]);
 
-    // The first member of the list is off.
+    // The first endpoint in the list is down.
     bench.lab.power_off("n1").unwrap();
     bench.new_leader_than("n3", "n1");
     assert!(must(&["status"]).contains("n1 is unresponsive") || must(&["status"]).contains("testpkg1"));

@@ -1,5 +1,4 @@
-//! Nodes that are up are taken out, leaders and owners among them, others take their place, and who has nothing to do with it
-//! never notices.
+//! Removing and replacing running nodes, including leaders and owners, does not interrupt packages on other nodes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -10,10 +9,11 @@ use serde_json::Value;
 use super::bench::{Bench, PKGCTL, agent, lab_of};
 use super::machine::LOST;
 
-/// The key that is written again and again while members change.
+/// The key that is written repeatedly while the membership changes.
 const KEY: &str = "load/turn";
 
-/// Writes one key from a node for as long as `act` takes; every write must be acknowledged, and the last one be there after.
+/// Writes one key repeatedly from a node while `act` runs. Every write must be acknowledged, and the last must be
+/// readable.
 fn under_load<T>(bench: &Bench, node: &str, act: impl FnOnce() -> T) -> T {
     let (over, turn) = (AtomicBool::new(false), AtomicU64::new(0));
     let write = || {
@@ -25,7 +25,7 @@ fn under_load<T>(bench: &Bench, node: &str, act: impl FnOnce() -> T) -> T {
     };
     let done = thread::scope(|scope| {
         let writing = scope.spawn(write);
-        // Ended also when the act fails, or the load would go on for ever.
+        // Stop the writer even if `act` panics, or the scope would never end.
         let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(act));
         over.store(true, Ordering::Relaxed);
         writing.join().expect("a write was not acknowledged");
@@ -37,7 +37,7 @@ fn under_load<T>(bench: &Bench, node: &str, act: impl FnOnce() -> T) -> T {
     done
 }
 
-/// The members, as a node that certainly is one shows them.
+/// The members according to `by`, which must be one of them.
 fn members(bench: &Bench, by: &str) -> Vec<Value> {
     let status: Value = serde_json::from_str(bench.ctl(by, &["status", "--json"]).trim()).unwrap();
     status["cluster"]["nodes"].as_array().cloned().unwrap_or_default()
@@ -47,7 +47,7 @@ fn member(bench: &Bench, by: &str, name: &str) -> Value {
     members(bench, by).into_iter().find(|node| node["name"] == name).unwrap_or_default()
 }
 
-/// Waits until a node that was removed says so.
+/// Waits until a node reports that it was removed.
 fn knows_it(bench: &Bench, node: &str) {
     bench.until("it says that it was removed", || {
         let (code, said) = bench.try_ctl(node, &["cluster", "status"]);
@@ -55,7 +55,7 @@ fn knows_it(bench: &Bench, node: &str) {
     });
 }
 
-/// A package of one program, which nobody asks anything.
+/// Stores and runs a package with one idle program.
 fn stores(bench: &Bench, name: &str, nodes: &[&str]) {
     stores_with(bench, name, nodes, "command = [\"/bin/sleep\", \"infinity\"]");
 }
@@ -84,7 +84,7 @@ pub(super) fn a_leader_that_owns_packages_is_removed_under_load_another_node_tak
     bench.ctl("n1", &["raft", "step-down", "--to", "n3"]);
     let old = member(&bench, "n1", "n3")["id"].as_u64().unwrap();
 
-    // What nobody else can take keeps it where it is, and it is told.
+    // A package that cannot move blocks the removal, and the error names it.
     let (code, said) = bench.try_ctl("n1", &["cluster", "remove", "n3"]);
     assert!(code == 4 && said.contains("lonely") && said.contains("nothing was changed"), "{code}: {said}");
     assert!(!said.contains("movable"), "{said}");
@@ -108,7 +108,7 @@ pub(super) fn a_leader_that_owns_packages_is_removed_under_load_another_node_tak
         members(&bench, "n1").iter().filter(|node| node["voter"] == true && node["lease_voter"] == true).count();
     assert_eq!(voters, 3);
 
-    // With an empty disk it is nobody that anybody knows.
+    // With an empty disk, n3 joins as a new node.
     bench.lab.power_off("n3").unwrap();
     std::fs::remove_dir_all(bench.lab.place("n3").disk.join("var/lib/pkgctl")).unwrap();
     bench.lab.power_on("n3").unwrap();
@@ -135,7 +135,7 @@ pub(super) fn soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_a
             bench.join(node);
         }
         assert_eq!(voters(), 7);
-        // Two at once, then whoever leads and is not the owner, one after the other.
+        // Remove two nodes concurrently, and then the others one at a time, preferring the leader. The owner stays.
         bench.ctl("n1", &["cluster", "remove", "n7", "--no-wait"]);
         bench.ctl("n1", &["cluster", "remove", "n6"]);
         knows_it(&bench, "n7");
@@ -165,7 +165,7 @@ fn an_owner_is_removed_and_its_package_moves_in_good_order() {
     assert!(said.contains("n2 is removed"), "{said}");
     assert_eq!(bench.owner(), "n1");
     assert!(bench.token() > token);
-    // A lease that had lapsed would show as an expiry.
+    // An expired lease would appear as `taken_over`.
     let events = bench.package()["events"].as_array().cloned().unwrap_or_default();
     let last: Vec<&str> = events.iter().filter_map(|event| event["what"].as_str()).collect();
     assert!(last.contains(&"moved") && !last.contains(&"taken_over"), "{last:?}");
@@ -201,12 +201,12 @@ fn a_removal_that_cannot_go_on_has_taken_no_vote_away_says_what_it_waits_for_and
 
 #[lab]
 fn a_removal_that_would_wait_for_a_voter_that_fell_silent_is_refused_before_its_session_has_ended() {
-    // With long leases a node is silent for seconds before its session ends.
+    // With long leases, a node is unresponsive for seconds before its session expires.
     let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "wan", agent) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     bench.until("n3 has a session", || !member(&bench, "n1", "n3")["session"].is_null());
     bench.lab.power_off("n3").unwrap();
-    // The keeper that is asked and the leader must both miss it.
+    // Both the queried keeper and the leader must have noticed that n3 is down.
     bench.until("n3 is silent for the leader, too, or has no session any more", || {
         let n3 = member(&bench, "n1", "n3");
         let missed = bench.raft()["members"].as_array().is_some_and(|members| {
@@ -218,7 +218,7 @@ fn a_removal_that_would_wait_for_a_voter_that_fell_silent_is_refused_before_its_
     assert!(code == 4 && said.contains("Bring n3 back") && said.contains("nothing was changed"), "{code}: {said}");
     assert!(!said.contains("secret"), "{said}");
     assert_eq!(member(&bench, "n1", "n2")["leaving"], false);
-    // The silent one itself can go.
+    // The unresponsive node itself can be removed.
     let said = bench.ctl("n1", &["cluster", "remove", "n3"]);
     assert!(said.contains("n3 is removed") && !said.contains("secret"), "{said}");
 }
@@ -239,7 +239,7 @@ fn with_two_nodes_and_a_witness_either_of_the_two_may_lose_power() {
     }
 }
 
-/// What a node runs that listens where a file on its disk says.
+/// An agent that listens on the address in the file `address` on its disk, if that exists.
 fn agent_that_moves(place: &LabNode) -> Vec<String> {
     let mut words = agent(place);
     if let Ok(address) = std::fs::read_to_string(place.disk.join("address")) {

@@ -1,4 +1,4 @@
-//! Somebody on the network who has recorded an owner's datagrams and sends them again once it is dead (rule 6a).
+//! Replaying a dead owner's recorded datagrams does not prevent a failover (lease rule 6a).
 
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -8,8 +8,8 @@ use pkgctl::lab::Moment;
 
 use super::bench::Bench;
 
-/// Beside a voter: records what the owner's keeper sends to it until the first file is there, then sends all of it again
-/// and again, oldest first, with that pause after each, until the second is.
+/// Runs on a voter. Records the datagrams from the owner's keeper until the file `$dead` exists. Then replays them in a
+/// loop, oldest first and `$pause` seconds apart, until the file `$stop` exists.
 const RECORDER: &str = r#"
 use strict; use Socket; use IO::Socket::INET;
 my ($owner, $voter, $port, $pause, $dead, $stop, $ready) = @ARGV;
@@ -38,7 +38,7 @@ while (!-e $stop) {
 print scalar @recorded, " datagrams, sent again $sent times\n";
 "#;
 
-/// A recorder beside each of the voters.
+/// A recorder on each voter.
 struct Recorders {
     children: Vec<Child>,
     dead: PathBuf,
@@ -46,7 +46,7 @@ struct Recorders {
 }
 
 impl Recorders {
-    /// Returns once each has recorded some fifty datagrams of the owner's keeper.
+    /// Returns once each recorder has 50 datagrams from the owner's keeper.
     fn of(bench: &Bench, owner: &str, voters: &[&str], pause: Duration) -> Self {
         let path = |name: &str| bench.lab.scratch().join(format!("recorder-{name}"));
         let (dead, stop) = (path("dead"), path("stop"));
@@ -66,7 +66,7 @@ impl Recorders {
         std::fs::write(&self.dead, "").unwrap();
     }
 
-    /// Each sent them again all the time, or the test shows nothing.
+    /// Stops the recorders. Each must have replayed `least` datagrams, or the test proves nothing.
     fn finish(self, least: u64) {
         std::fs::write(&self.stop, "").unwrap();
         for child in self.children {
@@ -79,7 +79,7 @@ impl Recorders {
     }
 }
 
-/// The owner loses power, and what it had sent goes on coming; the voters restart or do not.
+/// Powers off the owner and replays its datagrams, optionally restarting the voters' keepers.
 fn replayed(restart: bool, pause: Duration, least: u64) {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
@@ -89,7 +89,7 @@ fn replayed(restart: bool, pause: Duration, least: u64) {
     let at = bench.lab.power_off(&owner).unwrap();
     recorders.replay();
     if restart {
-        // What they had taken is forgotten.
+        // A restarted keeper has no record of the datagrams that it accepted.
         for voter in &voters {
             bench.kill_role(voter, "keeper");
         }
@@ -110,6 +110,6 @@ fn an_owner_that_lost_power_is_replaced_although_its_recorded_datagrams_go_on_co
 
 #[lab]
 fn voters_that_restart_take_nothing_that_was_recorded_before() {
-    // Slowly: each that was forgotten by its voter would count once, and hold it for a ttl.
+    // Replay slowly: a voter that accepted each old datagram once would extend its promise by a TTL every time.
     replayed(true, Duration::from_millis(600), 3);
 }

@@ -1,8 +1,8 @@
-//! Trouble that passes: packages come back by themselves.
+//! Packages recover automatically from transient failures.
 
 use super::bench::Bench;
 
-/// A program that ends at once as long as a file is not there: a database that is not ready, a mount that comes late.
+/// A package whose program exits immediately until a file exists, as if a database or mount were not ready yet.
 fn needs(bench: &Bench, file: &str) -> String {
     let file = bench.lab.scratch().join(file).display().to_string();
     format!(

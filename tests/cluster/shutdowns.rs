@@ -1,4 +1,4 @@
-//! Nodes that are told to end, one or all at once.
+//! Graceful shutdown of one node, and of all nodes simultaneously.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use pkgctl::lab::{LabNode, LabSpec, Moment, wait_until};
 
 use super::bench::{Bench, PATIENCE, PKGCTL, lab_of};
 
-/// A node as `pkgctl serve` runs it, told to end as systemd tells a unit; it is not started again once it has ended well.
+/// Runs a node with `pkgctl serve`. Like a stopped systemd unit, it is not restarted after a successful exit.
 fn serve(place: &LabNode) -> Vec<String> {
     let (disk, first) = (place.disk.display(), &place.nodes[0]);
     let way = if first.0 == place.name { "--init".to_owned() } else { format!("--join {}", first.1) };
@@ -20,7 +20,7 @@ fn serve(place: &LabNode) -> Vec<String> {
     vec!["/bin/sh".to_owned(), "-c".to_owned(), line]
 }
 
-/// A program that takes its time to stop in good order, and writes down that it did.
+/// A program that takes two seconds to stop gracefully, and then appends its name to `stopped`.
 fn slow_to_stop(name: &str, order: &[&str], stopped: &Path) -> String {
     let script =
         format!("trap 'sleep 2; echo {name} >>{}; exit 0' TERM; while :; do sleep 0.1; done", stopped.display());
@@ -36,7 +36,7 @@ fn nodes_that_are_all_told_to_end_stop_everything_once_and_in_good_order() {
     let Some(lab) = lab_of(LabSpec::new(PKGCTL, &nodes).command(serve)) else { return };
     let bench = Bench::over(lab, &nodes);
     bench.agent_up("n1");
-    // The others are let in by what the first one shares with them.
+    // The other nodes join once they have n1's shared secret.
     bench.until("there is a secret to carry", || bench.try_ctl("n1", &["cluster", "secret"]).0 == 0);
     for node in &nodes[1..] {
         let dir = bench.lab.place(node).disk.join("etc/pkgctl");
@@ -72,7 +72,7 @@ fn nodes_that_are_all_told_to_end_stop_everything_once_and_in_good_order() {
     let mut said: Vec<String> = std::fs::read_to_string(&stopped).unwrap().lines().map(str::to_owned).collect();
     said.sort();
     assert_eq!(said, ["p1", "p2", "p3"], "each stops once, in good order, and goes to nobody who is about to end");
-    // Two seconds of stopping, and what the machine needs: it was between 3 and 191 s where packages went round.
+    // Two seconds for the stop, plus a margin. When packages moved between stopping nodes, this took 3 to 191 s.
     assert!(took < Duration::from_secs(20), "{took:?}");
 }
 

@@ -1,4 +1,4 @@
-//! Owners that fall silent in part: the leading owner, its keeper or agent alone, one cut after another.
+//! Failures of an owner that is also the leader: power loss, a frozen keeper or agent, and consecutive partitions.
 
 use pkgctl::lab::{Direction, Moment};
 
@@ -8,7 +8,7 @@ use super::bench::Bench;
 fn leading_owner() -> Option<(Bench, String)> {
     let bench = Bench::new(&["n1", "n2", "n3"])?;
     let owner = bench.owner();
-    // Whoever founded the cluster leads it and is the package's first choice, unless leadership has moved since.
+    // The founder is the package's first choice, and is the leader unless there has been an election.
     if bench.leader() != owner {
         bench.ctl(&owner, &["raft", "step-down", "--to", &owner]);
     }
@@ -48,7 +48,7 @@ fn an_owner_whose_agent_stays_silent_gives_its_packages_up_in_the_end() {
     let watch = bench.watch();
     let at = Moment::now();
     let frozen = bench.freeze_role(&owner, "agent");
-    // Nobody minds for as long as the agent might come back: programs, address and lease are the keeper's.
+    // The package keeps running during `agent_grace`, because the keeper holds the programs, the address and the lease.
     bench.still_answering(&watch, 200);
     bench.answered_elsewhere(&watch, at, &owner);
     bench.lab.thaw(&frozen).unwrap();

@@ -1,4 +1,4 @@
-//! A node of a minority that goes on alone by an operator's word, and the ways back.
+//! `raft force-standalone` on a node in a minority, and the ways to reunite the cluster.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::bench::Bench;
 use super::remote::{operator, remote};
 
-/// What a node says of something, as JSON; null when it says nothing.
+/// A subcommand's JSON output on a node, or null if there is none.
 fn told(bench: &Bench, node: &str, words: &[&str]) -> Value {
     let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
     let (_, said) = bench.try_ctl(node, &words);
@@ -76,7 +76,7 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
     let new = cluster_id(&bench, "n1");
     assert!(new != old && !new.is_empty());
 
-    // The majority goes on; neither takes notice of the other, with the network whole again.
+    // The majority continues. The two clusters ignore each other, even after the network has healed.
     bench.still_answering(&watch, 200);
     bench.ctl("n2", &["kv", "set", "a/majority", "1"]);
     bench.ctl("n1", &["kv", "set", "a/alone", "1"]);
@@ -87,13 +87,13 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
     assert_eq!((cluster_id(&bench, "n1"), cluster_id(&bench, "n2")), (new, old.clone()));
     assert_eq!(bench.owner_by("n2"), "n2");
     assert_eq!(bench.try_ctl("n1", &["kv", "get", "a/majority"]).0, 10);
-    // An operator elsewhere goes on with the old cluster, and never comes to write to the other one.
+    // A remote user stays with the old cluster, and cannot write to the new one.
     for _ in 0..3 {
         assert_eq!(remote(&bench, &alice, &["kv", "get", "a/majority"]).1.trim(), "1");
     }
     assert_eq!(remote(&bench, &at_n1, &["kv", "set", "a/wrong", "1"]).0, 3);
 
-    // Once the others are off, and an operator has said so of each and of whoever else there is, it runs here.
+    // The package starts on n1 once an operator has confirmed that n2, n3 and any unlisted nodes are off.
     let was = token_at(&bench, "n2");
     off(&bench);
     let (code, said) = bench.try_ctl("n1", &["fence", "confirm", "n2"]);
@@ -114,7 +114,7 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
     bench.answered_by(&watch, at, "n1");
     assert!(bench.ctl("n1", &["status"]).contains("stay powered off or have left it"));
 
-    // Back into the old cluster: what was written alone is written down, and nothing runs here any more.
+    // To return to the old cluster, n1 exports its data and stops its packages.
     let export = bench.lab.scratch().join("export");
     let said = bench.ctl("n1", &["cluster", "leave", "--yes-i-know", "test", "--export", export.to_str().unwrap()]);
     assert!(said.contains("keys are in") && said.contains("has left cluster test"), "{said}");
@@ -137,7 +137,7 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
     bench.no_double_activity(watch);
 }
 
-/// A fence agent that writes down what it was told to do.
+/// A fence agent that records the power state in a file.
 fn fence_agent(bench: &Bench) -> PathBuf {
     let (agent, power) = (bench.lab.scratch().join("fence_test"), bench.lab.scratch().join("power"));
     let body = format!(
@@ -161,11 +161,11 @@ fn a_member_of_the_old_cluster_joins_the_one_that_went_on_once_it_has_left_that(
         || told(&bench, "n1", &["status", "testpkg1"])["view"]["reason"].as_str().unwrap_or_default().to_owned();
     let n3_is_off = || awaits().contains("old cluster may still run packages on n2:");
     bench.until("its device has switched n3 off", n3_is_off);
-    // It is so after a restart, too.
+    // The fencing result survives an agent restart.
     bench.kill_role("n1", "agent");
     bench.until("n1 is back and knows it", n3_is_off);
 
-    // It comes back with its store, finds no majority of its own, leaves, and is taken in once that was said.
+    // n2 returns with its old store but no quorum. It leaves the old cluster, and may join after `fence confirm`.
     bench.lab.power_on("n2").unwrap();
     bench.until("it can leave", || {
         bench.try_ctl("n2", &["cluster", "leave", "--discard", "--yes-i-know", "test"]).0 == 0

@@ -7,7 +7,7 @@ use pkgctl::lab::LabNode;
 
 use super::bench::{Bench, agent};
 
-/// The state directory of a node, on a file system of its own that can be filled up.
+/// Mount options for a state directory that is small enough to fill up.
 const SMALL: &str = "size=24m,mode=700";
 
 fn state(bench: &Bench, node: &str) -> PathBuf {
@@ -33,12 +33,12 @@ fn a_node_whose_disk_is_full_hands_its_packages_over_and_comes_back_when_there_i
     assert_eq!(bench.owner(), "n1");
     let watch = bench.watch();
     let filler = state(&bench, "n1").join("filler").display().to_string();
-    // It ends when there is no room left, so its exit code says nothing.
+    // dd runs until the disk is full, so its exit code is ignored.
     bench
         .lab
         .run_in("n1", &["dd", "if=/dev/zero", &format!("of={filler}"), "bs=4096"], super::bench::PATIENCE)
         .unwrap();
-    // Something must be written until the store needs more room; whether it is done does not matter.
+    // Write until the store needs more space. The individual writes may fail.
     let value = "x".repeat(64 << 10);
     bench.until("the owner has gone", || {
         let answered = (0..4).filter_map(|_| bench.request("n2", "PUT", "/v1/kv/filler", &value)).count();
@@ -68,7 +68,7 @@ fn a_damaged_store_is_refused_with_what_to_do_and_a_lost_one_comes_back_as_a_new
         bench.ctl("n1", &["status"]).contains("voters down: n3. One more failure will stop")
     });
 
-    // What it says to do: the state directory is moved away, the node given up and taken in again.
+    // Follow the error's advice: move the state directory aside, remove the node, and join again.
     bench.lab.power_off("n3").unwrap();
     let state = state(&bench, "n3");
     fs::rename(&state, state.with_extension("damaged")).unwrap();
@@ -90,7 +90,7 @@ fn a_damaged_store_is_refused_with_what_to_do_and_a_lost_one_comes_back_as_a_new
     bench.nothing_failed(watch);
 }
 
-/// Changes bytes at the beginning of every file, as a failing disk does; how many files there were.
+/// Corrupts the first bytes of every file, and returns the number of files.
 fn damage(dir: &Path) -> usize {
     let paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|found| found.unwrap().path()).collect();
     let one = |path: &PathBuf| {

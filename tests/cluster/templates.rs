@@ -1,5 +1,5 @@
-//! Templates of pkg-templates/ as they stand, with the programs that they name: stored, run, taken over, halted. The two that need
-//! a LUN run in guests (`tests/guests`).
+//! Stores, runs, moves and halts the unmodified templates of pkg-templates/ with the real programs. The two that need a
+//! LUN run in guests (`tests/guests`).
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -7,14 +7,14 @@ use std::path::Path;
 
 use super::bench::{Bench, PATIENCE};
 
-/// A template, and what an operator has installed on every node before.
+/// A template and its prerequisites on every node.
 pub(super) struct Template {
     pub name: &'static str,
-    /// What must be installed for it.
+    /// The programs that must be installed.
     pub programs: &'static [&'static str],
     /// Run once on each node by sh.
     pub prepare: &'static str,
-    /// Succeeds where clients get an answer.
+    /// A shell command that succeeds if the service answers.
     pub is_answered: &'static str,
 }
 
@@ -29,7 +29,7 @@ pub(super) const TEMPLATES: &[Template] = &[
     Template {
         name: "script",
         programs: &["/bin/sh"],
-        // It names its own times, as control scripts do.
+        // The script declares its own timeout.
         prepare: r#"mkdir -p /etc/pkgctl/scripts; cat >/etc/pkgctl/scripts/script <<'END'
 #!/bin/sh
 pid=/run/script.pid
@@ -67,15 +67,15 @@ chmod 755 /etc/pkgctl/scripts/script"#,
     Template {
         name: "postgresql",
         programs: &["/usr/lib/postgresql/15/bin/initdb"],
-        // Storage that all nodes see; systemd-tmpfiles makes the directory in /run.
+        // /srv is shared by all nodes. On a real host, systemd-tmpfiles creates the directory in /run.
         prepare: "install -d -o postgres /run/postgresql; [ -e /srv/postgresql ] || { install -d -o postgres /srv/postgresql
                   cd / && runuser -u postgres -- /usr/lib/postgresql/15/bin/initdb -N -A trust -D /srv/postgresql/main; }",
         is_answered: "/usr/lib/postgresql/15/bin/pg_isready -h 10.0.0.101",
     },
 ];
 
-/// Gives a node files of its own where templates look for them, and a place that all nodes see. This machine's stay as they are.
-/// False where the kernel cannot.
+/// Gives a node private overlays of the system directories and a shared /srv, so that the host's files stay unchanged.
+/// Returns false if overlays cannot be mounted.
 pub(super) fn has_own_files(bench: &Bench, node: &str) -> bool {
     let scratch = bench.lab.scratch().display();
     let script = format!(

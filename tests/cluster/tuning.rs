@@ -1,4 +1,4 @@
-//! A running cluster takes up another lease time, and nobody notices.
+//! `tune` and `drill`. Changing the lease duration of a running cluster interrupts nothing.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use pkgctl::lab::Moment;
 
 use super::bench::Bench;
 
-/// The lease time of every node, as the cluster's state has it.
+/// Each node's lease duration in the cluster state.
 fn leases(bench: &Bench) -> Vec<u64> {
     let status = bench.cluster();
     let nodes = status["cluster"]["nodes"].as_array().cloned().unwrap_or_default();
@@ -22,10 +22,10 @@ pub(super) fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_noth
     let watch = bench.watch();
     for (profile, lease) in [("vm", 4000), ("fast", 400), ("default", 1500), ("fast", 400)] {
         let body = format!("{{\"profile\":\"{profile}\"}}");
-        // An agent that just began again asks to be asked again.
+        // An agent that has just restarted may ask the client to retry.
         bench.until("it is taken", || bench.request("n2", "PUT", "/v1/cluster/profile", &body) == Some(200));
         bench.until(profile, || leases(&bench) == [lease; 3]);
-        // The agents take up the timing of consensus, one after the other.
+        // The agents restart one at a time to apply the new Raft timing.
         let taken_up = |node: &str| {
             let place = bench.lab.place(node).disk.join("var/lib/pkgctl/profile");
             std::fs::read_to_string(place).is_ok_and(|word| word.trim() == profile)
@@ -38,7 +38,7 @@ pub(super) fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_noth
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner.clone(), token, pid));
     bench.nothing_failed(watch);
 
-    // Its lease is what a failover takes, however it began.
+    // The failover time follows the current lease duration, not the session's initial one.
     let watch = bench.watch();
     let lost = Moment::now();
     bench.lab.power_off(&owner).unwrap();
@@ -65,7 +65,7 @@ fn what_the_machines_bear_is_measured_and_a_failover_rehearsed() {
     assert!(std::fs::read_to_string(&report).unwrap().contains("within the target of 60s"), "{said}");
     assert_eq!(bench.owner(), "n1");
     let token = bench.token();
-    // What cannot be kept or measured moves nothing.
+    // The drill moves nothing if it cannot save its report or reach the probe address.
     assert!(bench.try_ctl("n3", &words).1.contains("nothing was changed"));
     let nowhere = ["drill", "testpkg1", "--yes-i-know", "testpkg1", "--probe", "127.0.0.1:9"];
     let (code, said) = bench.try_ctl("n3", &nowhere);
@@ -73,7 +73,7 @@ fn what_the_machines_bear_is_measured_and_a_failover_rehearsed() {
     assert_eq!(bench.token(), token);
     let (code, said) = bench.try_ctl("n3", &["drill", "testpkg1", "--yes-i-know", "testpkg1", "--target", "1ms"]);
     assert!(code == 1 && said.contains("NOT within"), "{code}: {said}");
-    // Longer leases are given to machines that were never asked for so much.
+    // A longer lease can be applied even after such a short measurement.
     let said = bench.ctl("n1", &["tune", "--seconds", "1", "--apply", "vm"]);
     assert!(said.contains("the lease duration is now 4s on every node"), "{said}");
     assert_eq!(leases(&bench), [4000; 3]);

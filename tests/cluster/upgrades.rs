@@ -1,5 +1,5 @@
-//! A new release on a node whose package is in use: its agent starts again, and its keeper becomes the new program in the same
-//! process. Clients, the package's program and its lease must not notice.
+//! Upgrades a node while its package is in use: the agent restarts, and the keeper executes the new binary in the same
+//! process. Clients, the package's program and its lease must be unaffected.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +14,7 @@ use super::bench::{Bench, PATIENCE, PKGCTL};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The next release as far as anybody can tell: this program, which takes itself for another version.
+/// Another version string of the same length, which can be patched into the binary.
 fn next_version() -> String {
     let (most, last) = VERSION.split_at(VERSION.len() - 1);
     format!("{most}{}", (last.parse::<u8>().unwrap() + 1) % 10)
@@ -36,7 +36,7 @@ fn agent_from_disk(place: &LabNode) -> Vec<String> {
     [&program, "--root", &disk, "agent", "--name", &place.name, "--listen", &listen].map(str::to_owned).to_vec()
 }
 
-/// Installs a program as package managers do: under a name of its own, and then in the place of the old one.
+/// Installs a program as package managers do: under a temporary name, followed by a rename.
 fn install(from: &Path, at: &Path) {
     let beside = at.with_extension("new");
     fs::copy(from, &beside).unwrap();
@@ -54,7 +54,7 @@ fn keeper_pid(bench: &Bench, node: &str) -> i32 {
     processes.iter().find(|process| process.role() == Some("keeper")).expect("a keeper").pid
 }
 
-/// Replaces a node's program and has its agent start again: nothing else, as the package's scripts do it.
+/// Replaces a node's binary and restarts only its agent, as the distribution packages' scripts do.
 fn upgrade(bench: &Bench, node: &str, program: &Path, version: &str) {
     install(program, &program_of(bench.lab.place(node)));
     bench.signal_role(node, "agent", Signal::SIGTERM);
@@ -64,7 +64,7 @@ fn upgrade(bench: &Bench, node: &str, program: &Path, version: &str) {
     bench.whole();
 }
 
-/// The program of the next release.
+/// Simulates the next release by patching the version in a copy of this binary.
 fn next_program(bench: &Bench) -> PathBuf {
     let program = bench.lab.scratch().join("next");
     let text = format!("s/{}/{}/g", VERSION.replace('.', "\\."), next_version());
@@ -88,7 +88,7 @@ fn agent_and_keeper_of_a_busy_owner_are_upgraded_and_nobody_notices() {
         upgrade(&bench, node, &program, &next);
         assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner.clone(), token, pid.clone()), "{node}");
     }
-    // And back, as far as the cluster's level allows: here it is the same.
+    // A downgrade works too, because both binaries support the same level.
     upgrade(&bench, "n1", Path::new(PKGCTL), VERSION);
     assert_eq!(
         keepers,
@@ -98,7 +98,7 @@ fn agent_and_keeper_of_a_busy_owner_are_upgraded_and_nobody_notices() {
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
     bench.nothing_failed(watch);
 
-    // The new keeper can do with all that what the old one could.
+    // The new keeper can stop and start the resources that it inherited.
     bench.ctl("n2", &["move", "testpkg1", "--to", "n2"]);
     assert_eq!(bench.owner(), "n2");
     bench.until("nothing of the package is left on n1", || {
@@ -109,7 +109,7 @@ fn agent_and_keeper_of_a_busy_owner_are_upgraded_and_nobody_notices() {
     assert_eq!(bench.owner(), "n1");
 }
 
-/// Its daemon goes on writing to what it was started with; a pipe that nobody reads would end it.
+/// The daemon keeps writing to its original standard output, so a pipe without a reader would kill it.
 const SCRIPT: &str = r#"#!/bin/sh
 case $1 in
 start) (while echo "daemon $$"; do sleep 0.05; done) & echo $! >DIR/pid ;;
@@ -157,7 +157,7 @@ fn what_scripts_have_left_what_runs_on_every_node_and_what_is_mounted_outlive_th
     let written = lines();
     bench.until("the daemon writes on, into the same log", || lines() > written + 20);
     assert_eq!((bench.token(), pids(), mounts()), before, "all of it is what it was");
-    // And the new keeper knows whose it is.
+    // The new keeper knows which package each inherited resource belongs to.
     bench.ctl("n1", &["stop", "testpkg1", "--everywhere"]);
     bench.until("nothing is left", || pids() == (None, None) && mounts().is_none());
 }

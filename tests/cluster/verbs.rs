@@ -1,4 +1,4 @@
-//! What commands start, stop and ask: a control script, and OCF agents from Debian's resource-agents.
+//! Resources that are controlled by commands: control scripts, and OCF agents from Debian's resource-agents.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::bench::Bench;
 
-/// A control script of the old kind: verbs that it does not know are no failure.
+/// A legacy control script, which reports success for unknown actions.
 const SCRIPT: &str = r#"#!/bin/sh
 pid="$(dirname "$0")/$HOSTNAME.pid"
 speak() { while kill -0 $$ 2>/dev/null; do sleep 0.05; done; echo "writes on after its start"; }
@@ -19,7 +19,7 @@ case $1 in
 esac
 "#;
 
-/// Its service on a node.
+/// Returns a closure that finds the process on a node that has `word` as an argument.
 fn service<'b>(bench: &'b Bench, node: &'b str, word: &'b str) -> impl Fn() -> Option<pkgctl::lab::NodeProcess> + 'b {
     move || {
         let processes = bench.lab.processes(node).unwrap();
@@ -106,7 +106,7 @@ fn an_ocf_agent_runs_with_its_parameters_and_what_a_crash_has_left_keeps_no_star
     );
     bench.run_definition(&text);
     assert!(service(&bench, "n1", "434343")().is_some() && pid.exists());
-    // It cannot remove its file, which the other node finds.
+    // n1 leaves its PID file behind, where n2 finds it.
     bench.lab.power_off("n1").unwrap();
     bench.until("it runs on n2", || bench.owner_by("n2") == "n2" && service(&bench, "n2", "434343")().is_some());
 }

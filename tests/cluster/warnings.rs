@@ -1,11 +1,10 @@
-//! What `status` warns of while everything seems to run: nobody who could take over, and another machine with the same address.
+//! Warnings in `status` while packages run normally: a missing standby, and an address conflict.
 
 use pkgctl::lab::floating_address;
 use serde_json::Value;
 
 use super::bench::{Bench, PATIENCE, definition};
 
-/// What a node warns of.
 fn warnings(bench: &Bench, node: &str) -> String {
     let status: Value = serde_json::from_str(&bench.ctl(node, &["status", "--json"])).unwrap();
     status["cluster"]["warnings"].to_string()
@@ -25,7 +24,7 @@ fn a_package_that_nobody_could_take_over_is_told_until_a_node_may() {
     let told = warnings(&bench, "n3");
     assert!(told.contains("'testpkg1' has no standby") && told.contains("pkgctl run testpkg1 --node"), "{told}");
 
-    // A node that is new in its list is to run it as the others are.
+    // A node that is added to the package's list is enabled automatically.
     let store = |owners: &[&str]| {
         let file = bench.lab.scratch().join("testpkg1.toml");
         std::fs::write(&file, definition(&bench.lab, owners)).unwrap();
@@ -42,7 +41,7 @@ fn an_address_that_another_machine_has_too_is_told_by_every_node_until_it_has_go
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     bench.join("n2");
     bench.run_package(&["n1", "n2"]);
-    // A manager from before announces it there.
+    // n3 announces the address, as a leftover cluster manager would.
     let address = format!("{}/24", floating_address(0));
     let claim =
         "sysctl -qw net.ipv4.conf.all.arp_notify=1 && ip link set eth0 address $(cat /sys/class/net/eth0/address)";
@@ -70,7 +69,7 @@ fn a_move_to_a_node_that_cannot_start_it_stops_nothing() {
     assert_eq!((bench.owner().as_str(), bench.token()), ("n1", token));
     let (_, said) = bench.try_ctl("n1", &["check", "testpkg1"]);
     assert!(said.contains("n1: meets the requirements") && said.contains("n2: fails 1"), "{said}");
-    // Whoever names no node wants one that works.
+    // Without `--to`, the move chooses a node that is ready.
     bench.ctl("n1", &["move", "testpkg1"]);
     assert_eq!(bench.owner(), "n3");
 }

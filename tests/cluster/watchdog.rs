@@ -1,4 +1,4 @@
-//! What a cluster shows of its machines' watchdogs. That one resets a machine is for `tests/guests`.
+//! How the status reports watchdogs. `tests/guests` tests that a watchdog resets the machine.
 
 use pkgctl::lab::LabNode;
 

@@ -1,4 +1,4 @@
-//! Two machines and a witness that is far away and runs as a user without privileges: any one of them may be lost.
+//! Two nodes and a distant, unprivileged witness tolerate the loss of any one of the three.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,13 +12,13 @@ use serde_json::Value;
 
 use super::bench::{Bench, PKGCTL, agent, lab_of};
 
-/// Until an answer comes from the witness.
+/// The round-trip time to the witness.
 const FAR: Duration = Duration::from_millis(80);
-/// `nobody`, and the tool of util-linux that becomes it.
+/// The UID and GID of `nobody`.
 const NOBODY: u32 = 65534;
 const SETPRIV: &str = "/usr/bin/setpriv";
 
-/// What the witness's machine runs: `pkgctl serve` in a directory of its own, which joins by this token.
+/// The witness's command: `pkgctl serve` in its own directory, joining with this token.
 fn serve(place: &LabNode, token: &str, as_nobody: bool) -> Vec<String> {
     let (disk, address) = (place.disk.display().to_string(), place.address.to_string());
     let nobody = [SETPRIV, "--reuid=65534", "--regid=65534", "--clear-groups", "--bounding-set=-all"];
@@ -27,7 +27,7 @@ fn serve(place: &LabNode, token: &str, as_nobody: bool) -> Vec<String> {
     before.iter().chain(&words).map(|word| (*word).to_owned()).collect()
 }
 
-/// A pair with its witness, so far away; none where namespaces are refused.
+/// Two nodes and a witness with this round-trip time. Returns `None` if namespaces are unavailable.
 fn pair_and_witness(round_trip: Duration) -> Option<Bench> {
     let token: Arc<OnceLock<(String, bool)>> = Arc::default();
     let given = Arc::clone(&token);
@@ -44,7 +44,7 @@ fn pair_and_witness(round_trip: Duration) -> Option<Bench> {
     bench.join("n2");
     let said = bench.ctl("n1", &["status"]);
     assert!(said.contains("two voters") && said.contains("cluster join TOKEN --witness"), "{said}");
-    // In a user namespace there is nobody else to be.
+    // A user namespace maps no other user.
     let as_nobody = bench.lab.privileged() && Path::new(SETPRIV).exists();
     if as_nobody {
         chown(&bench.lab.place("w1").disk, Some(NOBODY), Some(NOBODY)).unwrap();
@@ -71,7 +71,7 @@ fn led_from_near(bench: &Bench) {
     bench.until("a near node leads", || ["n1", "n2"].contains(&bench.leader().as_str()));
 }
 
-/// A witness runs no more than it needs: nothing that starts programs, and nobody with privileges.
+/// Asserts that the witness runs no fork server and no privileged process.
 fn does_little(bench: &Bench) {
     for process in bench.lab.processes("w1").unwrap() {
         assert!(!process.argv.iter().any(|word| word == "leash"), "{process:?}");
@@ -131,7 +131,7 @@ fn a_witness_is_given_no_package_and_hands_leadership_back() {
     assert_eq!(events["cluster"]["survives"], 1, "{events}");
 }
 
-/// The witness of every cluster that it joins, at the address of its machine.
+/// Runs `pkgctl witness`, which can serve several clusters, on w1, and an agent on the other nodes.
 fn witness_or_agent(place: &LabNode) -> Vec<String> {
     let (disk, address) = (place.disk.display().to_string(), place.address.to_string());
     match place.name.as_str() {
@@ -140,7 +140,7 @@ fn witness_or_agent(place: &LabNode) -> Vec<String> {
     }
 }
 
-/// What `pkgctl witness --list` says of each cluster, by its name: its state and its directory.
+/// Each cluster's state and directory from `pkgctl witness --list`, by cluster name.
 fn witnessed(bench: &Bench) -> BTreeMap<String, (String, String)> {
     let (_, said) = bench.try_ctl("w1", &["witness", "--list", "--json"]);
     let all: Vec<Value> = serde_json::from_str(&said).unwrap_or_else(|e| panic!("{e}: {said}"));
@@ -148,7 +148,7 @@ fn witnessed(bench: &Bench) -> BTreeMap<String, (String, String)> {
     all.iter().map(|one| (text(&one["cluster"]["name"]), (text(&one["state"]), text(&one["directory"])))).collect()
 }
 
-/// Waits until the witness votes in all of these, and in no other.
+/// Waits until the witness votes in exactly these clusters.
 fn votes_in(bench: &Bench, names: &[&str]) {
     bench.until("the witness votes", || {
         let all = witnessed(bench);
@@ -167,7 +167,7 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
     let token_of = |node: &str, socket: &[&str]| {
         let words: Vec<&str> = socket.iter().copied().chain(["cluster", "token"]).collect();
         let said = RefCell::new(String::new());
-        // Agents begin again when a witness comes or goes.
+        // Agents restart when a witness joins or leaves.
         bench.until("a token is given", || {
             let (code, text) = bench.try_ctl(node, &words);
             said.replace(text);
@@ -180,7 +180,7 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
     }
     votes_in(&bench, &["other", "test"]);
 
-    // Others can join by the witness: a member like any other, though its port is shared.
+    // Nodes can join through the witness as through any member, although its port is shared.
     for (name, node) in [("test", "n2"), ("other", "m2")] {
         let socket = format!("{}/run/pkgctl/api.sock", witnessed(&bench)[name].1);
         bench.agent_up(node);
@@ -198,21 +198,22 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
     bench.lab.power_on(&owner).unwrap();
     bench.lab.power_on("m1").unwrap();
 
-    // Both go on after the witness has been away.
+    // The witness resumes voting in both clusters after a reboot.
     bench.lab.power_off("w1").unwrap();
     bench.lab.power_on("w1").unwrap();
     votes_in(&bench, &["other", "test"]);
 
     let (code, said) = bench.try_ctl("w1", &["witness"]);
     assert!(code == 4 && said.contains("is already in use by process"), "{code}: {said}");
-    // Removed, and joined again at once: under another name, then under its own.
+    // A removed witness can rejoin immediately, first under another name and then under its own.
     bench.ctl("m2", &["cluster", "remove", "w1"]);
     bench.ctl("w1", &["witness", "--id", "w2", "--join", &token_of("m2", &[])]);
     bench.ctl("m2", &["cluster", "remove", "w2"]);
     bench.ctl("w1", &["witness", "--join", &token_of("m2", &[])]);
     votes_in(&bench, &["other", "test"]);
 
-    // A directory that is deleted under its node leaves nothing behind that keeps the others from starting again.
+    // Deleting one cluster's directory stops its processes, and leaves nothing that could block the other cluster's
+    // node.
     std::fs::remove_dir_all(&witnessed(&bench)["other"].1).unwrap();
     bench.until("nothing of it runs", || {
         let processes = bench.lab.processes("w1").unwrap();
@@ -228,7 +229,7 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
     votes_in(&bench, &["test"]);
 }
 
-/// For how long nobody answers when the owner's machine is lost, again and again; sorted.
+/// The sorted outages of repeated power losses of the owner.
 fn outages(bench: &Bench, rounds: usize) -> Vec<Duration> {
     bench.run_package(&["n1", "n2"]);
     let round = |_| {

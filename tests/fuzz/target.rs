@@ -1,4 +1,4 @@
-//! Fuzzes the input that the target is named after; all targets are this file.
+//! The source of every fuzz target. The binary's name selects the input.
 #![no_main]
 
 use std::sync::LazyLock;

@@ -1,5 +1,5 @@
-//! Hostile input without a fuzzer: every reader of bytes from outside is fed well-formed inputs, the kept ones of
-//! `corpus/`, and what a seeded mutation loop makes of both. `tests/fuzz` has the same readers under cargo-fuzz.
+//! Hostile input without a fuzzer: every parser of external input gets well-formed seeds, the files in `corpus/`, and
+//! deterministic mutations of both. `tests/fuzz` runs the same parsers under cargo-fuzz.
 //!
 //! `PKGCTL_HOSTILE_ROUNDS=N` mutates N times instead of [`ROUNDS`] per input.
 
@@ -18,7 +18,7 @@ fn corpus(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/hostile/corpus").join(name)
 }
 
-/// The kept inputs of a reader, each with its file's name.
+/// The paths and contents of a parser's corpus files.
 fn kept(name: &str) -> Vec<(String, Vec<u8>)> {
     let Ok(found) = std::fs::read_dir(corpus(name)) else { return Vec::new() };
     let files = found.map(|entry| entry.unwrap().path());
@@ -27,7 +27,7 @@ fn kept(name: &str) -> Vec<(String, Vec<u8>)> {
     kept
 }
 
-/// Runs one input and says whether it was understood; on a failure, which bytes they were.
+/// Runs one input, and returns whether it was accepted. Prints the bytes after a panic.
 fn feed(input: &Input, what: &str, bytes: &[u8]) -> bool {
     catch_unwind(AssertUnwindSafe(|| (input.run)(bytes))).unwrap_or_else(|panic| {
         eprintln!("{}: {what} failed on {}", input.name, bytes.escape_ascii());
@@ -108,7 +108,7 @@ fn kept_inputs_belong_to_an_input_and_are_small() {
     }
 }
 
-/// `tests/fuzz/run` begins with these; not a test.
+/// Not a real test: writes the initial corpus for `tests/fuzz/run`.
 #[test]
 #[ignore = "writes the seeds to PKGCTL_SEEDS, for tests/fuzz/run"]
 fn write_the_seeds() {

@@ -1,6 +1,6 @@
-//! Seeded changes of known inputs, as fuzzers make them: flipped bits, numbers at their bounds, cuts, copies, splices.
+//! Deterministic mutations of known inputs: bit flips, boundary values, truncations, copies and splices.
 
-/// Longest input made.
+/// The maximum size of a generated input.
 const BYTES_MAX: usize = 8 << 10;
 
 pub struct Mutation {
@@ -9,7 +9,7 @@ pub struct Mutation {
 }
 
 impl Mutation {
-    /// Changes of these, always the same ones.
+    /// The seed is fixed, so every run generates the same mutations.
     pub fn new(known: Vec<Vec<u8>>) -> Self {
         Self { known, state: 1 }
     }
@@ -23,7 +23,6 @@ impl Mutation {
         ((z ^ (z >> 31)) % below.max(1) as u64) as usize
     }
 
-    /// Another input.
     pub fn next(&mut self) -> Vec<u8> {
         let at = self.draw(self.known.len());
         let mut bytes = self.known[at].clone();

@@ -1,4 +1,4 @@
-//! One request to one node's own socket, and what is known afterwards.
+//! Requests to a node's API socket, distinguishing those that were never sent from those with an unknown outcome.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,18 +6,17 @@ use std::time::Duration;
 use pkgctl::api::types::Status;
 use pkgctl::net::http::{Endpoint, HttpError};
 
-/// What came of a request.
 #[derive(Debug)]
 pub enum Said {
-    /// A whole answer.
+    /// A complete response.
     Answer { status: u16, body: Vec<u8> },
-    /// It was not sent.
+    /// The request was not sent.
     Unsent,
-    /// It was sent, and no answer came in time.
+    /// The request was sent, but no response arrived in time.
     Lost,
 }
 
-/// Asks from one thread.
+/// A blocking client for use by one thread.
 pub struct Asker {
     runtime: tokio::runtime::Runtime,
     within: Duration,
@@ -38,7 +37,7 @@ impl Asker {
         }
     }
 
-    /// What a node says of the cluster, if a leader vouches for it.
+    /// A node's view of the cluster, unless it is stale.
     pub fn status(&self, socket: &Path) -> Option<Status> {
         let Said::Answer { status: 200, body } = self.ask(socket, "GET", "/v1/status", None) else { return None };
         serde_json::from_slice::<Status>(&body).ok().filter(|status| !status.stale && status.cluster.is_some())

@@ -1,9 +1,9 @@
-//! Ends the waits of several threads at once.
+//! A latch that tells several threads to stop.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Silent until it is rung, once.
+/// Initially unset. Once set, it stays set.
 #[derive(Default)]
 pub struct Bell {
     rung: Mutex<bool>,
@@ -16,7 +16,7 @@ impl Bell {
         self.heard.notify_all();
     }
 
-    /// Waits for so long at most; whether it has been rung.
+    /// Waits up to `limit`, and returns whether the latch is set.
     pub fn wait(&self, limit: Duration) -> bool {
         let rung = self.rung.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self.heard.wait_timeout_while(rung, limit, |rung| !*rung);

@@ -1,5 +1,5 @@
-//! Clients of the API, each in a thread of its own: some read and write registers through whichever node, one stores
-//! packages that must never be lost again.
+//! API clients, one per thread. Several read and write registers through random nodes, and one stores packages that
+//! must never be lost.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,14 +15,14 @@ use crate::field::{Field, NODES, REGISTERS};
 use crate::history::{Op, Outcome, Value, What};
 use test_support::Random;
 
-/// Clients of registers at once: the checks bear more, the machine is shared.
+/// The number of concurrent register clients. The checks could handle more, but the machine is shared.
 pub const CLIENTS: usize = 4;
-/// After this a client takes the outcome for unknown.
+/// After this timeout, a request's outcome is unknown.
 pub const ASK_WITHIN: Duration = Duration::from_secs(4);
 /// Longest time between two requests of a client, in milliseconds.
 const THINK_MAX_MS: u64 = 250;
 
-/// Values that nobody has used.
+/// Generates unique values.
 #[derive(Default)]
 pub struct Values(AtomicU64);
 
@@ -37,7 +37,7 @@ pub fn registers() -> [&'static str; 4] {
     [REGISTERS[0], REGISTERS[1], "pkg0", "pkg1"]
 }
 
-/// What a node says a register is, read linearizably.
+/// Reads a register linearizably through a node.
 pub fn read(field: &Field, asker: &Asker, node: &str, register: &str) -> Option<(Value, PackageDetail)> {
     let path = format!("/v1/packages/{register}");
     let Said::Answer { status: 200, body } = asker.ask(&field.socket(node), "GET", &path, None) else { return None };
@@ -51,13 +51,13 @@ fn outcome(said: &Said) -> Outcome {
         Said::Answer { status: 409, body } if String::from_utf8_lossy(body).contains("\"revision_moved\"") => {
             Outcome::Refused
         }
-        // 500: the node cannot go on; 504: unknown in so many words.
+        // 500 means that the node has failed, and 504 explicitly reports an unknown outcome.
         Said::Answer { status: 500 | 504, .. } | Said::Lost => Outcome::Open,
         Said::Answer { .. } | Said::Unsent => Outcome::NotTaken,
     }
 }
 
-/// Reads and writes registers until the bell rings.
+/// Reads and writes registers until `stop` is set.
 pub fn use_registers(field: &Field, client: usize, values: &Values, mut random: Random, bell: &Bell) -> Vec<Op> {
     let asker = Asker::new(ASK_WITHIN);
     let mut ops = Vec::new();
@@ -71,7 +71,7 @@ pub fn use_registers(field: &Field, client: usize, values: &Values, mut random: 
         if random.chance(400) {
             continue;
         }
-        // Often through another node than the one that was asked what is there.
+        // The write usually goes through a different node than the read.
         let node = NODES[random.index(NODES.len())];
         let to = values.fresh();
         let definition = Package { description: to.to_string(), ..detail.definition };
@@ -86,18 +86,18 @@ pub fn use_registers(field: &Field, client: usize, values: &Values, mut random: 
     ops
 }
 
-/// Packages that were stored, by name, and what is known of each.
+/// Whether a package is known to be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stored {
-    /// Acknowledged: it must be there.
+    /// Acknowledged, so the package must exist.
     Yes,
-    /// It may be there.
+    /// The outcome is unknown.
     Perhaps,
-    /// Refused, or its deletion was acknowledged: it must not be there.
+    /// Rejected or deleted, so the package must not exist.
     No,
 }
 
-/// Stores new packages until the bell rings.
+/// Stores new packages until `stop` is set.
 pub fn store_packages(field: &Field, round: usize, mut random: Random, bell: &Bell) -> BTreeMap<String, Stored> {
     let asker = Asker::new(ASK_WITHIN);
     let mut stored = BTreeMap::new();

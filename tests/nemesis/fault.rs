@@ -1,4 +1,4 @@
-//! What can go wrong, and the plan of one round: which faults begin and end when, drawn from the seed.
+//! The kinds of fault, and the schedule of one round, which is generated from the seed.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use pkgctl::lab::Direction;
 use crate::field::{NODES, PACKAGES, SMALL};
 use test_support::Random;
 
-/// Processes of a node.
+/// A selection of a node's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whom {
     Agent,
@@ -15,32 +15,31 @@ pub enum Whom {
     AgentAndKeeper,
     /// Leashes and the inits of their namespaces.
     Leashes,
-    /// Every process of ours, and nothing of the user's.
+    /// All of pkgctl's processes, but not the user's programs.
     Ours,
     /// The user's programs too.
     Everything,
 }
 
-/// One fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Power lost, all at once where there are several.
+    /// These nodes lose power together.
     PowerOff(Vec<&'static str>),
     Kill(&'static str, Whom),
     Pause(&'static str, Whom),
     Cut(&'static str, Direction),
-    /// These two do not reach each other; everybody else reaches both.
+    /// These two nodes cannot reach each other, but all others reach both.
     Apart(&'static str, &'static str),
     Loss(&'static str, u8),
-    /// The cable is cut and whole again so many times.
+    /// The link is cut and restored this many times.
     Flap(&'static str, Direction, u32),
-    /// The leader's agent is told to end, and hands leadership over.
+    /// The leader's agent receives SIGTERM, and transfers leadership.
     StepDown,
     /// The leader's agent is killed.
     KillLeader,
     /// A node loses power and is removed from the cluster; it comes back as a new one.
     Remove(&'static str),
-    /// No room is left for the state of [`SMALL`].
+    /// The state filesystem of [`SMALL`] is full.
     FillDisk,
     KillProgram(usize),
     KillLeash(usize),
@@ -51,7 +50,7 @@ pub enum Fault {
 pub struct Planned {
     pub fault: Fault,
     pub begins: Duration,
-    /// When it is taken back.
+    /// When the fault is undone.
     pub ends: Duration,
 }
 
@@ -68,7 +67,7 @@ fn whom(random: &mut Random) -> Whom {
     all[random.index(all.len())]
 }
 
-/// So many nodes, none twice.
+/// Picks `count` distinct nodes.
 fn several(random: &mut Random, count: usize) -> Vec<&'static str> {
     let mut nodes = NODES.to_vec();
     while nodes.len() > count {
@@ -104,7 +103,7 @@ fn draw(random: &mut Random) -> Fault {
     }
 }
 
-/// One to three faults that overlap or not, from a blink to many lease times long. Sorted by their beginnings.
+/// One to three faults that may overlap, sorted by start time. Each lasts from 200 ms to many lease durations.
 pub fn plan(random: &mut Random, longest: Duration) -> Vec<Planned> {
     let longest = u64::try_from(longest.as_millis()).unwrap_or(u64::MAX);
     let count = random.between(1, 3);
@@ -124,8 +123,8 @@ pub fn plan(random: &mut Random, longest: Duration) -> Vec<Planned> {
 }
 
 impl Fault {
-    /// Nodes on which something may rightly end or lapse because of it. An agent that is killed is not one of these
-    /// reasons, nor is the leader's end (I5).
+    /// The nodes on which this fault may legitimately stop programs or expire the lease. Killing an agent or changing
+    /// the leader must do neither (I5).
     pub fn touches(&self) -> Vec<&'static str> {
         match self {
             Fault::PowerOff(nodes) => nodes.clone(),
@@ -142,7 +141,7 @@ impl Fault {
         }
     }
 
-    /// The package whose program it ends.
+    /// The package whose program this fault kills.
     pub fn package(&self) -> Option<usize> {
         match self {
             Fault::KillProgram(package) | Fault::KillLeash(package) => Some(*package),

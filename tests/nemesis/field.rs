@@ -1,4 +1,4 @@
-//! The field: five nodes in a lab, and ten packages whose node lists are drawn from the seed.
+//! The testbed: five nodes in a lab, and ten packages whose node lists are generated from the seed.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,28 +18,26 @@ use test_support::Random;
 pub const PKGCTL: &str = env!("CARGO_BIN_EXE_pkgctl");
 /// Every node votes: two may be lost.
 pub const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-/// The node whose state lies on a small file system, to be filled up.
+/// The node whose state is on a filesystem small enough to fill up.
 pub const SMALL: &str = "n5";
 const SMALL_BYTES: u64 = 64 << 20;
 const STATE: &str = "var/lib/pkgctl";
 pub const PACKAGES: usize = 10;
-/// Packages that never run; their descriptions are what clients read and write.
+/// Packages that never run. Clients use their descriptions as registers.
 pub const REGISTERS: [&str; 2] = ["register1", "register2"];
 const PORT: u16 = 8080;
-/// Longest that a verb may take.
 const VERB_WITHIN: Duration = Duration::from_secs(90);
-/// Longest that an agent may take to answer, or a package to run, before anything goes wrong.
+/// The time for an agent to answer, or a package to start, in the absence of faults.
 const SETUP_WITHIN: Duration = Duration::from_secs(120);
 
 /// One package that runs.
 pub struct Target {
     pub name: String,
     pub nodes: Vec<&'static str>,
-    /// Where its program answers.
+    /// The program's listening address.
     pub at: SocketAddr,
-    /// The map in which its programs, and no other's, record their beats.
+    /// The shared map in which only this package's programs record their heartbeats.
     pub beats: PathBuf,
-    /// How it is run.
     held: Held,
 }
 
@@ -54,15 +52,15 @@ fn agent(place: &LabNode) -> Vec<String> {
     [PKGCTL, "--root", &disk, "agent", "--name", &place.name, "--listen", &listen].map(str::to_owned).to_vec()
 }
 
-/// A node with leases that end nothing: the agent is told that somebody else runs its keeper.
+/// A node whose leases are not enforced. `lab-unleased` runs the keeper in place of the agent.
 fn unleased(place: &LabNode) -> Vec<String> {
     let role = [PKGCTL.to_owned(), "lab-unleased".to_owned(), place.disk.display().to_string()];
     role.into_iter().chain(agent(place)).chain(["--no-keeper".to_owned()]).collect()
 }
 
 impl Field {
-    /// Builds the nodes, which are in no cluster yet; without leases, to see that the checks see it. None where
-    /// namespaces are refused.
+    /// Builds the nodes without creating a cluster. Disabling `leased` tests that the checks detect a split-brain.
+    /// Returns `None` if namespaces are unavailable.
     pub fn build(random: &mut Random, leased: bool) -> Result<Option<Self>> {
         let command = if leased { agent } else { unleased };
         let spec = LabSpec::new(PKGCTL, &NODES).command(command).small(SMALL, STATE, SMALL_BYTES);
@@ -78,7 +76,7 @@ impl Field {
         Ok(Some(Self { lab, targets }))
     }
 
-    /// Makes the cluster and runs every package.
+    /// Creates the cluster and runs every package.
     pub fn found(&self, asker: &Asker) -> Result<()> {
         self.agent_up(NODES[0], asker)?;
         self.ctl(NODES[0], &["cluster", "init", "--name", "nemesis"])?;
@@ -118,12 +116,12 @@ impl Field {
         }
     }
 
-    /// The node's own way in.
+    /// The node's API socket.
     pub fn socket(&self, node: &str) -> PathBuf {
         self.lab.place(node).disk.join("run/pkgctl/api.sock")
     }
 
-    /// A node's state, as its own processes name it.
+    /// The node's state directory, as its own processes see it.
     pub fn state(&self, node: &str) -> PathBuf {
         self.lab.place(node).disk.join(STATE)
     }
@@ -138,14 +136,14 @@ impl Field {
             .with_context(|| format!("the agent of {node} is not there"))
     }
 
-    /// Takes a node in by a token of whichever member gives one.
+    /// Joins a node with a token from any member.
     pub fn join(&self, node: &str, asker: &Asker) -> Result<()> {
         self.agent_up(node, asker)?;
         let token = self.token(asker, node)?;
         self.ctl(node, &["cluster", "join", &token]).map(|_| ())
     }
 
-    /// A join token for a node, from any other that gives one.
+    /// A join token from the first other node that issues one.
     pub fn token(&self, asker: &Asker, node: &str) -> Result<String> {
         let mut others = NODES.iter().filter(|other| **other != node && self.is_on(other));
         let issued = others.find_map(|member| {
@@ -156,14 +154,14 @@ impl Field {
         issued.map(|issued| issued.token).context("no other node gives a join token")
     }
 
-    /// Gives up what a node knows, so that it can join as a new one. It must be off.
+    /// Moves a node's state aside, so that it can join as a new node. The node must be off.
     pub fn forget(&self, node: &str) -> Result<()> {
         let state = self.state(node);
         let old = (1_u32..).map(|number| state.with_extension(format!("given-up-{number}"))).find(|to| !to.exists());
         fs::rename(&state, old.context("no name is left")?).with_context(|| format!("put the state of {node} aside"))
     }
 
-    /// Runs a verb that must succeed.
+    /// Runs a subcommand that must succeed.
     pub fn ctl(&self, node: &str, words: &[&str]) -> Result<String> {
         let disk = self.lab.place(node).disk.display().to_string();
         let argv: Vec<&str> = [PKGCTL, "--root", &disk].into_iter().chain(words.iter().copied()).collect();
@@ -172,7 +170,7 @@ impl Field {
         if output.success() { Ok(said) } else { bail!("pkgctl {words:?} on {node}: {said}") }
     }
 
-    /// Processes of a node by one of their first words: agent, keeper, leash, init.
+    /// A node's pkgctl processes with one of these roles: agent, keeper, leash or init.
     pub fn of_role(&self, node: &str, roles: &[&str]) -> Vec<NodeProcess> {
         let all = self.lab.processes(node).unwrap_or_default();
         all.into_iter().filter(|p| p.is_ours() && p.argv.iter().take(4).any(|w| roles.contains(&w.as_str()))).collect()

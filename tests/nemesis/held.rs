@@ -1,5 +1,8 @@
-//! What the packages hold beside their address: the same program, run by itself or by a control script, so that all checks hold
-//! for both, and for some of them a filesystem. (OCF agents are held as scripts are; those that run any program take its token away from it.)
+//! Each package's resources other than its address. All run the same program, directly or through a control script, so
+//! the checks cover both kinds. Some also mount a filesystem.
+//!
+//! OCF agents are omitted: they use the same mechanism as scripts, and those that run arbitrary programs do not pass on
+//! the token.
 
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
@@ -11,20 +14,19 @@ use pkgctl::lab::SharedDisk;
 
 use crate::field::PKGCTL;
 
-/// How soon a script says that its program is gone.
+/// Determines how quickly a script detects that its program has exited.
 const CHECK: &str = "check = { every = \"500ms\", failures = 2 }\n";
 
-/// What a package holds.
 #[derive(Debug)]
 pub struct Held {
-    /// By which it runs its program; a program is run as such without one.
+    /// The control script, or `None` if the program runs directly.
     script: Option<PathBuf>,
-    /// What it mounts before, and where.
+    /// The disk and mount point of a filesystem that precedes the program.
     disk: Option<(SharedDisk, PathBuf)>,
 }
 
 impl Held {
-    /// Each in turn; scripts, disks and mount points lie in `scratch`.
+    /// Every third package gets a script, and every fourth a filesystem. Their files are in `scratch`.
     pub fn drawn(number: usize, name: &str, scratch: &Path) -> Self {
         let script = (number % 3 == 2).then(|| scratch.join(name));
         let made = (number % 4 == 1).then(|| SharedDisk::make(&scratch.join(format!("{name}.image"))));
@@ -38,7 +40,7 @@ impl Held {
         Self { script, disk }
     }
 
-    /// Its resources, the last of which answers there and beats.
+    /// The resources as TOML. The last one listens on `at` and records heartbeats.
     pub fn resources(&self, at: SocketAddr, beats: &Path, restarts: u32) -> Result<String> {
         let (at, beats) = (at.to_string(), beats.display().to_string());
         let words = ["demo-program", "--listen", &at, "--beats", &beats];
@@ -64,7 +66,8 @@ impl Held {
     }
 }
 
-/// Nodes share the directory, so each has a pid file of its own; a number that an earlier life has left may be another's.
+/// Nodes share the directory, so each has its own PID file. `status` checks the command line, because a stale PID may
+/// have been reused.
 fn script(words: &str) -> String {
     format!(
         "#!/bin/sh\npid=\"$0.$HOSTNAME\"\ncase $1 in\n  start) {PKGCTL} {words} & echo $! >\"$pid\" ;;\n  stop) kill \"$(cat \

@@ -1,4 +1,4 @@
-//! What clients asked of the registers and were told, on one monotonic clock.
+//! The clients' register operations and their results, on one monotonic clock.
 //!
 //! A register is a package's description. Every value is written once at most in the whole history, and every write
 //! names the revision that it replaces, so it also names the value it found: values form a chain.
@@ -6,19 +6,19 @@
 use pkgctl::lab::Moment;
 use serde::Serialize;
 
-/// What a description holds.
+/// A register's value.
 pub type Value = u64;
 
-/// What came of a write.
+/// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Outcome {
     /// Acknowledged.
     Done,
     /// Refused because the revision it names had been replaced.
     Refused,
-    /// Refused for another reason: it was not taken and never will be.
+    /// Failed for another reason, and will never be applied.
     NotTaken,
-    /// Not known: it may have been taken, be taken later, or never.
+    /// Unknown: the write may have been applied, or may be applied later or never.
     Open,
 }
 
@@ -28,21 +28,21 @@ pub enum What {
     Write { from: Value, to: Value, outcome: Outcome },
 }
 
-/// One request. Reads that came to nothing are not recorded: they say nothing.
+/// One request. Failed reads carry no information and are not recorded.
 #[derive(Clone, Debug, Serialize)]
 pub struct Op {
     pub client: usize,
-    /// Through whose socket.
+    /// The node that received the request.
     pub node: &'static str,
     pub register: &'static str,
     pub invoked: Moment,
-    /// When its answer came; none for an open one.
+    /// When the response arrived, or `None` for an open write.
     pub returned: Option<Moment>,
     pub what: What,
 }
 
 impl Op {
-    /// A write and what came of it.
+    /// The old value, new value and outcome, if this is a write.
     pub fn write(&self) -> Option<(Value, Value, Outcome)> {
         match self.what {
             What::Read(_) => None,

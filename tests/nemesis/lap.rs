@@ -1,4 +1,4 @@
-//! A lap: one cluster, round after round of faults and healing, and in the end the power loss of all nodes at once.
+//! A lap is the lifetime of one cluster: rounds of faults and recovery, followed by a power loss of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,35 +23,34 @@ use crate::timeline::Timeline;
 use crate::totals::{Failure, Totals};
 use test_support::Random;
 
-/// A healed cluster answers one question by then.
+/// The timeout for a response from a healed cluster.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-/// How often a cluster is built at most.
+/// The maximum number of attempts to build a cluster.
 const BUILDS_MAX: u32 = 3;
 
-/// Which faults a round brings.
+/// The faults of each round.
 #[derive(Clone, Debug)]
 pub enum Faults {
-    /// What the seed draws, at most so long.
+    /// Random faults with a maximum duration.
     Drawn {
         longest: Duration,
     },
     These(Vec<Planned>),
 }
 
-/// What a lap is like.
 #[derive(Clone, Debug)]
 pub struct Course {
     pub rounds: usize,
-    /// No further round begins after it.
+    /// No round starts after this much time.
     pub time: Duration,
     pub faults: Faults,
-    /// Whether leases end anything; without, the checks must see two nodes acting.
+    /// Whether leases are enforced. If not, the checks must detect a split-brain.
     pub leased: bool,
     /// Whether every step is printed as it is done.
     pub loud: bool,
 }
 
-/// One cluster under fire.
+/// The state of a running lap.
 struct Lap<'a> {
     field: &'a Field,
     asker: &'a Asker,
@@ -63,11 +62,11 @@ struct Lap<'a> {
     kept: Kept,
     /// By register: the value at the beginning of the next window, and open writes that may take effect in it.
     registers: BTreeMap<&'static str, (Value, Vec<Op>)>,
-    /// The last window, for whoever reads a failure.
+    /// The operations of the last window, for failure reports.
     history: Vec<Op>,
 }
 
-/// Runs one lap; `false` when no lab can be had here. A failure has kept its logs.
+/// Runs one lap. Returns `false` if namespaces are unavailable. On failure, the logs are saved.
 pub fn run(seed: u64, course: &Course, totals: &mut Totals) -> Result<bool, Failure> {
     let stalls = Stalls::watch();
     let timeline = Timeline::new(course.loud);
@@ -95,7 +94,7 @@ pub fn run(seed: u64, course: &Course, totals: &mut Totals) -> Result<bool, Fail
         let recorder = scope.spawn(|| record(&field, &watches, &bell));
         let outcome = lap.rounds(&mut random, course, &|| recorder.is_finished());
         bell.ring();
-        // Double activity comes first: what else went wrong may be its consequence.
+        // A split-brain takes precedence, because it may have caused other failures.
         recorder.join().expect("the recorder does not panic").and(outcome)
     });
     lap.totals.answered += look_at(&watches).iter().map(|watch| watch.answered).sum::<usize>();
@@ -103,8 +102,8 @@ pub fn run(seed: u64, course: &Course, totals: &mut Totals) -> Result<bool, Fail
     outcome.map(|()| true).map_err(|failure| kept_for_reading(&field, &timeline, &history, seed, failure))
 }
 
-/// A cluster in which everything runs, and what the seed draws from then on. One that a machine which stood still kept from
-/// that is built anew, from the seed's beginning. `None` when no lab can be had here.
+/// Builds a cluster in which every package runs, and returns it with the random generator. If that fails during a
+/// machine stall, starts again from the same seed. Returns `None` if namespaces are unavailable.
 fn healthy(
     seed: u64,
     course: &Course,
@@ -129,7 +128,7 @@ fn healthy(
     unreachable!("the last attempt answers")
 }
 
-/// Looks at what the programs and the observers have recorded, often enough that nothing is overwritten.
+/// Checks the heartbeats and probes periodically, before they are overwritten.
 fn record(field: &Field, watches: &Mutex<Vec<Watch>>, bell: &Bell) -> Result<(), Failure> {
     loop {
         let last = bell.wait(LOOK_EVERY);
@@ -156,7 +155,7 @@ fn look_at(watches: &Mutex<Vec<Watch>>) -> MutexGuard<'_, Vec<Watch>> {
     watches.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Copies what tells of a failure to a place that outlives the lab, and says where.
+/// Copies the logs, timeline and history to a directory that outlives the lab, and adds its path to the failure.
 fn kept_for_reading(field: &Field, timeline: &Timeline, history: &[Op], seed: u64, failure: Failure) -> Failure {
     let to: PathBuf = std::env::temp_dir().join(format!("pkgctl-nemesis-{seed}-{}", std::process::id()));
     let lines: Vec<String> = history.iter().map(|op| serde_json::to_string(op).unwrap_or_default()).collect();
@@ -218,8 +217,8 @@ impl Lap<'_> {
         Ok(())
     }
 
-    /// Lawful, but told, where a keeper may have been kept from renewing: by a busy machine if scheduling is best-effort, by
-    /// one that stood still in any case.
+    /// Handles an interrupted package. It is only logged if best-effort scheduling or a machine stall may have delayed
+    /// a lease renewal, and is a failure otherwise.
     fn disturbed(&mut self, why: String) -> Result<(), Failure> {
         let by = match self.stalls.take() {
             _ if !self.field.lab.realtime() => "best-effort scheduling".to_owned(),
@@ -231,7 +230,7 @@ impl Lap<'_> {
         Ok(())
     }
 
-    /// One window: clients at work, meanwhile faults and operators, then the healing, then the clients' end.
+    /// Runs one window: starts the clients, runs the faults and operators, heals the cluster, and stops the clients.
     fn with_clients(
         &mut self,
         number: usize,
@@ -262,7 +261,7 @@ impl Lap<'_> {
             }
             operators_bell.ring();
             self.totals.commands += operator.join().expect("an operator does not panic");
-            // Judged at once: what has been seen ends the lap, and nobody waits for a healing.
+            // Check first, so that a split-brain ends the lap without waiting for recovery.
             let healed = judge(field, self.watches).and_then(|()| self.healed(&mut nemesis, commanded));
             bell.ring();
             let ops = clients.into_iter().flat_map(|client| client.join().expect("a client does not panic")).collect();
@@ -285,7 +284,7 @@ impl Lap<'_> {
         self.healed(nemesis, commanded)
     }
 
-    /// Takes everything back and waits until all is as it should be.
+    /// Undoes all faults, and waits until the cluster has recovered.
     fn healed(&mut self, nemesis: &mut Nemesis, commanded: &BTreeSet<usize>) -> Result<(), Failure> {
         nemesis.heal().map_err(|e| Failure::of("lab")(format!("{e:#}")))?;
         let healed = Moment::now();
@@ -297,11 +296,11 @@ impl Lap<'_> {
         let whole = alive::whole(self.field, self.asker, &mut nemesis.removed, self.timeline);
         whole.map_err(|e| Failure::of("alive")(format!("{e:#}")))?;
         self.timeline.say("every node is a member with a session");
-        // Who has joined again may be the only one of somebody's list.
+        // A node that has rejoined may be a package's only possible owner.
         self.alive_since(Moment::now(), &BTreeSet::new(), &BTreeSet::new())
     }
 
-    /// Waits until every package that a member may own is said to run, and is answered.
+    /// Waits until every package that a member may own is reported as running and answers probes.
     fn alive_since(
         &mut self,
         since: Moment,
@@ -322,7 +321,7 @@ impl Lap<'_> {
         answered.ok_or_else(|| not_alive(format!("said to run and not answered {ANSWER_WITHIN:?} later: {silent:?}")))
     }
 
-    /// The program of each package that runs now.
+    /// Each package's running instance.
     fn running(&self) -> Result<Vec<Option<Start>>, Failure> {
         let mut watches = look_at(self.watches);
         for (watch, target) in watches.iter_mut().zip(&self.field.targets) {

@@ -1,10 +1,10 @@
-//! Real faults on real processes: five nodes, ten packages, clients and operators at work, and a nemesis that draws
-//! from a seed what goes wrong next.
+//! Randomized fault injection on real processes: five nodes, ten packages, concurrent clients and operators, and a
+//! nemesis that generates faults from a seed.
 //!
-//! `cargo test --test nemesis -- --ignored` runs a few rounds. The soak:
-//! `PKGCTL_NEMESIS_SECONDS=3600 cargo test --release --test nemesis -- --ignored --nocapture`; it prints what is done as it is done
-//! and, last of what it prints itself, a summary in JSON. `PKGCTL_NEMESIS_SEED=S` begins with that seed: it draws the same
-//! faults again, though real processes never take them in quite the same way.
+//! `cargo test --test nemesis -- --ignored` runs a few rounds. For a soak test, run
+//! `PKGCTL_NEMESIS_SECONDS=3600 cargo test --release --test nemesis -- --ignored --nocapture`, which prints each step
+//! and ends with a summary in JSON. `PKGCTL_NEMESIS_SEED=S` sets the first seed. A seed reproduces the faults, but not
+//! the exact timing of the processes.
 //!
 //! Each round overlaps up to three faults from `fault.rs`, and each file in `check/` states one requirement. The suite
 //! does not inject `fdatasync` failures, and uses pauses in place of network delay because some kernels lack netem.
@@ -32,9 +32,9 @@ use totals::Totals;
 
 const SECONDS_VARIABLE: &str = "PKGCTL_NEMESIS_SECONDS";
 const SEED_VARIABLE: &str = "PKGCTL_NEMESIS_SEED";
-/// A new cluster, with the next seed, after so long: another lab can have its turn in between.
+/// After this long, a new cluster is built with the next seed, which lets another lab run in between.
 const LAP: Duration = Duration::from_secs(240);
-/// What `cargo test` runs.
+/// The settings of the default, short run.
 const SHORT_ROUNDS: usize = 4;
 const SHORT_TIME: Duration = Duration::from_secs(75);
 const SHORT_SEED: u64 = 3;
@@ -43,7 +43,7 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
 }
 
-/// The short round, or one lap of a soak that has so long to go.
+/// The settings for the short run, or for one lap of a soak test with this much time left.
 fn course(soak_left: Option<Duration>) -> Course {
     let longest = Duration::from_secs(if soak_left.is_some() { 13 } else { 6 });
     Course {
@@ -64,7 +64,7 @@ fn whatever_the_seed_brings_no_two_nodes_act_and_nothing_acknowledged_is_lost() 
     let failure = loop {
         let left = soak.map(|soak| soak.saturating_sub(Moment::now().since(begun)));
         match lap::run(seed, &course(left), &mut totals) {
-            // No lab can be had here; it has been said.
+            // Namespaces are unavailable, and the skip has been reported.
             Ok(false) => return,
             Ok(true) => {}
             Err(failure) => break Some(failure),
@@ -84,7 +84,7 @@ fn whatever_the_seed_brings_no_two_nodes_act_and_nothing_acknowledged_is_lost() 
 #[test]
 fn without_leases_the_same_checks_see_two_nodes_acting() {
     if variable(SECONDS_VARIABLE).is_some() {
-        // The soak has the machine for itself.
+        // The soak test needs the whole machine.
         return;
     }
     let cut = |node| {

@@ -1,4 +1,4 @@
-//! Does to the field what was planned, and takes it back.
+//! Injects the planned faults, and undoes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Stdio};
@@ -17,18 +17,18 @@ use crate::timeline::Timeline;
 
 /// How long a node that has just lost power may take to lose its session, so that it can be removed.
 const REMOVE_WITHIN: Duration = Duration::from_secs(8);
-/// Longest that the agent of a node that joins again may take to answer.
+/// The time for the agent of a rejoining node to answer.
 const AGENT_WITHIN: Duration = Duration::from_secs(5);
-/// Longest that a join may take once everything has healed; the verb itself gives up earlier or waits for a vote.
+/// The timeout for a join after healing. By then, the command has either failed or is waiting to become a voter.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
 const FILL_WITHIN: Duration = Duration::from_secs(30);
 
-/// One thing to do.
+/// One step of a plan.
 #[derive(Clone, Debug)]
 pub enum Act {
     Begin(Fault),
     End(Fault),
-    /// Of a flapping cable.
+    /// Cuts a flapping link.
     CutNow(&'static str, Direction),
     WholeNow(&'static str),
 }
@@ -53,14 +53,14 @@ pub fn steps(plan: &[Planned]) -> Vec<(Duration, Act)> {
     steps
 }
 
-/// What is wrong at present.
+/// Tracks the faults that are in effect.
 pub struct Nemesis<'a> {
     field: &'a Field,
     asker: &'a Asker,
     timeline: &'a Timeline,
     cables: BTreeMap<&'static str, Cable>,
     paused: Vec<(Fault, Vec<NodeProcess>)>,
-    /// Nodes that were removed: their state is of no use any more.
+    /// Nodes that were removed, and whose state is therefore obsolete.
     pub removed: BTreeSet<&'static str>,
     /// `cluster join`, running on nodes that were removed.
     joining: Vec<(&'static str, Child)>,
@@ -74,7 +74,7 @@ impl<'a> Nemesis<'a> {
         Self { field, asker, timeline, cables, paused, removed, joining, filled: false }
     }
 
-    /// Does one thing. What cannot be done now, because another fault is in the way, is left undone and said.
+    /// Performs a step. If another fault prevents it, the step is logged and skipped.
     pub fn act(&mut self, act: &Act) {
         self.timeline.say(format!("{act:?}"));
         let done = match act {
@@ -135,7 +135,7 @@ impl<'a> Nemesis<'a> {
         Ok(())
     }
 
-    /// Takes everything back that is still wrong.
+    /// Undoes all remaining faults.
     pub fn heal(&mut self) -> Result<()> {
         self.timeline.say("heal everything");
         self.thaw(|_| true)?;
@@ -150,7 +150,7 @@ impl<'a> Nemesis<'a> {
     }
 
     fn power_off(&mut self, node: &'static str) -> Result<()> {
-        // Off already, by another fault: then it comes back with the first of the two.
+        // If another fault has already powered the node off, it returns when the first of the two ends.
         if self.field.is_on(node) {
             self.field.lab.power_off(node)?;
             self.cables.remove(node);
@@ -171,7 +171,7 @@ impl<'a> Nemesis<'a> {
         match self.field.lab.cable(node, cable.clone()) {
             Ok(_) => Ok(()),
             Err(e @ (LabError::Refused { .. } | LabError::NotRunning { .. })) => {
-                // Without power it has no cable; the next one is whole.
+                // A node without power has no link, and gets an intact one when it boots.
                 self.cables.remove(node);
                 Err(e.into())
             }
@@ -186,7 +186,7 @@ impl<'a> Nemesis<'a> {
             Whom::AgentAndKeeper => self.field.of_role(node, &["agent", "keeper"]),
             Whom::Leashes => self.field.of_role(node, &["leash", "init"]),
             Whom::Ours => self.all(node, NodeProcess::is_ours),
-            // What the lab and the tests themselves run there is part of no machine.
+            // Excludes the processes of the lab and the test, which a real machine would not have.
             Whom::Everything => self.all(node, |p| p.is_ours() || p.role() == Some("demo-program")),
         }
     }
@@ -201,7 +201,8 @@ impl<'a> Nemesis<'a> {
             Whom::Ours => lab.freeze_ours(node)?.1,
             Whom::Agent | Whom::Keeper | Whom::AgentAndKeeper | Whom::Leashes | Whom::Everything => {
                 let processes = self.whom(node, whom);
-                // Not waiting for each to have stopped: a leash that is frozen may be killed by its timer meanwhile.
+                // Do not wait until each process has stopped, because a frozen leash may be killed by its timer
+                // meanwhile.
                 self.signal(&processes, Signal::SIGSTOP)?;
                 processes
             }
@@ -251,7 +252,7 @@ impl<'a> Nemesis<'a> {
         found.collect()
     }
 
-    /// Gives the node up, which has been without power for a while.
+    /// Removes a node that has been without power for a while.
     fn remove(&mut self, node: &'static str) -> Result<()> {
         let body = serde_json::to_vec(&json!({ "node": node }))?;
         let gone = || {
@@ -264,7 +265,7 @@ impl<'a> Nemesis<'a> {
             })
         };
         if self.field.is_on(node) {
-            // Another fault has brought it back.
+            // The end of another fault has powered the node on again.
             return Ok(());
         }
         if wait_until(REMOVE_WITHIN, || gone().then_some(())).is_some() {
@@ -272,11 +273,11 @@ impl<'a> Nemesis<'a> {
             self.removed.insert(node);
             return self.join_again(node);
         }
-        // Whether it was taken or not, the healing afterwards looks.
+        // The removal may still have been applied. The recovery after the round handles both cases.
         self.power_on(node)
     }
 
-    /// Begins to take the node in as a new one, whatever else goes wrong meanwhile.
+    /// Starts joining the node as a new member, concurrently with any other faults.
     fn join_again(&mut self, node: &'static str) -> Result<()> {
         self.field.forget(node)?;
         self.field.lab.power_on(node)?;
@@ -289,7 +290,7 @@ impl<'a> Nemesis<'a> {
         Ok(())
     }
 
-    /// Waits until the joins under way have ended; those that came to nothing are for the healing to repeat.
+    /// Waits for the joins in progress. The recovery after the round repeats any that failed.
     pub fn joins_end(&mut self) -> Result<()> {
         for (node, mut join) in std::mem::take(&mut self.joining) {
             let mut ended = || join.try_wait().transpose();
@@ -312,7 +313,7 @@ impl<'a> Nemesis<'a> {
 
     fn fill(&mut self) -> Result<()> {
         self.filled = true;
-        // It ends when there is no room left, so its exit code says nothing.
+        // dd runs until the disk is full, so its exit code is ignored.
         let words = ["dd", "if=/dev/zero", &format!("of={}", self.filler()), "bs=4096"];
         self.field.lab.run_in(SMALL, &words, FILL_WITHIN)?;
         Ok(())

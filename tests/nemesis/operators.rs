@@ -1,4 +1,4 @@
-//! Operators at work while things go wrong: they move, stop and run packages through whichever node answers.
+//! Simulated operators, who move, stop and run packages through random nodes during faults.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use crate::field::{Field, NODES, PACKAGES};
 use crate::timeline::Timeline;
 use test_support::Random;
 
-/// How many packages are touched in one round: the others must not notice.
+/// The maximum number of packages that receive commands in one round. The others must be unaffected.
 const TOUCHED: usize = 3;
 
-/// The packages that operators will touch, drawn before the round begins.
+/// Chooses the packages that will receive commands, before the round begins.
 pub fn drawn(random: &mut Random) -> BTreeSet<usize> {
     (0..TOUCHED).map(|_| random.index(PACKAGES)).collect()
 }
 
-/// Touches these packages until the bell rings; how many commands were acknowledged.
+/// Sends commands for these packages until `stop` is set. Returns the number that were acknowledged.
 pub fn work(field: &Field, packages: &BTreeSet<usize>, mut random: Random, bell: &Bell, timeline: &Timeline) -> usize {
     let asker = Asker::new(ASK_WITHIN);
     let packages: Vec<usize> = packages.iter().copied().collect();

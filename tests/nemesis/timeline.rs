@@ -1,11 +1,11 @@
-//! What was done when, for whoever reads a failure.
+//! A log of the test's actions, for failure reports.
 
 use std::fmt::Write as _;
 use std::sync::{Mutex, PoisonError};
 
 use pkgctl::lab::Moment;
 
-/// Lines with their moments, from several threads.
+/// Timestamped lines from several threads.
 pub struct Timeline {
     start: Moment,
     loud: bool,
@@ -13,7 +13,7 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// An empty one; a loud one also prints each line as it comes.
+    /// With `verbose`, each line is also printed immediately.
     pub fn new(loud: bool) -> Self {
         Self { start: Moment::now(), loud, lines: Mutex::default() }
     }
@@ -26,7 +26,7 @@ impl Timeline {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).push((at, line));
     }
 
-    /// Everything, a line each; the wall clock is the one of the nodes' logs.
+    /// All lines. Their wall times match those in the nodes' logs.
     pub fn text(&self) -> String {
         let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines.iter().fold(String::new(), |mut text, (at, line)| {
@@ -35,7 +35,7 @@ impl Timeline {
         })
     }
 
-    /// A moment of this machine's clock as the lines show it.
+    /// Formats a moment as seconds since the start.
     pub fn at(&self, at: Moment) -> String {
         format!("{:9.3}", at.since(self.start).as_secs_f64())
     }

@@ -1,4 +1,4 @@
-//! What a run has seen in all, and its summary.
+//! The statistics of a run, and its summary.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,9 +24,9 @@ pub struct Totals {
     pub unsearched: usize,
     /// Probes that were answered.
     pub answered: usize,
-    /// Programs that were to be left alone in a round, and were.
+    /// Programs that were verified to be uninterrupted in a round.
     pub undisturbed: usize,
-    /// Rounds in which one was disturbed by the machine: by its scheduling, where that is best-effort, or because it stood still.
+    /// Rounds with an interruption that was attributed to best-effort scheduling or a machine stall.
     pub disturbed_by_machine: usize,
     pub revived: usize,
     pub alive_ms: Vec<u64>,
@@ -50,7 +50,7 @@ impl Totals {
         }
     }
 
-    /// The summary of a run in which every check held; a run that ended in a failure names that instead.
+    /// The run's summary as JSON, which also reflects any failure.
     pub fn summary(&self, took: Duration, failure: Option<&Failure>) -> Value {
         let mut alive = self.alive_ms.clone();
         alive.sort_unstable();

@@ -24,7 +24,7 @@ psql -c "CREATE UNLOGGED TABLE unlogged AS SELECT generate_series(1, 1000)" \
      -c "SELECT pg_create_logical_replication_slot('changes', 'test_decoding')" \
      -c "SELECT pg_create_physical_replication_slot('barman', true)"
 "#;
-/// Each begins with the name that the refusal must contain.
+/// Settings that prevent a seed. Each begins with the name that the error must contain.
 const OBSTACLES: [&str; 6] = [
     "wal_level = minimal\nmax_wal_senders = 0\narchive_mode = off",
     "max_wal_senders = 1",

@@ -8,7 +8,8 @@ fn a_reverted_primary_yields_and_a_copy_that_cannot_recover_is_cloned() {
     let Some(pair) = Pair::new("") else { return };
     let lab = &pair.bench.lab;
 
-    // The snapshot is newer than the floor, because the replica's replay stands still.
+    // The snapshot is newer than the minimum position that a promotion requires, because the replica's replay is
+    // paused.
     pair.pause_replay("n2");
     pair.shell("n1", "cp -a main/pg_wal main/global/pg_control .");
     pair.is_served_by("n1");

@@ -35,7 +35,7 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        // This closes its input first.
+        // `wait` first closes the child's standard input.
         let _ = self.0.wait();
     }
 }
@@ -52,7 +52,7 @@ fn pair_on_loop_device(settings: &str) -> Option<Pair> {
     Some(Pair::serving(bench, database))
 }
 
-/// All at once, the primary waits for its replica, has a table locked, and is read-only.
+/// Runs `meanwhile` while the primary waits for its replica, has a table locked, and is read-only.
 fn block_commits(pair: &Pair, meanwhile: impl Fn()) {
     let receiver = pair.suspend("n2", "postgres: walreceiver");
     pair.until_sql("n1", "SELECT bool_or(wait_event = 'SyncRep') FROM pg_stat_activity", "t");

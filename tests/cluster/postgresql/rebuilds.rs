@@ -1,4 +1,4 @@
-//! What a node keeps when its copy is rewound or cloned.
+//! The files that a node keeps when its copy is rewound or cloned.
 
 use super::{Pair, until_copy};
 use crate::updates::expect;

@@ -5,7 +5,7 @@ use crate::updates::expect;
 
 const COPIES: [&str; 2] = ["n1", "n2"];
 const RULES: &str = "SELECT count(*) FROM pg_hba_file_rules WHERE user_name = '{reporter}'";
-/// Each with the word that its refusal must contain.
+/// Invalid settings, each with a word that the error must contain.
 const BAD: [(&str, &str); 8] = [
     ("settings = { local_preload_libraries = 'nonesuch' }", "nonesuch"),
     ("settings = { logging_collector = 'on', log_directory = '/nonexistent/log' }", "log_directory"),

@@ -1,4 +1,4 @@
-//! What an administrator does on the nodes of a [`Pair`].
+//! Administrative actions on the nodes of a [`Pair`].
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -80,7 +80,7 @@ pub fn inject(site: &Site, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
         Fault::FullDisk => {
             // Allocating is much cheaper than writing.
             site.on_disk(node, "fallocate -l 1536M filler; ! cat /dev/zero >>filler");
-            // The next WAL segment has no room. The primary may already be gone.
+            // There is no space for the next WAL segment. The primary may already have crashed.
             COPIES.iter().for_each(|node| drop(pair.sql(node, "SELECT pg_switch_wal()")));
             meanwhile();
             site.on_disk(node, "rm filler");

@@ -137,7 +137,7 @@ impl Site {
         self.run(&["sh", "-c", &format!("printf %s \"$1\" | {}", self.psql(server)), "sh", script])
     }
 
-    /// The same on the primary.
+    /// Runs a psql script on the primary.
     pub fn query(&self, script: &str) -> Result<String, String> {
         self.query_at(Database::address(), script)
     }

@@ -71,7 +71,7 @@ impl<'a> Subscriber<'a> {
         self.may_be_lost = true;
     }
 
-    /// Records pkgctl's warnings. One excuses a loss only if that copy is then promoted.
+    /// Records pkgctl's warnings. A warning permits the loss of the slot only if that copy is then promoted.
     pub fn observe(&mut self, copies: &[Value]) {
         for copy in copies {
             let node = copy["node"].as_str().unwrap();
@@ -118,7 +118,7 @@ impl<'a> Subscriber<'a> {
         Ok(())
     }
 
-    /// Waits until it has exactly the primary's rows up to now.
+    /// Waits until the subscriber has exactly the primary's rows up to now.
     pub fn catch_up(&mut self) {
         let (site, digest) =
             (self.site, format!("SELECT count(*), sum(id) FROM writes WHERE id < {}", Moment::now().0));

@@ -1,4 +1,4 @@
-//! What the kernel says of links and addresses, and what anybody on the network says of an address.
+//! Netlink messages from the kernel, and ARP and neighbour discovery frames from the network.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -52,7 +52,7 @@ pub fn netlink_seeds() -> Vec<Vec<u8>> {
 const IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
 const IP6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x100);
 
-/// A frame of any neighbour: a claim of our address has it in it, and no probe is one.
+/// A frame counts as a claim of our address only if it contains that address. A probe never counts as a claim.
 pub fn neighbour(bytes: &[u8]) -> bool {
     let (mac, rest) = choice(bytes);
     let has = |ip: &[u8]| rest.windows(ip.len()).any(|window| window == ip);

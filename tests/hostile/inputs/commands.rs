@@ -1,4 +1,4 @@
-//! Commands as members propose them and as the log brings them.
+//! Replicated commands, from proposals or from the log.
 
 use pkgctl::engine::check::consistent;
 use pkgctl::engine::command::Entry;
@@ -6,7 +6,7 @@ use pkgctl::engine::{LogIndex, State, apply, codec};
 
 use super::scene;
 
-/// Any entry that decodes can be applied: the state stays consistent, and is the same after a snapshot of it.
+/// Any entry that decodes can be applied: the state stays consistent, and survives a round trip through the codec.
 pub fn run(bytes: &[u8]) -> bool {
     let Ok(entry) = codec::decode::<Entry>(bytes) else { return false };
     assert_eq!(codec::decode::<Entry>(&codec::encode(&entry)), Ok(entry.clone()));

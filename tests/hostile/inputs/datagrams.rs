@@ -1,4 +1,4 @@
-//! Datagrams between keepers: before authentication, and the message behind it.
+//! Datagrams between keepers: raw bytes before authentication, and the message inside.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ fn keys(secret: u8) -> Keys {
     Keys::new(&BTreeMap::from([(1, DatagramKey([secret; 32]))]))
 }
 
-/// Nothing sealed by somebody else is taken; a message comes back as it was sent.
+/// A datagram that was not sealed with the key is rejected, and a sealed message opens unchanged.
 pub fn run(bytes: &[u8]) -> bool {
     let (mode, rest) = choice(bytes);
     if mode & 1 == BARE {

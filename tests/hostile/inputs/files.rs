@@ -4,7 +4,7 @@ use pkgctl::config::Config;
 use pkgctl::package::problem::PROBLEMS_MAX;
 use pkgctl::package::{Problems, check, parse};
 
-/// A package is read whole or refused with places that are in the file; one that was read is a valid definition.
+/// A package file yields either a valid definition or errors with positions in the file.
 pub fn package(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     match parse("p.toml", &text) {
@@ -14,7 +14,7 @@ pub fn package(bytes: &[u8]) -> bool {
     true
 }
 
-/// The same for a configuration.
+/// Like [`package`], for `agent.toml`.
 pub fn config(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     match Config::parse("agent.toml", &text) {
@@ -24,7 +24,8 @@ pub fn config(bytes: &[u8]) -> bool {
     true
 }
 
-/// Every problem lies in the file, and none of them can steer the terminal it is shown on.
+/// Asserts that every problem has a position in the file and prints no terminal control characters. Always returns
+/// false.
 fn sound(problems: &Problems, text: &str) -> bool {
     assert!((1..=PROBLEMS_MAX).contains(&problems.problems.len()), "{}", problems.problems.len());
     let lines: Vec<&str> = text.split('\n').collect();

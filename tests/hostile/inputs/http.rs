@@ -1,4 +1,4 @@
-//! The API: any bytes on a connection, and any path, query and body behind a head that is well formed.
+//! The API: arbitrary bytes on a connection, and well-formed requests with an arbitrary query and body.
 
 use std::future::Future;
 use std::io;
@@ -32,13 +32,13 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 use super::{choice, chosen, scene};
 
-/// An agent that applies at once what it is told.
+/// An API backend that applies commands immediately, without Raft.
 #[derive(Clone)]
 struct Lone(Arc<Mutex<State>>);
 
 impl Lone {
     fn new() -> Self {
-        // It signs certificates, so it needs a key that is one.
+        // The API signs certificates, so the state needs a real CA key.
         static AUTHORITY: LazyLock<Authority> =
             LazyLock::new(|| Authority::create(scene::CLUSTER, "test").expect("an authority can be made"));
         let mut state = State::clone(&scene::state());
@@ -183,7 +183,7 @@ fn alone() -> BackendError {
     BackendError::Refused("it is alone".to_owned())
 }
 
-/// Runs one talk; a request that asks to wait is left waiting.
+/// Runs a future with a short timeout. Returns `None` if it is still waiting, as a long poll would be.
 pub fn in_time<T>(talk: impl Future<Output = T>) -> Option<T> {
     const TALK_MAX: Duration = Duration::from_millis(50);
     thread_local! {
@@ -195,11 +195,10 @@ pub fn in_time<T>(talk: impl Future<Output = T>) -> Option<T> {
     RUNTIME.with(|runtime| runtime.block_on(async { tokio::time::timeout(TALK_MAX, talk).await.ok() }))
 }
 
-/// How often somebody looks for more than was sent before it is said that there is no more.
+/// How many reads past the end of the input return `Pending` before the end of file is reported.
 const LOOKS_MAX: u8 = 16;
 
-/// What a client sends. It hangs up only once it was looked at often enough for an answer: a request whose client has
-/// gone is not answered.
+/// A client's bytes. The end of file is delayed, because the server does not answer a client that has disconnected.
 struct Sent<'a> {
     bytes: &'a [u8],
     looks: u8,
@@ -219,7 +218,7 @@ impl AsyncRead for Sent<'_> {
     }
 }
 
-/// What root on the node is answered to any bytes.
+/// The API's response to these bytes from local root.
 fn answered(bytes: &[u8]) -> Vec<u8> {
     let (mut said, door) = (Vec::new(), Lone::new());
     let stream = tokio::io::join(Sent { bytes, looks: LOOKS_MAX }, &mut said);
@@ -229,7 +228,7 @@ fn answered(bytes: &[u8]) -> Vec<u8> {
     said
 }
 
-/// Any bytes on a connection: whatever is answered is HTTP, and never that something of ours failed.
+/// Any response to arbitrary bytes is HTTP, and never a 5xx.
 pub fn run(bytes: &[u8]) -> bool {
     let said = answered(bytes);
     if said.is_empty() {
@@ -244,7 +243,7 @@ pub fn run(bytes: &[u8]) -> bool {
     status.first() == Some(&b'2')
 }
 
-/// A refusal says its code and its message as JSON; only what is no HTTP gets a bare status.
+/// Asserts that an error has a JSON body with a code and a message. Only malformed HTTP gets a bare status.
 fn refused_in_our_form(said: &[u8]) {
     let text = String::from_utf8_lossy(said);
     let (head, body) = text.split_once("\r\n\r\n").expect("an answer has a head");
@@ -255,23 +254,23 @@ fn refused_in_our_form(said: &[u8]) {
         return;
     }
     assert!(head.contains("content-type: application/json"), "{text}");
-    // None follows the head where only that was asked for.
+    // The response to a HEAD request has no body.
     if let Some(body) = body.get(..length) {
         let failure: Failure = serde_json::from_str(body).unwrap_or_else(|e| panic!("{e}: {text}"));
         assert!(!failure.code.is_empty() && !failure.message.is_empty(), "{text}");
     }
 }
 
-/// A route of the API, and a path that it takes.
+/// A route of the API, and a path that matches it.
 struct Route {
     method: String,
-    /// As the description names it.
+    /// The path in the OpenAPI description.
     template: String,
     path: String,
 }
 
-/// Every route that the API's description has, which is held to the routes that are served: one that is added is asked here
-/// without anybody thinking of it.
+/// Every route in the OpenAPI description. Another test keeps the description complete, so new routes are covered
+/// automatically.
 static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let described: serde_json::Value =
         serde_json::from_str(include_str!("../../../src/api/openapi.json")).expect("the description is JSON");
@@ -287,7 +286,7 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     routes.collect()
 });
 
-/// A path that a template stands for.
+/// Replaces a path template's parameters with example values.
 fn filled(template: &str) -> String {
     let name = match template.split('/').nth(2) {
         Some("packages") => "p1",
@@ -301,7 +300,7 @@ fn filled(template: &str) -> String {
     path
 }
 
-/// A route, the length of a query, the query, a body.
+/// The input consists of a route index, the length of the query, the query and the body.
 pub fn request(bytes: &[u8]) -> bool {
     let (route, rest) = choice(bytes);
     let (length, rest) = choice(rest);
@@ -322,7 +321,7 @@ fn whole(method: &str, path: &str, query: &[u8], body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Query and body of a well-formed request; nothing of both where a route takes none.
+/// The query and body of a well-formed request. Each is empty if the route takes none.
 fn example(method: &str, template: &str) -> (&'static str, String) {
     let text = |body: &str| body.to_owned();
     let node = || text(r#"{"node":"n2"}"#);
@@ -376,7 +375,7 @@ fn example(method: &str, template: &str) -> (&'static str, String) {
     }
 }
 
-/// For a certificate, by a key that nobody has kept.
+/// A certificate signing request whose private key was discarded.
 const REQUEST: &str = "-----BEGIN CERTIFICATE REQUEST-----\n\
 MIHKMHICAQAwEDEOMAwGA1UEAwwFYWxpY2UwWTATBgcqhkjOPQIBBggqhkjOPQMB\n\
 BwNCAAT9Z9AzoulAuxdhc2da0UUd8KJwf3JosOnV7J4NYcnzM0CjqOtpEKOya3nP\n\
@@ -429,7 +428,8 @@ mod tests {
             let shown = format!("{} {}", route.method, route.path);
             let said = answered(&whole(&route.method, &route.path, query.as_bytes(), body.as_bytes()));
             let said = String::from_utf8_lossy(&said).into_owned();
-            // Nothing is said yet where something is waited for. By the refusal's own code: the description, which is a route too, names every one.
+            // A long poll has no response yet. Match the `code` field, because the OpenAPI route's body mentions every
+            // code.
             let codes = ["no_such_route", "no_such_method", "bad_request"];
             if codes.iter().any(|code| said.contains(&format!("{{\"code\":\"{code}\""))) {
                 wrong.push(format!("{shown}: {said}"));

@@ -1,5 +1,5 @@
-//! What somebody says who wants to be introduced without having the secret: to a member, to a node that may be invited, and
-//! back to either who called; and a file that should hold the secret.
+//! The shared-secret handshake with a peer that lacks the secret: messages to a member, to a node that awaits an
+//! invitation, and replies to the caller. Also the secret file.
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,7 @@ use super::{choice, chosen};
 const SECRET: [u8; 32] = [7; 32];
 const CHANNEL: [u8; 32] = [1; 32];
 
-/// Has a secret, and gives nothing to anybody who has not proved it: its nonces are new each time, so nobody has here.
+/// Panics if it is asked for a token. No input can prove the secret, because each handshake has a new nonce.
 struct Gate;
 
 impl Tokens for Gate {
@@ -30,7 +30,7 @@ impl Tokens for Gate {
     }
 }
 
-/// A connection to either kind of listener, a listener's word, and a secret's text.
+/// The first byte selects a connection to either kind of listener, a listener's reply, or the text of a secret.
 pub fn run(bytes: &[u8]) -> bool {
     let (which, rest) = choice(bytes);
     let mut said = Vec::new();

@@ -1,4 +1,4 @@
-//! What a node that joins sends and is sent: tokens, messages, probes, certificates and requests for them.
+//! The join protocol: tokens, messages, probes, certificates and signing requests.
 
 use std::net::SocketAddr;
 use std::sync::LazyLock;
@@ -16,7 +16,7 @@ use rustls::pki_types::CertificateDer;
 use super::http::in_time;
 use super::{choice, chosen, scene};
 
-/// Lets everybody pass the token's check and has no keeper, which ends the talk before any port is probed.
+/// Accepts every token but has no keeper, which ends the exchange before any port is probed.
 struct Gate;
 
 impl JoinService for Gate {
@@ -36,7 +36,8 @@ impl JoinService for Gate {
 
 const TO_MEMBER: u8 = 0;
 
-/// A stranger's connection, a member's word to a joiner, and a probe of a joiner's port.
+/// The first byte selects a connection from an unknown peer, a member's message to a joiner, or a probe of a joiner's
+/// port.
 pub fn run(bytes: &[u8]) -> bool {
     let (which, rest) = choice(bytes);
     match which % 3 {
@@ -84,7 +85,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A token that was read prints as one that reads the same.
+/// A token that parses survives a round trip through its text form.
 pub fn token(bytes: &[u8]) -> bool {
     let Ok(token) = String::from_utf8_lossy(bytes).parse::<JoinToken>() else { return false };
     assert_eq!(token.to_string().parse(), Ok(token));
@@ -96,7 +97,7 @@ pub fn token_seeds() -> Vec<Vec<u8>> {
     texts.map(|at| JoinToken::issue([7; 32], at).to_string().into_bytes()).to_vec()
 }
 
-/// Certificates that are shown, and requests for one: as text, or as the bytes that the text stands for.
+/// The first byte selects a peer's certificate, or a signing request in PEM or DER.
 pub fn certificate(bytes: &[u8]) -> bool {
     static AUTHORITY: LazyLock<Authority> =
         LazyLock::new(|| Authority::create(scene::CLUSTER, "test").expect("a key can be made"));

@@ -1,4 +1,4 @@
-//! What reaches the keeper: its agent's frames, other keepers' messages, and what a leash and its init say.
+//! The keeper's inputs: its agent's frames, other keepers' messages, and messages from a leash and its init.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const FRAMES: u8 = 0;
 const DATAGRAM: u8 = 1;
 const TIME: u8 = 2;
 
-/// A keeper that is attached to, knows who it is, and is fed any frames, any authentic messages and any passing of time.
+/// Feeds arbitrary frames, authenticated messages and clock advances to a configured keeper with a connected agent.
 pub fn run(bytes: &[u8]) -> bool {
     let settings = Settings {
         nonce: NONCE,
@@ -72,7 +72,7 @@ fn now(at: Duration) -> Now {
     Now { holder: HolderTime(ns), voter: VoterTime(ns) }
 }
 
-/// Whatever a keeper says, its agent can read.
+/// Asserts that the agent can decode every frame that the keeper sends.
 fn told(effects: &[Effect]) {
     for effect in effects {
         if let Effect::Tell(word) = effect {
@@ -84,7 +84,7 @@ fn told(effects: &[Effect]) {
     }
 }
 
-/// Kind, sender, length (2 bytes), bytes; as often as there are any.
+/// Splits the input into steps, each with a kind, a sender, a two-byte length and a payload.
 fn parts(mut bytes: &[u8]) -> Vec<(u8, u8, &[u8])> {
     let mut parts = Vec::new();
     while let Some(([kind, from, a, b], rest)) = bytes.split_first_chunk()
@@ -157,7 +157,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// What keeper, leash and init say to each other.
+/// Messages between the keeper, a leash and its init.
 pub fn leash(bytes: &[u8]) -> bool {
     let (which, rest) = choice(bytes);
     match which % 4 {

@@ -1,6 +1,6 @@
-//! Everything that reads bytes from outside, each as one function from any bytes to nothing: it ends without a panic, or
-//! an assertion of it failed. `tests/fuzz` feeds them by coverage, `tests/hostile` by seeds, kept inputs and a seeded
-//! mutation loop.
+//! One function for each parser of external input. Each takes arbitrary bytes, and panics only if it finds a bug.
+//! `tests/fuzz` runs them with coverage guidance; `tests/hostile` runs them on seeds, the corpus and deterministic
+//! mutations.
 
 mod addresses;
 mod commands;
@@ -15,17 +15,16 @@ mod peers;
 mod scene;
 mod store;
 
-/// One reader of bytes from outside.
+/// One parser of external input.
 pub struct Input {
-    /// Its name: the fuzz target's, and the folder's of its kept inputs.
+    /// The name of its fuzz target and corpus directory.
     pub name: &'static str,
-    /// Reads the bytes; whether it took them for what they should be.
+    /// Parses the bytes, and returns whether they were accepted.
     pub run: fn(&[u8]) -> bool,
     /// Well-formed inputs to begin with.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-/// All of them.
 pub const ALL: &[Input] = &[
     Input { name: "datagram", run: datagrams::run, seeds: datagrams::seeds },
     Input { name: "keeper", run: keeper::run, seeds: keeper::seeds },
@@ -53,17 +52,17 @@ pub const ALL: &[Input] = &[
 /// The input of that name.
 ///
 /// # Panics
-/// There is none.
+/// If no input has that name.
 pub fn named(name: &str) -> &'static Input {
     ALL.iter().find(|input| input.name == name).expect("every target is named after an input")
 }
 
-/// A byte that chooses, then the rest.
+/// Splits off the first byte, which selects a mode.
 fn choice(bytes: &[u8]) -> (u8, &[u8]) {
     bytes.split_first().map_or((0, bytes), |(first, rest)| (*first, rest))
 }
 
-/// What [`choice`] takes apart.
+/// The inverse of [`choice`].
 fn chosen(first: u8, rest: &[u8]) -> Vec<u8> {
     [&[first], rest].concat()
 }

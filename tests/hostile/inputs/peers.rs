@@ -1,4 +1,4 @@
-//! Calls between members: frames on a connection, what they carry, and the answers.
+//! Calls between members: framing, request bodies and responses.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,7 +22,7 @@ use super::{choice, chosen, scene};
 const ANSWER_MAX_BYTES: usize = 64 << 20;
 const REQUESTS: u8 = 0;
 
-/// Reads every call as consensus would.
+/// Decodes each call as the Raft layer would.
 struct Reader {
     understood: AtomicBool,
 }
@@ -46,7 +46,7 @@ fn reads<T: DeserializeOwned>(body: &[u8]) -> bool {
     codec::decode::<T>(body).is_ok()
 }
 
-/// A member's connection that sends anything, or answers with anything.
+/// Arbitrary requests or responses from a member.
 pub fn run(bytes: &[u8]) -> bool {
     let (mode, mut rest) = choice(bytes);
     if mode & 1 == REQUESTS {

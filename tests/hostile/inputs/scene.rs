@@ -23,7 +23,7 @@ fn node(name: &str, host: u8) -> NewNode {
     NewNode { name, address: ([10, 0, 0, host], 7420).into(), links: Vec::new(), witness: false }
 }
 
-/// Commands of every group, the first ones in an order in which they are taken.
+/// Commands of every group. The first seven succeed when applied in order.
 pub fn commands() -> Vec<Command> {
     let cluster = Cluster {
         id: CLUSTER,

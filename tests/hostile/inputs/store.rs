@@ -1,4 +1,4 @@
-//! What a node reads back from its disk: records, snapshots, and a whole store that was damaged.
+//! Data from a node's disk: records, snapshots, and a whole damaged store.
 
 use std::cell::RefCell;
 use std::fmt::Debug;
@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use super::peers::records;
 use super::{choice, chosen, scene};
 
-/// A record as it lies on disk, and the value in it whatever its checksum says.
+/// Decodes a stored record, both with and without its checksum.
 pub fn record(bytes: &[u8]) -> bool {
     let (which, rest) = choice(bytes);
     match which % 4 {
@@ -77,7 +77,7 @@ fn covering() -> Snapshot {
     Snapshot { head, state: scene::state() }
 }
 
-/// A store in memory: files by [`NODE_FILE`], [`TAIL`] and [`SNAPSHOT`], then the table's records.
+/// A store in memory: the table's records, and files indexed by [`NODE_FILE`], [`TAIL`] and [`SNAPSHOT`].
 #[derive(Clone)]
 struct Image {
     files: [Vec<u8>; FILES],
@@ -97,7 +97,7 @@ struct Tail {
 }
 
 impl Image {
-    /// What a store of this version holds after a snapshot, a purge and a few entries more.
+    /// An intact store after a snapshot, a purge and a few more entries.
     fn whole() -> Self {
         let node = r#"{"version":1,"cluster":"7","node":1,"profile":"default","engine":"memory"}"#;
         let mut tail = vec![0; 1024];
@@ -125,7 +125,7 @@ impl Image {
         Self { files: [node.into(), tail, codec::seal(&covering())], table }
     }
 
-    /// One change: which place, what to do, where, with which byte.
+    /// Applies one corruption. The four bytes select the file or record, the operation, the offset and the operand.
     fn damage(&mut self, [which, how, at, with]: [u8; 4]) -> Place {
         let which = usize::from(which);
         if which < FILES {
@@ -202,7 +202,7 @@ impl Table for Memory {
     }
 }
 
-/// Nothing here outlives the process.
+/// A disk that never syncs.
 struct Volatile;
 
 impl Disk for Volatile {
@@ -245,7 +245,7 @@ thread_local! {
     static TESTBED: Testbed = Testbed::new();
 }
 
-/// What a node must not forget.
+/// The state that a node must not lose.
 #[derive(Debug, PartialEq)]
 struct Kept {
     vote: Option<Vote>,
@@ -264,8 +264,8 @@ fn kept(store: &OpenStore<Memory>) -> Kept {
 
 static WHOLE: LazyLock<Image> = LazyLock::new(Image::whole);
 
-/// Damage of one part of a store, its table or one of its files, is refused or changes nothing; of several, it may
-/// hide its own witness, and no more can be said than that nothing panics.
+/// Damage to one part of a store (its table or one file) is either detected or harmless. Damage to several parts can
+/// destroy the evidence too, so it is only required not to cause a panic.
 pub fn run(bytes: &[u8]) -> bool {
     const DAMAGES_MAX: usize = 16;
     let mut image = WHOLE.clone();

@@ -1,4 +1,5 @@
-//! Check 1: no two nodes ever act for one package, by what the programs recorded and what the outside client saw.
+//! Check 1: no package is ever active on two nodes, according to the programs' heartbeats and the outside client's
+//! probes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,19 +13,19 @@ use crate::field::Target;
 
 /// Ten packages are probed; together that is a probe every five milliseconds.
 const PROBE_EVERY: Duration = Duration::from_millis(50);
-/// What has been judged is kept for so long, so that an overlap across the edge of two looks is seen.
+/// Consecutive windows overlap by this much, so that a split-brain across their boundary is detected.
 const EDGE: Duration = Duration::from_secs(5);
-/// Looks are to come at least this often: the map holds about a minute of beats.
+/// The maximum interval between checks. The shared map holds about a minute of heartbeats.
 pub const LOOK_EVERY: Duration = Duration::from_secs(15);
 
-/// One program's start, by what tells it from others.
+/// Identifies one run of a program by its token, node and PID.
 pub type Start = (u64, String, u64);
 
-/// What has been seen of one package lately.
+/// The recent observations of one package.
 pub struct Watch {
     observer: Observer,
     beats: BTreeMap<Start, Vec<Moment>>,
-    /// Up to where the beats have been read, by start.
+    /// The time of the last heartbeat read from each instance.
     read: BTreeMap<Start, Moment>,
     tokens: Tokens,
     judged: Moment,
@@ -46,14 +47,14 @@ impl Watch {
         })
     }
 
-    /// Reads and judges what has happened since the last look.
+    /// Reads and checks the activity since the previous call.
     pub fn look(&mut self, lab: &Lab, of: &Target) -> Result<()> {
         self.read(of)?;
         let observer = std::mem::replace(&mut self.observer, Observer::start_every(lab, of.at, PROBE_EVERY)?);
         self.judge(&observer.finish(), of)
     }
 
-    /// When each program that has acted lately did so last.
+    /// The latest heartbeat of each instance.
     pub fn last_acts(&self) -> impl Iterator<Item = (&Start, Moment)> {
         self.read.iter().map(|(start, at)| (start, *at))
     }
@@ -63,7 +64,7 @@ impl Watch {
         self.observer.wait_for_answer(since, Duration::ZERO, |_| true).is_some()
     }
 
-    /// Takes in the newest beats without judging them.
+    /// Reads new heartbeats and checks their tokens, but not whether they overlap.
     pub fn read(&mut self, of: &Target) -> Result<()> {
         let lives = read_lives(&of.beats)?;
         if let Err(why) = self.tokens.check(&lives) {

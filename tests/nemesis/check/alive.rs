@@ -13,12 +13,12 @@ use crate::asker::{Asker, Said};
 use crate::field::{Field, NODES};
 use crate::timeline::Timeline;
 
-/// Forty lease times: generous for a loaded machine, and far less than for ever.
+/// Forty lease durations, which is ample for a loaded machine.
 pub const ALIVE_WITHIN: Duration = Duration::from_secs(60);
-/// Until every node is a member with a session again, joining included.
+/// The time for every node to become a member with a session again, including any join.
 const WHOLE_WITHIN: Duration = Duration::from_secs(180);
 
-/// What anyone who is vouched for by a leader says.
+/// The status from the first node whose view is not stale.
 pub fn status(field: &Field, asker: &Asker) -> Option<Status> {
     NODES.iter().filter(|node| field.is_on(node)).find_map(|node| asker.status(&field.socket(node)))
 }
@@ -27,9 +27,11 @@ fn eligible(view: &PackageView, out: &BTreeSet<&'static str>) -> bool {
     view.desired == Desired::Running && view.nodes.iter().any(|n| n.permitted && !out.contains(n.name.as_str()))
 }
 
-/// Waits until everything is said to run; how many packages had to be run again because their starts had failed on every
-/// node that may own them. `commanded` are packages whose operators may have stopped them: they are run again.
-/// `out` are nodes that are no members at present.
+/// Waits until every package is reported as running. Returns how many needed `run` because they had failed on all of
+/// their nodes.
+///
+/// `commanded` are the packages that operators may have stopped, which are run again. `out` are the nodes that are
+/// currently not members.
 pub fn check(
     field: &Field,
     asker: &Asker,
@@ -53,7 +55,7 @@ pub fn check(
     revive(field, asker, out, timeline)
 }
 
-/// What a package is, and why each node may or may not take it.
+/// A package's state, and each node's eligibility.
 pub fn headline(view: &PackageView) -> String {
     let nodes: Vec<String> = view.nodes.iter().map(|n| format!("{} {}", n.name, n.why)).collect();
     format!("{} is {} ({})", view.name, view.headline(), nodes.join(", "))
@@ -68,7 +70,8 @@ fn run(field: &Field, asker: &Asker, number: usize) -> bool {
     })
 }
 
-/// Runs again what no node may own because starts have failed: that is an operator's business, and must work.
+/// Issues `run`, as an operator would, for packages that have no eligible node after failed starts. They must then
+/// start.
 fn revive(field: &Field, asker: &Asker, out: &BTreeSet<&'static str>, timeline: &Timeline) -> Result<usize> {
     let mut revived = BTreeSet::new();
     let mut waiting = Vec::new();
@@ -95,7 +98,7 @@ fn revive(field: &Field, asker: &Asker, out: &BTreeSet<&'static str>, timeline: 
     }
 }
 
-/// Waits until every node is a member with a live session that nobody misses; nodes that were removed join again.
+/// Waits until every node is a responsive member with a session. Removed nodes are joined again.
 pub fn whole(field: &Field, asker: &Asker, removed: &mut BTreeSet<&'static str>, timeline: &Timeline) -> Result<()> {
     let mut why = String::new();
     let whole = wait_until(WHOLE_WITHIN, || {
@@ -122,11 +125,11 @@ pub fn whole(field: &Field, asker: &Asker, removed: &mut BTreeSet<&'static str>,
 
 enum Missing {
     Nothing,
-    /// It comes by itself.
+    /// The cluster will recover automatically.
     Waiting(String),
-    /// It must join again.
+    /// This node must join again.
     Member(&'static str),
-    /// It was taken in and lost power before it knew.
+    /// This node was admitted, but lost power before it learned of that.
     Stranger(&'static str),
 }
 
@@ -149,12 +152,12 @@ fn missing(field: &Field, asker: &Asker) -> Option<Missing> {
 
 /// Whether a node's own agent is in no cluster.
 fn is_stranger(field: &Field, asker: &Asker, node: &str) -> bool {
-    // Only such an agent has no packages at all to be asked for.
+    // Only an agent outside any cluster answers a package query with `no_cluster`.
     let said = asker.ask(&field.socket(node), "GET", "/v1/packages/none", None);
     matches!(said, Said::Answer { status: 409, body } if String::from_utf8_lossy(&body).contains("\"no_cluster\""))
 }
 
-/// Whoever has a session yet refuses; the next look asks again.
+/// Tries to remove a node. If the request is refused, the caller's next poll retries it.
 fn remove(field: &Field, asker: &Asker, node: &str) {
     let body = serde_json::json!({ "node": node }).to_string();
     for other in NODES.iter().filter(|other| **other != node) {

@@ -1,8 +1,9 @@
-//! Check 5: nothing idle is disturbed (I5). A program whose node and package neither a fault nor a command touched during
-//! a round is the same process at its end.
+//! Check 5: unaffected packages are not interrupted (I5). If no fault or command affects a program's node or package
+//! during a round, the same process still runs at the end.
 //!
-//! Two nodes of five may be touched: the three others, the program's own among them, are a majority, so no lease may
-//! lapse. Agents that are killed and leaders that are lost touch nobody.
+//! The check applies if at most two of the five nodes are affected. The other three, including the program's node, are
+//! a majority, so their leases must not expire. Killing an agent, even the leader's, does not count as affecting its
+//! node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,12 +14,12 @@ use super::activity::{Start, Watch};
 use crate::fault::Planned;
 use crate::field::{Field, NODES};
 
-/// A program that has not beaten for so long is not running; a loaded machine may keep it for a while.
+/// A program without a heartbeat for this long counts as stopped. This allows for delays on a loaded machine.
 const LIVELY: Duration = Duration::from_secs(5);
-/// How many nodes may be touched in a round.
+/// The check is skipped if more nodes than this are affected in a round.
 const TOUCHED_MAX: usize = 2;
 
-/// The program of each package that runs now. The watches have just read.
+/// Each package's running instance. The watches must have just read their heartbeats.
 pub fn running(watches: &[Watch], now: Moment) -> Vec<Option<Start>> {
     let newest = |watch: &Watch| {
         let acted = watch.last_acts().max_by_key(|(_, at)| *at).map(|(start, at)| (start.clone(), at));
@@ -27,7 +28,7 @@ pub fn running(watches: &[Watch], now: Moment) -> Vec<Option<Start>> {
     watches.iter().map(newest).collect()
 }
 
-/// Compares who ran before and after; how many programs were to be left alone, and were.
+/// Compares the instances before and after a round. Returns how many were verified to be uninterrupted.
 pub fn check(
     field: &Field,
     plan: &[Planned],

@@ -1,5 +1,5 @@
-//! Check 4: nothing acknowledged is lost. Every node, asked for itself, has what was stored and the last value of every
-//! register, and nothing that was refused or deleted.
+//! Check 4: no acknowledged write is lost. Every node has each stored package and the last value of every register, and
+//! nothing that was rejected or deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,19 +12,19 @@ use crate::clients::{Stored, read};
 use crate::field::{Field, NODES};
 use crate::history::Value;
 
-/// A healed cluster answers by then.
+/// The timeout for a response from a healed cluster.
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Everything that must be there.
+/// The state that every node must have.
 #[derive(Default)]
 pub struct Kept {
     pub stored: BTreeMap<String, Stored>,
-    /// The last value, or one of those that an open write may have put in its place meanwhile.
+    /// The acceptable values: the last one read, and those of open writes that may have replaced it.
     pub registers: BTreeMap<&'static str, BTreeSet<Value>>,
 }
 
 impl Kept {
-    /// Looks at every node's own copy, once it has caught up.
+    /// Checks every node's own copy, once it has caught up.
     pub fn check(&self, field: &Field, asker: &Asker) -> Result<()> {
         for node in NODES {
             let answer = || asker.status(&field.socket(node));
@@ -48,8 +48,8 @@ impl Kept {
         Ok(())
     }
 
-    /// Deletes what was stored, so that the cluster does not grow without end. Deletions that are acknowledged count
-    /// as much as anything else.
+    /// Deletes the stored packages to limit the size of the state. Returns the number of acknowledged deletions, which
+    /// later checks verify like other writes.
     pub fn delete_stored(&mut self, field: &Field, asker: &Asker) -> usize {
         let mut deleted = 0;
         for (name, known) in self.stored.iter_mut().filter(|(_, known)| **known != Stored::No) {

@@ -1,16 +1,16 @@
-//! Check 3: what the API answered about a register is linearizable, and no acknowledged write is lost.
+//! Check 3: each register's history is linearizable, and no acknowledged write is lost.
 //!
-//! Values are unique and every write names the value it replaced, so the order of the writes that took effect is known:
-//! it is the chain of values from the first to the last. Given that order, a history is linearizable exactly when no
-//! operation ended before one began that stands earlier in it (a write stands before the reads of its value). That is
-//! decided in n·log n, for histories of any length, with open operations at any time.
+//! Values are unique and every write names the value that it replaced, so the writes that took effect form a chain with
+//! a known order. A write precedes the reads of its value. The history is linearizable exactly if no operation ended
+//! before the start of one that precedes it in this order. This is decided in O(n log n), for histories of any length
+//! and with open operations (those with an unknown outcome) at any time.
 //!
-//! `stateright`'s tester, which searches all orders, judges the same history as well: cut at moments at which nothing is
-//! under way, where the value is known, as far as the pieces are small enough for a search.
+//! As a cross-check, `stateright`'s tester searches all orders. The history is split at moments when no operation is in
+//! progress and the value is therefore known, and each piece that is small enough is searched.
 //!
-//! Windows are cut soundly too. Each ends with a read after every answer has come. A write that is open then and has not
-//! been seen can take effect later only if the value that it replaces is still there: those, and only those, are handed
-//! on to the next window.
+//! Splitting the history into windows is sound too. Each window ends with a read after all responses have arrived. An
+//! open write that has not been observed can take effect later only if the value that it replaces is still current.
+//! Exactly those writes are carried into the next window.
 
 use std::collections::BTreeMap;
 
@@ -20,25 +20,25 @@ use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 
 use crate::history::{Op, Outcome, Value, What};
 
-/// Largest piece that is given to a search of all orders: beyond it a history that is wrong may take for ever.
+/// The largest piece for the exhaustive search, which can take exponential time on an incorrect history.
 const SEARCH_MAX: usize = 24;
 
-/// What is known of a window that is linearizable.
+/// The result for a linearizable window.
 #[derive(Debug, Default)]
 pub struct Linear {
     /// Open writes that may yet take effect.
     pub carried: Vec<Op>,
-    /// Operations that the search judged as well, and those in pieces too large for it.
+    /// The number of operations that the search also checked. `unsearched` counts those in pieces that were too large.
     pub searched: usize,
     pub unsearched: usize,
 }
 
-/// An operation that took effect, with its place: the number of the value that it read or wrote.
+/// An operation that took effect. `place` is the index in the chain of the value that it read or wrote.
 struct Placed<'a> {
     op: &'a Op,
     place: usize,
     writes: bool,
-    /// It has taken effect by then.
+    /// The latest moment at which it can have taken effect.
     by: Moment,
 }
 
@@ -142,7 +142,8 @@ fn in_order(placed: &[Placed]) -> Result<(), String> {
     Ok(())
 }
 
-/// A write that was refused because its revision was gone: somebody must have begun to replace that before the answer.
+/// If a write was refused for an outdated revision, the write that replaced that revision must have begun before the
+/// response.
 fn refusals_have_a_reason(ops: &[Op], placed: &[Placed], places: &BTreeMap<Value, usize>) -> Result<(), String> {
     for op in ops {
         let Some((from, _, Outcome::Refused)) = op.write() else { continue };
@@ -159,7 +160,7 @@ fn refusals_have_a_reason(ops: &[Op], placed: &[Placed], places: &BTreeMap<Value
     Ok(())
 }
 
-/// An open write that was seen has taken effect by the time that an operation that saw it has ended.
+/// Bounds each open write by the end of the first operation that observed its effect.
 fn end_by_what_was_seen(placed: &mut [Placed]) {
     let seen = |write: &Placed| {
         let after = |p: &&Placed| p.place > write.place || (p.place == write.place && !p.writes);
@@ -171,7 +172,7 @@ fn end_by_what_was_seen(placed: &mut [Placed]) {
     }
 }
 
-/// Gives the history to the tester, in pieces between moments at which nothing is under way.
+/// Runs the exhaustive search on each piece between two moments when no operation is in progress.
 fn search(first: Value, placed: &[Placed], chain: &[Value]) -> Result<(usize, usize), String> {
     let mut ops: Vec<&Placed> = placed.iter().collect();
     ops.sort_by_key(|p| p.op.invoked);
@@ -200,11 +201,11 @@ fn search(first: Value, placed: &[Placed], chain: &[Value]) -> Result<(usize, us
 }
 
 fn tested(first: Value, piece: &[&Placed], chain: &[Value]) -> bool {
-    // One of its own for each: a client whose write is open goes on with others.
+    // Each operation gets its own thread ID, because a client continues after an open write.
     let mut edges: Vec<(Moment, bool, usize)> = Vec::new();
     for (thread, p) in piece.iter().enumerate() {
         edges.push((p.op.invoked, false, thread));
-        // What ends at the moment at which another begins is concurrent with it: beginnings come first.
+        // Starts sort before ends, so operations that meet at the same moment are concurrent.
         edges.push((p.by.max(p.op.invoked), true, thread));
     }
     edges.sort_unstable();
@@ -266,7 +267,7 @@ mod tests {
     fn a_stale_read_is_caught() {
         refused(&[write(1, 2, 0, 1, Outcome::Done), read(3, 4, 0)], 1, "stale");
         refused(&[write(1, 9, 0, 1, Outcome::Done), read(2, 3, 1), read(4, 5, 0)], 1, "stale");
-        // By an open write that one reader has seen.
+        // Also after an open write that another read has observed.
         refused(&[write(1, 0, 0, 1, Outcome::Open), read(2, 3, 1), read(4, 5, 0)], 1, "stale");
     }
 

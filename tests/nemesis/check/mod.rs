@@ -1,4 +1,4 @@
-//! The checks, a file each.
+//! The invariant checks, one per file.
 
 pub mod activity;
 pub mod alive;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use pkgctl::lab::{Life, Moment};
 
-/// Whoever used a token first, and when.
+/// The node and time of each token's first use.
 #[derive(Default)]
 pub struct Tokens(BTreeMap<u64, (String, Moment)>);
 
 impl Tokens {
-    /// Takes in what a package's programs have recorded; lives may be told again.
+    /// Adds and checks the records of a package's programs. A record may be passed more than once.
     pub fn check(&mut self, lives: &[Life]) -> Result<(), String> {
         for life in lives {
             let Some(first) = life.beats.first() else { continue };
