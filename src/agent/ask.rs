@@ -1,4 +1,4 @@
-//! Questions that one node's agent puts to another's, beside consensus.
+//! Requests between agents that are not part of Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,99 +14,87 @@ use crate::engine::{LogIndex, NodeId};
 use crate::package::{Examination, Millis, Package, PackageName, ResourceName};
 use crate::raft::RaftStatus;
 
-/// A question to one node's agent.
+/// A request to one node's agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentRequest {
-    /// Which of these keepers does yours reach, and which of them are ready as voters? (rule 14)
+    /// Asks which of these keepers the node's keeper can reach, and which of them are ready to vote (rule 14).
     Reach {
-        /// The keepers.
         keepers: BTreeSet<NodeId>,
     },
-    /// What does a change of the cluster wait for? For the leader.
+    /// Asks the leader why a cluster change is pending.
     Waits,
-    /// How does consensus stand? For the leader, who alone knows how far the others are.
+    /// Asks the leader for its Raft status. Only the leader knows the followers' progress.
     Raft,
-    /// Hand leadership over, to that node or to whoever is best placed. For the leader.
+    /// Asks the leader to transfer leadership.
     HandOver {
-        /// To whom.
+        /// The new leader, or `None` for the best candidate.
         to: Option<NodeId>,
     },
-    /// Which program do you run? From the leader.
+    /// Sent by the leader to ask for the node's pkgctl version.
     Program {
-        /// What it knows of everybody.
+        /// The versions that the leader already knows.
         known: BTreeMap<NodeId, ProgramVersion>,
     },
-    /// What does your node lack for this package?
+    /// Checks a package's prerequisites on the node.
     Examine(Box<Package>),
     /// Requests the node's report for `pkgctl doctor`. Requires level 3.
     Diagnose {
         /// Whether to include the end of its logs.
         logs: bool,
     },
-    /// What did a package write on your node?
+    /// Reads part of a package's log on the node.
     Log {
-        /// Which one.
         package: PackageName,
-        /// Which part.
         window: LogWindow,
     },
-    /// Reload a resource on your node. From level 3 on.
+    /// Reloads a resource on the node. Requires level 3.
     Reload {
-        /// The package.
         package: PackageName,
-        /// The resource.
         resource: ResourceName,
         /// The signal to send instead of the default action.
         signal: Option<i32>,
     },
-    /// What does your machine bear? It is measured for so long.
+    /// Measures the node's latencies for the given duration.
     Measure {
-        /// How long.
         over: Millis,
     },
-    /// Run a fence agent that ends no machine.
+    /// Runs a fence agent with an action that does not fence a node.
     Fence(FenceAsk),
-    /// End a machine, in an attempt that the log has begun.
+    /// Fences a node, as part of an attempt that is already recorded in the log.
     EndNode {
-        /// Which node.
         node: NodeId,
-        /// How.
         action: FenceAction,
         /// The entry that began the attempt.
         begun: LogIndex,
     },
 }
 
-/// Its answer.
+/// The response to an [`AgentRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentResponse {
-    /// Those that answered, with whether each is ready.
+    /// The keepers that responded, and whether each is ready to vote.
     Reached(BTreeMap<NodeId, bool>),
-    /// What a change of the cluster waits for, if the one who answers leads and it has lasted.
+    /// Why a cluster change is pending. `None` unless the responder is the leader and the wait has persisted.
     Waits(Option<String>),
-    /// How consensus stands there.
     Raft(Box<RaftStatus>),
-    /// Another node leads now.
+    /// Leadership was transferred.
     HandedOver,
-    /// The program that it runs.
+    /// The node's pkgctl version.
     Program(ProgramVersion),
-    /// What came of running a fence agent.
+    /// The result of running a fence agent.
     Fence(FenceSaid),
-    /// What the node says to a package.
+    /// The result of checking a package's prerequisites.
     Examined(Examination),
     /// The node's report for `pkgctl doctor`.
     Diagnosed(Box<HostDiagnostics>),
-    /// A part of a log.
     Log(LogPart),
     /// What a reload did.
     Reloaded(String),
-    /// What was measured.
     Measured(NodeMeasurement),
-    /// It could not be found out.
+    /// The request failed.
     No {
-        /// Why.
         why: String,
     },
 }

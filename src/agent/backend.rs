@@ -1,4 +1,4 @@
-//! How routes reach the agent: its side of `api::backend`.
+//! The agent's implementation of `api::backend`, which the API routes call.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,11 +24,11 @@ use crate::net::token::JoinToken;
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{ProposeError, RaftStatus, ReadError, Watch};
 
-/// How long a change may look for a leader before its asker is told.
+/// How long a write waits for a leader before it fails.
 const SUBMIT_WITHIN: Duration = Duration::from_secs(10);
-/// How long a read may look for a leader that can prove itself; an election ends well within it.
+/// How long a read waits for a leader confirmed by a quorum. This is well above the duration of an election.
 const READ_WITHIN: Duration = Duration::from_secs(3);
-/// How long the leader may take to say what a change waits for; without its word the rest of the status is told.
+/// Timeout for asking the leader why a change is pending. On timeout, the status omits the reason.
 const ASK_WITHIN: Duration = Duration::from_secs(1);
 /// How long another node may take to read a log.
 const LOG_WITHIN: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ impl<P: Platform> Backend for Agent<P> {
     async fn submit(&self, command: Command, by: String) -> Result<(LogIndex, Reply), BackendError> {
         let entry = Entry { wall: self.platform.wall(), by, command };
         let committed = self.consensus.submit(entry, SUBMIT_WITHIN).await.map_err(explain)?;
-        // What is acknowledged here can be read here.
+        // Wait for the local apply, so that a client can read its own write on this node.
         let applied = self.consensus.applied(committed.index, SUBMIT_WITHIN).await;
         applied.map_err(|e| BackendError::Unknown(unread(committed.index, &e)))?;
         Ok((committed.index, committed.reply))
@@ -217,7 +217,7 @@ fn explain(error: ProposeError) -> BackendError {
     }
 }
 
-/// That a change is in the log for good, and this node cannot say what came of it: it may have been removed meanwhile.
+/// The error for a committed request whose result this node cannot read, for example because it was removed.
 fn unread(index: LogIndex, why: &ReadError) -> String {
     format!(
         "the request was committed (log entry {index}), but this node cannot read its result: {why}. Retry on \

@@ -1,5 +1,4 @@
-//! Asking a resource how it is, and whether the answer counts: one that is late on a machine that stood still says nothing of
-//! the service.
+//! Runs health checks. A check that fails while this machine is stalled is inconclusive and does not count.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -17,9 +16,9 @@ use crate::package::{Check, Question, Thing};
 use crate::resource::check::Unwell;
 use crate::resource::{Target, check, unit};
 
-/// Time between two beats of the one that watches whether time passes evenly here.
+/// Tick interval of the stall detector.
 const BEAT: Duration = Duration::from_millis(50);
-/// A beat that comes later than this has missed what went on.
+/// A tick that is late by more than this indicates a stall.
 const STOOD_STILL: Duration = Duration::from_millis(250);
 
 /// An ordinary exit closes the leash within this time, and must not be counted twice.
@@ -53,10 +52,10 @@ async fn skip<P: Platform>(hands: &Hands<P>, target: &Target, check: &Check, why
     Finding::Unknown
 }
 
-/// Asks once.
+/// Runs the resource's health check once.
 pub(super) async fn finding<P: Platform>(hands: &Hands<P>, target: &Target, knows_commands: bool) -> Finding {
     let Some(check) = &target.resource.check else { return Finding::Well };
-    // A keeper of the release before runs no commands; it is restarted in its time, and then checks begin.
+    // An older keeper cannot run commands. These checks begin once it has been restarted.
     if matches!(check.question, Question::Command(_) | Question::Own) && !knows_commands {
         return Finding::Well;
     }
@@ -111,7 +110,7 @@ async fn has_stopped_unnoticed<P: Platform>(hands: &Hands<P>, target: &Target) -
     is_stopped().await && hands.ops.pid(&target.place()) == leash
 }
 
-/// Notes whether time does not pass evenly here.
+/// Sets the flag if this process stalls.
 async fn watch<P: Platform>(platform: &P, stood_still: &AtomicBool) -> Infallible {
     loop {
         let before = platform.now();

@@ -1,5 +1,4 @@
-//! At boot a device may come after its package: sessions are opened and maps are made meanwhile. It is waited for, and that is
-//! said.
+//! Waits for devices that appear late. At boot, a package can start before iSCSI sessions and device maps are set up.
 
 use std::time::Duration;
 
@@ -11,7 +10,6 @@ use crate::package::Resource;
 use crate::package::uuid::Search;
 use crate::resource::Trouble;
 
-/// Between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Time between two searches for a UUID, each of which runs a program.
@@ -72,11 +70,7 @@ async fn find<P: Platform>(
     }
 }
 
-/// Waits until the device that a resource needs is there, for nine tenths of its time to start. `say` is told once what is
-/// waited for, if anything is.
-///
-/// # Errors
-/// It has not come.
+/// Waits for the resource's device, and fails after 90% of the start timeout. `say` is called once if a wait is needed.
 async fn wait_for<P: Platform>(hands: &Hands<P>, resource: &Resource, say: impl FnOnce(String)) -> Result<(), Trouble> {
     let Some(device) = resource.kind.hold().device().filter(|_| resource.kind.hold().bind_source().is_none()) else {
         return Ok(());

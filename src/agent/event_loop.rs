@@ -40,111 +40,93 @@ use crate::package::{Millis, On, PackageName, ResourceName};
 use crate::raft::{Committed, Consensus, ProposeError, RaftStatus, Role};
 use crate::resource::inspector::Inspection;
 
-/// The loop wakes at least this often: to tell the keeper that the agent is fit, and to look again.
+/// The loop wakes at least this often, to send the keeper a heartbeat and to step the state machines.
 const BEAT: Duration = Duration::from_secs(1);
-/// A leader that has heard no majority for so long leads nobody, and one that was not heard for so long leads this node no more.
+/// A node counts as leaderless after this long without contact with the leader or, on the leader, with a majority.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(2);
-/// A keeper that was not reached again by then is not there.
+/// A keeper that stays disconnected for this long is treated as down.
 const KEEPER_BACK_WITHIN: Duration = Duration::from_secs(2);
-/// Events taken before the machines are stepped again.
+/// The maximum number of queued events to handle before the state machines are stepped again.
 const BATCH_MAX: usize = 256;
-/// How long one proposal may look for a leader before it is given up and decided anew.
+/// How long a proposal waits for a leader before it is abandoned and the decision is made again.
 pub(super) const PROPOSAL_WITHIN: Duration = Duration::from_secs(5);
 
-/// What the loop hears.
+/// An input to the event loop.
 #[derive(Debug)]
 pub(super) enum AgentEvent {
-    /// From the keeper's side.
     Keeper(KeeperEvent),
-    /// The replicated state moved.
+    /// The replicated state changed.
     Changed(Learn),
-    /// Consensus has another role, leader or progress.
+    /// The Raft role, leader or progress changed.
     Raft,
-    /// An action of a package's supervisor has ended.
+    /// A supervisor's action has finished.
     Settled {
-        /// Of which package.
         part: Part,
-        /// Which of its actions.
+        /// The action's sequence number.
         action: u64,
-        /// How.
         settled: Settled,
     },
-    /// A start waits for something.
+    /// A resource's start is blocked, for example by a missing device.
     Waits {
-        /// Of which package.
         part: Part,
-        /// Which of its resources.
         resource: ResourceName,
-        /// Under which ownership.
         token: Token,
-        /// For what.
         why: String,
     },
-    /// An opening has ended.
+    /// An `Action::Open` has finished.
     Opened {
-        /// Of which package.
         part: Part,
-        /// Which of its resources.
         resource: ResourceName,
-        /// Under which ownership.
         token: Token,
-        /// How.
         settled: Settled,
     },
-    /// A check has ended.
+    /// A health check has finished.
     Checked {
-        /// Of which package.
         part: Part,
-        /// Which of its resources.
         resource: ResourceName,
-        /// Under which ownership.
         token: Token,
-        /// What it has come to.
         finding: Finding,
     },
     /// A containment inspection has ended.
     Inspected { result: Result<Inspection, String>, as_of: Option<LogIndex> },
     /// A round of pings has ended, with whether each address has answered.
     Pinged(Vec<(std::net::IpAddr, bool)>),
-    /// A report of a package has been delivered or given up.
+    /// A package's report was delivered or abandoned.
     Reported(Part),
-    /// A proposal or step of the leader has ended.
+    /// A proposal or background step has finished.
     Finished {
-        /// Its key among the in_flight.
+        /// Its key in [`InFlight`].
         key: String,
-        /// Whether it should be held back for a moment before it is tried again.
+        /// If false, the next operation with this key is briefly delayed.
         well: bool,
     },
-    /// Something that this node said got into the log, or did not.
+    /// Whether this node's latest proposal was committed.
     Log { answers: bool },
-    /// A host says which keepers it reaches.
+    /// A host reported which keepers it can reach.
     Reached {
-        /// Which host.
         host: NodeId,
-        /// What it reaches, with readiness.
+        /// The reachable keepers, and whether each is ready to vote.
         keepers: BTreeMap<NodeId, bool>,
-        /// When it was asked.
+        /// When the request was sent.
         asked: VoterTime,
     },
-    /// Keepers say which lease set they know.
+    /// Keepers reported the lease set that they know.
     Sets(BTreeMap<NodeId, Option<crate::engine::SetId>>),
     /// The keeper of a new session has responded to a probe.
     Responded(SessionId),
-    /// A member says which program it runs.
+    /// A member reported its pkgctl version.
     Program {
-        /// Which member.
         node: NodeId,
-        /// Its program.
         program: ProgramVersion,
     },
-    /// This leader's attempt to fence a node has ended, and the log says how if it could be told.
+    /// This leader's attempt to fence a node has finished. The outcome is in the log, unless it could not be committed.
     FenceEnded(NodeId),
 }
 
-/// One node at work.
+/// The state of the agent's event loop.
 pub(super) struct EventLoop<P: Platform> {
     pub(super) me: NodeId,
-    /// Where this node answers plain HTTP.
+    /// This node's plain HTTP address.
     http: Option<std::net::SocketAddr>,
     pub(super) platform: P,
     pub(super) peers: P::Peers,
@@ -153,68 +135,69 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) to_self: async_channel::Sender<AgentEvent>,
     pub(super) events: async_channel::Receiver<AgentEvent>,
     pub(super) view: LocalView,
-    /// What the keeper said on attach, updated by what it says since.
+    /// The keeper's state when it attached, updated from its later messages.
     pub(super) keeper: Option<Welcome>,
-    /// Services of systemd that packages of this node name, as systemd was told last.
+    /// The systemd units of this node's packages, as last bound in systemd.
     pub(super) units: Option<BTreeSet<String>>,
-    /// The state in which nothing more was to be found for them.
+    /// The log index at which `units` was last found to be up to date.
     pub(super) units_of: Option<LogIndex>,
-    /// When they are looked at again although nothing is new.
+    /// When to check the units again even if the state has not changed.
     pub(super) units_due: Option<VoterTime>,
-    /// The state that said all there was to say of what runs on every node; none since there may be more.
+    /// The log index at which all every-node conditions were found in the log. Cleared when a condition may have
+    /// changed.
     pub(super) conditions_of: Option<LogIndex>,
-    /// The state and the session whose duties are all taken up; none since there may be others.
+    /// The log index and session for which the supervisors' duties are current. Cleared when a duty may have changed.
     pub(super) duties_of: Option<(LogIndex, Option<SessionId>)>,
-    /// What the keeper waits for before it can be attached to.
+    /// Why the keeper does not accept connections yet.
     keeper_waits: Option<String>,
     pub(super) configured: Option<Configuration>,
     pub(super) wants_voter_up: bool,
     pub(super) keep_running: Relay,
-    /// Whether this agent has once applied up to a known leader's commit index; before that it does nothing to packages,
-    /// because an older state may want what the newer one does not (I5).
+    /// Whether this agent has caught up with a leader's commit index at least once. Until then it leaves packages
+    /// alone, because stale state can contradict the current state (I5).
     pub(super) current: bool,
     pub(super) runners: BTreeMap<Part, Runner>,
     pub(super) handovers: Handovers,
     pub(super) inspections: Schedule,
     pub(super) readiness_due: Option<VoterTime>,
     pub(super) pings: super::ping::Pings,
-    /// Packages of which a resource is being started.
+    /// Limits the number of packages that start a resource concurrently.
     pub(super) starts: Lane<Part, VoterTime>,
     pub(super) leading: Option<Leading>,
     pub(super) rules: Rules,
     pub(super) programs: Programs,
-    /// Sessions this node's keeper has not heard for a while, with the time it last did.
+    /// Sessions that this node's keeper considers unresponsive, with the time of their last heartbeat.
     pub(super) silent: BTreeMap<SessionId, VoterTime>,
     /// When each session was first seen here, and whether this node's keeper has had a lease.
     pub(super) tenures: Tenures,
-    /// Why packages that should run do not, as the planner said last.
+    /// The planner's latest reasons why packages that should run are not running.
     pub(super) notes: Vec<Note>,
-    /// What a change of the cluster waits for, as the planner said last.
+    /// The planner's latest reason why a cluster change is pending.
     pub(super) stalled_change: StalledChange,
     pub(super) in_flight: InFlight,
     pub(super) fencer: Fencer<P>,
     pub(super) fence_probes: super::fence_probes::FenceProbes,
     /// Nodes that this agent is fencing as leader.
     pub(super) fencing: BTreeSet<NodeId>,
-    /// The keeper is to end: everything here is stopped and released.
+    /// The keeper is shutting down, so all packages are being stopped and released.
     pub(super) leaving: bool,
-    /// When the log was told of that last, by this node's own clock.
+    /// When the shutdown was last reported in the log, by this node's clock.
     ending_said: Option<VoterTime>,
-    /// It was told that nothing is left here.
+    /// The keeper has been notified that all packages are stopped.
     pub(super) left: bool,
-    /// When the keeper was last heard, or this agent began.
+    /// When the keeper last sent a message. Initially the agent's start time.
     pub(super) keeper_heard: VoterTime,
-    /// When this agent handed leadership over last because its keeper hears nobody.
+    /// When this agent last transferred leadership because its keeper was partitioned.
     pub(super) deaf_at: Option<VoterTime>,
     last_beat: Option<VoterTime>,
-    /// The keeper at this end of the link has been told that the store has failed.
+    /// The keeper has been notified, on the current connection, that the Raft store has failed.
     retired: bool,
-    /// What this node said last did not get into the log.
+    /// This node's latest proposal was not committed.
     is_unheard: bool,
     isolation: Isolation,
-    /// Whom only further networks reach.
+    /// Nodes that are reachable only over `links`.
     pub(super) apart: Apart,
-    /// Since when there is no link to the keeper.
+    /// When the connection to the keeper was lost.
     detached: Option<VoterTime>,
 }
 
@@ -280,7 +263,7 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// Works until the agent is dropped.
+    /// Runs until the agent is dropped.
     pub(super) async fn run(mut self) {
         loop {
             let wait = self.wait();
@@ -369,18 +352,18 @@ impl<P: Platform> EventLoop<P> {
         self.publish();
     }
 
-    /// Which sessions there are, and which can start anything.
+    /// Updates the known sessions and their readiness to start packages.
     fn look_at_sessions(&mut self, now: VoterTime) {
         let (me, tenures, silent) = (self.me, &mut self.tenures, &mut self.silent);
         let lease = self.keeper.as_ref().map(|keeper| &keeper.lease);
         self.consensus.read(|state| {
             tenures.look(state, me, lease, now);
-            // A session newer than what is applied here is not over: this node has yet to learn of it.
+            // A session newer than the applied index has not expired. This node has yet to apply its registration.
             silent.retain(|id, _| state.sessions.contains_key(id) || id.0 > state.applied.0);
         });
     }
 
-    /// The keeper renews only while the agent is fit.
+    /// Sends heartbeats to systemd and the keeper. The keeper renews its lease only while the agent is healthy.
     fn beat(&mut self, now: VoterTime) {
         let due = self.last_beat.is_none_or(|last| now.since(last) >= BEAT);
         if due {
@@ -400,7 +383,7 @@ impl<P: Platform> EventLoop<P> {
     fn give_up_if_cut_off(&mut self, now: VoterTime) {
         let status = self.consensus.status();
         let is_cut_off = self.apart.is_own(&status.voters);
-        // Of a majority that is not heard over one network there is no need to wait for more.
+        // The timeout follows the lease TTL if the keeper already knows that `listen` is cut off from a majority.
         let within = if is_cut_off { self.ttl() / 2 } else { MAJORITY_WITHIN };
         let is_heard = hears_log(&status, within) && !self.is_unheard;
         let is_sought = self.keeper.as_ref().is_some_and(|keeper| keeper.lease.is_sought);
@@ -420,12 +403,12 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// How long leases are.
+    /// The cluster's lease duration.
     pub(super) fn ttl(&self) -> Duration {
         self.consensus.read(|state| state.cluster.as_ref().map_or(MAJORITY_WITHIN, |c| c.profile.ttl().duration()))
     }
 
-    /// A line for people and a sign of life: once a beat is often enough, and the loop turns far more often.
+    /// Sends systemd a status line and a watchdog keep-alive. Called per heartbeat, since the loop runs far more often.
     fn tell_systemd(&self) {
         let (leader, lease) =
             (self.consensus.status().leader.map(|(id, _)| id), self.present_keeper().map(|k| &k.lease));
@@ -434,11 +417,11 @@ impl<P: Platform> EventLoop<P> {
     }
 
     pub(super) fn tell_keeper(&self, frame: ToKeeper) {
-        // The link is unbounded on our side and drops frames while detached; attach hands everything over again.
+        // The channel is unbounded. Frames are dropped while the keeper is detached, but attaching resends all state.
         let _ = self.hands.keeper.try_send(frame);
     }
 
-    /// The keeper, unless it has been away for longer than an upgrade or a broken link takes.
+    /// The keeper, unless it has been disconnected for longer than an upgrade or a reconnection takes.
     fn present_keeper(&self) -> Option<&Welcome> {
         let now = self.platform.now();
         let is_away = self.detached.is_some_and(|since| now.since(since) >= KEEPER_BACK_WITHIN);
@@ -449,7 +432,7 @@ impl<P: Platform> EventLoop<P> {
         self.detached = None;
         self.keeper_heard = self.platform.now();
         self.keeper_waits = None;
-        // What was asked before this connection never reached a keeper, or its answer is lost.
+        // Requests from before this connection either never reached a keeper or lost their response.
         self.hands.ops.all_lost();
         self.ask_who_is_silent();
         let reborn = self.keeper.as_ref().is_some_and(|old| old.nonce != welcome.nonce);
@@ -485,11 +468,11 @@ impl<P: Platform> EventLoop<P> {
         match frame {
             FromKeeper::Welcome(welcome) => self.attached(welcome),
             FromKeeper::Lease(lease) => self.lease(lease),
-            // The keeper keeps the time itself and ends everything when it is up.
+            // The keeper enforces the deadline itself, and kills whatever still runs then.
             FromKeeper::Leaving { within: _ } => self.leaving = true,
             FromKeeper::Silent { session, since } => self.heard_silence(session, since),
             FromKeeper::Heard { session } => self.heard_again(session),
-            // The keeper's own measure is for its log; the leader's collector measures on the leader's clock.
+            // `after` is only for the keeper's log. The leader's collector measures with the leader's clock.
             FromKeeper::Agreed { session, voter, incarnation, after: _ } => self.agreed(session, voter, incarnation),
             FromKeeper::WantsVoterUp => self.wants_voter_up = true,
             FromKeeper::KeepRunning(report) => self.keep_running.report = Some(report),
@@ -515,7 +498,8 @@ impl<P: Platform> EventLoop<P> {
         over.into_iter().for_each(|session| self.session_over(session));
     }
 
-    /// Everything under a session is down; under none of them, if the keeper itself has ended.
+    /// Notifies the supervisors that a session's resources are down. `SessionId::NONE` selects the every-node
+    /// resources, which stop when the keeper exits.
     fn session_over(&mut self, session: SessionId) {
         self.duties_of = None;
         let now = self.platform.now();
@@ -533,7 +517,7 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// Tells the keeper who this node is and whom it talks to, when that has changed.
+    /// Sends the keeper its cluster configuration, if that has changed.
     fn configure(&mut self) {
         let Some(keeper) = &self.keeper else { return };
         let told =
@@ -549,11 +533,11 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// The keeper's life in the log: its `VoterUp` and its session (rules 4, 5, 9 and 11).
+    /// Reports the keeper's state in the log, including its `VoterUp` and its session (rules 4, 5, 9 and 11).
     fn live(&mut self) {
         let http = self.consensus.read(|state| super::self_report::http(state, self.me, self.http));
         http.into_iter().for_each(|command| self.propose("http".to_owned(), command));
-        // For one that is not there no session would ever have a lease.
+        // A session registered for an absent keeper would never get a lease.
         let Some(keeper) = self.present_keeper() else { return };
         let (nonce, clean) = (keeper.nonce, keeper.clean);
         let lease = keeper.lease.clone();
@@ -611,7 +595,7 @@ impl<P: Platform> EventLoop<P> {
         self.view.set(Published { local, notes: self.notes.clone(), waits: self.stalled_change.shown() });
     }
 
-    /// The keeper's session, if it is good to act under.
+    /// The keeper's session, if it is in the log and its lease has not ended.
     pub(super) fn session(&self) -> Option<SessionId> {
         let keeper = self.keeper.as_ref()?;
         let nonce: Nonce = keeper.nonce;
@@ -641,14 +625,14 @@ impl<P: Platform> EventLoop<P> {
         });
     }
 
-    /// Stamps a command of this agent's own.
+    /// Wraps a command in a log entry with this agent as its author.
     pub(super) fn entry(&self, command: Command) -> Entry {
         let name = self.consensus.read(|s| s.nodes.get(&self.me).map(|n| n.name.to_string()));
         Entry { wall: self.platform.wall(), by: format!("agent@{}", name.unwrap_or_default()), command }
     }
 }
 
-/// Whether it comes many times a second, and changes no duty but by the log or the session.
+/// Whether the event is a lease update. These are frequent, and affect duties only through the log or the session.
 fn is_routine(event: &AgentEvent) -> bool {
     match event {
         AgentEvent::Keeper(KeeperEvent::Said(frame)) => matches!(**frame, FromKeeper::Lease(_)),
@@ -656,7 +640,7 @@ fn is_routine(event: &AgentEvent) -> bool {
     }
 }
 
-/// Whether there has been a leader for this node within that time; one that reaches no majority is none.
+/// Whether this node has had contact with a leader within that time. A leader needs contact with a majority.
 fn hears_log(status: &RaftStatus, within: Duration) -> bool {
     let heard = if status.role == Role::Leader { status.majority_heard } else { status.leader_heard };
     heard.is_some_and(|ago| ago.duration() < within)

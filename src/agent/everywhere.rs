@@ -1,5 +1,5 @@
-//! How what runs on every node of a package's list is on this one: said in the log when that does not say it yet. The newest
-//! word replaces those before it.
+//! Reports the condition of this node's every-node resources when it differs from the log. Each report replaces the
+//! previous one.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::engine::{Command, NodeId, State, WallMillis};
 use crate::package::{On, PackageName};
 
 impl<P: Platform> EventLoop<P> {
-    /// Takes what a supervisor has to say.
+    /// Collects a supervisor's pending reports.
     pub(super) fn take_condition(&mut self, part: &Part) {
         let wall = self.platform.wall();
         let Some(runner) = self.runners.get_mut(part) else { return };
@@ -29,15 +29,15 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// Puts into the log what it does not say yet.
+    /// Proposes the conditions that are not yet in the log.
     pub(super) fn say_conditions(&mut self) {
-        // What runs here is not known before the keeper has said it.
+        // The running resources are unknown until the keeper has attached.
         let applied = self.consensus.read(|state| state.applied);
         if self.keeper.is_none() || self.conditions_of == Some(applied) {
             return;
         }
         let here = self.runners.iter().filter(|(part, _)| part.on == On::EveryNode).map(|(part, runner)| {
-            // What is being taken down is no worse for that.
+            // An intentional stop must not be reported as unhealthy.
             let stays = !runner.grounds.is_some_and(Grounds::yields);
             (&part.package, runner.condition.as_ref().filter(|_| stays))
         });
@@ -68,7 +68,7 @@ fn local(report: Report, since: WallMillis) -> LocalReport {
     LocalReport { condition, since, resources: report.resources, note: report.note }
 }
 
-/// What is here, with its newest word, if there is one.
+/// The packages with an every-node supervisor on this node, each with its latest report.
 type Here<'a> = BTreeMap<&'a PackageName, Option<&'a LocalReport>>;
 
 fn unsaid(state: &State, me: NodeId, here: &Here<'_>) -> Vec<(PackageName, Option<LocalReport>)> {

@@ -1,4 +1,4 @@
-//! Asks the nodes of a package, all at once, whether it could run there, and looks for what others have already.
+//! Checks a package's prerequisites on all of its nodes concurrently, and looks for conflicts within the cluster.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,13 +13,13 @@ use crate::engine::{NodeId, State, steering};
 use crate::package::kind::{DELAY_KEY, Replicated};
 use crate::package::{Conflict, Examination, Finding, Package, ResourceName, Thing, addresses, conflicts, needs};
 
-/// How long a node may take: a little longer than it gives each of its looks.
+/// Slightly longer than a node's timeout for each of its checks.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// How long this node may take to learn what the leader knows.
+/// Timeout for catching up with the leader.
 const CURRENT_WITHIN: Duration = Duration::from_secs(1);
 
 impl<P: Platform> Agent<P> {
-    /// What each node of its list says to a package. What is taken in the cluster is so on every one.
+    /// The findings of each of the package's nodes. Cluster-wide conflicts are reported for every node.
     pub(super) async fn examined(&self, package: Package) -> Vec<Examined> {
         let package = match package.nodes.is_empty() {
             true => self.consensus.read(|state| state.with_members(&package)),
@@ -41,7 +41,7 @@ impl<P: Platform> Agent<P> {
             let stranger = member.is_none();
             Examined { node: node.clone(), unasked, stranger, findings: said.findings, advice: said.advice }
         });
-        // Where no leader can be asked, what this node knows has to do.
+        // Without a leader, fall back to the local state.
         let current = self.consensus.catch_up(CURRENT_WITHIN);
         let (mut nodes, _) = futures::future::join(futures::future::join_all(asked), current).await;
         compare_images(&mut nodes);
@@ -50,7 +50,7 @@ impl<P: Platform> Agent<P> {
         nodes
     }
 
-    /// What this node says to it. An address that it holds for a package is where it belongs, and so is what it has mounted.
+    /// Checks the package on this node. Addresses, mounts and ports that this node's packages hold are not reported.
     pub(super) async fn examine_here(&self, package: Package) -> Examination {
         let held: Vec<ResourceName> = {
             let held = addresses(&package).filter(|(_, address)| self.holds(*address));
@@ -80,7 +80,7 @@ impl<P: Platform> Agent<P> {
         said
     }
 
-    /// Whether a package has mounted it or listens on it here, as this node has said itself.
+    /// Whether one of this node's packages uses the mount or port, according to its last report.
     fn is_in_use_by_package(&self, thing: &Thing) -> bool {
         let (Thing::Unmounted(_) | Thing::FreePort(_)) = thing else { return false };
         self.consensus.read(|state| {
@@ -105,13 +105,13 @@ impl<P: Platform> Agent<P> {
         if node == self.me {
             return Ok(self.examine_here(package.clone()).await);
         }
-        // Nobody waits for one that is known to be gone.
+        // Avoid waiting for a timeout on a node that is known to be down.
         if !is_up {
             return Err("the node is down".to_owned());
         }
         match self.fencer.ask(node, &AgentRequest::Examine(Box::new(package.clone())), ANSWER_WITHIN).await? {
             AgentResponse::Examined(said) => Ok(said),
-            // It could not read the question.
+            // The node could not decode the request.
             AgentResponse::No { .. } => {
                 Err("the node runs an older pkgctl that does not support this check".to_owned())
             }
@@ -143,7 +143,7 @@ fn compare_images(nodes: &mut [Examined]) {
     }
 }
 
-/// What the cluster would refuse the package for, whatever its nodes have.
+/// Conflicts with members and other packages, for which the cluster would reject the package on any node.
 fn taken(state: &State, package: &Package) -> Vec<Finding> {
     let own = addresses(package).filter_map(|(resource, address)| {
         let node = state.node_at(address)?;

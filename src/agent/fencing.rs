@@ -1,4 +1,4 @@
-//! Fencing carried out: the attempt goes into the log first, then an agent runs somewhere, then the log says how it ended.
+//! Executes fencing: commits the attempt to the log, runs a fence agent on a member, and commits the outcome.
 
 use std::time::Duration;
 
@@ -18,20 +18,20 @@ use crate::package::{Millis, NodeName};
 use crate::raft::Consensus;
 use crate::raft::peers::{PeerCall, Peers};
 
-/// How long a question that only looks may take an agent.
+/// Timeout for a fence agent's read-only actions.
 const LOOK_MAX: Millis = Millis::from_secs(20);
-/// How long switching on may take an agent: somebody waits for the answer at a terminal.
+/// Timeout for powering a node on, for which an operator waits at a terminal.
 const ON_MAX: Millis = Millis::from_secs(90);
-/// What an answer may take beyond the agent's own time.
+/// Added to the fence agent's timeout when it runs on another member.
 const ANSWER_MARGIN: Duration = Duration::from_secs(5);
 /// How long an executor waits for the entry that began the attempt.
 const BEGUN_WITHIN: Duration = Duration::from_secs(5);
-/// Attempts to put an outcome into the log; after them another leader finds the attempt lost.
+/// Attempts to commit an outcome. If all fail, a leader later treats the fencing attempt as lost.
 const SAY_ATTEMPTS: usize = 5;
-/// What an action that went well exits with.
+/// The exit code of a successful action.
 const CODE_FENCED: i32 = 0;
 
-/// Whatever runs fence agents, here or on other members.
+/// Runs fence agents, locally or on other members.
 pub(super) struct Fencer<P: Platform> {
     pub(super) me: NodeId,
     pub(super) platform: P,
@@ -46,7 +46,7 @@ impl<P: Platform> Clone for Fencer<P> {
     }
 }
 
-/// What an executor has come to.
+/// The result of fencing from one member.
 enum Tried {
     Fenced,
     Absent,
@@ -54,7 +54,7 @@ enum Tried {
 }
 
 impl<P: Platform> EventLoop<P> {
-    /// Begins an attempt, unless this leader is at one already.
+    /// Begins a fencing attempt, unless this leader already has one in progress for the node.
     pub(super) fn fence(
         &mut self,
         node: NodeId,
@@ -92,7 +92,7 @@ impl<P: Platform> EventLoop<P> {
 }
 
 impl<P: Platform> Fencer<P> {
-    /// The entry's index, if it is committed and was accepted: only then may anything be done.
+    /// Commits `BeginFence` and returns its index if it was accepted. Only then may a fence agent run.
     async fn begun(&self, begin: Entry) -> Option<LogIndex> {
         let committed = self.consensus.submit(begin, PROPOSAL_WITHIN).await.ok()?;
         match committed.reply {
@@ -149,8 +149,8 @@ impl<P: Platform> Fencer<P> {
         }
     }
 
-    /// Ends a machine from here: the action, and where it is `off`, that `status` says so. Only for an attempt that the
-    /// log has begun and not ended, and never this machine itself.
+    /// Fences a node from this one, and confirms an `off` action with `status`. Refuses unless the log shows the
+    /// attempt in progress, and never fences this node itself.
     pub(super) async fn end_here(&self, node: NodeId, action: FenceAction, begun: LogIndex) -> FenceSaid {
         if node == self.me {
             return FenceSaid::Failed { why: "a node never fences itself".to_owned() };
@@ -222,7 +222,7 @@ impl<P: Platform> Fencer<P> {
         (0, ended)
     }
 
-    /// Answers a question that ends no machine.
+    /// Runs a fence agent locally with an action that does not fence a node.
     pub(super) async fn answer(&self, ask: FenceAsk) -> FenceSaid {
         match ask {
             FenceAsk::Metadata { agent } => {
@@ -252,7 +252,7 @@ impl<P: Platform> Fencer<P> {
         }
     }
 
-    /// Has a member answer such a question.
+    /// Runs [`Self::answer`] on the given member.
     pub(super) async fn ask_of(&self, member: NodeId, ask: FenceAsk) -> FenceSaid {
         if member == self.me {
             return self.answer(ask).await;
@@ -278,7 +278,7 @@ impl<P: Platform> Fencer<P> {
         }
     }
 
-    /// Puts a question to a member.
+    /// Sends any request to a member's agent.
     pub(super) async fn ask(
         &self,
         member: NodeId,

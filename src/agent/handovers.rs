@@ -1,5 +1,5 @@
-//! Packages that others have up, until they give them up in good order: their addresses were held until then, so nobody else on
-//! the network has to be asked for them. Pure.
+//! Tracks packages that other nodes release gracefully. The previous owner held their addresses until the release, so
+//! the new owner can skip duplicate address detection. No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,35 +8,33 @@ use crate::engine::state::{Ownership, PackageEntry, ResourceReport, ResourceStat
 use crate::engine::{LogIndex, NodeId, SessionId, State, Token, VoterTime};
 use crate::package::PackageName;
 
-/// For so long nobody else takes an address that was given up.
+/// How long a released address is assumed to remain unused.
 const VACATED_FOR: Duration = Duration::from_secs(1);
 
-/// What is up elsewhere, or was a moment ago.
+/// Packages that run on other nodes, or recently did.
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     held: BTreeMap<PackageName, Held>,
-    /// The state that was looked at last.
+    /// The log index of the last state processed.
     of: LogIndex,
 }
 
 #[derive(Debug)]
 struct Held {
-    /// Under which ownership.
     token: Token,
-    /// By whom; an ownership ends by a release, or with its session.
+    /// The owner's session. An ownership ends with a release or with its session.
     by: SessionId,
-    /// When it was first seen to be given up.
+    /// When the release was first observed.
     until: Option<VoterTime>,
 }
 
 impl Handovers {
-    /// Takes how the log stands now.
     pub(super) fn look(&mut self, state: &State, me: NodeId, now: VoterTime) {
         if self.of == state.applied {
             return;
         }
         self.of = state.applied;
-        // Whoever died before it gave a package up may have left something.
+        // An owner that failed before releasing a package may have left its addresses behind.
         self.held.retain(|name, held| state.packages.contains_key(name) && state.sessions.contains_key(&held.by));
         for (name, entry) in &state.packages {
             match entry.owner.as_ref().filter(|owner| owner.node != me) {
@@ -54,14 +52,14 @@ impl Handovers {
         }
     }
 
-    /// Whether a package that is this node's now was given up just now by another one; said once.
+    /// Whether another node has just released this package. Returns true at most once per release.
     pub(super) fn take(&mut self, package: &PackageName, now: VoterTime) -> bool {
         let held = self.held.remove(package);
         held.is_some_and(|held| held.until.is_none_or(|at| now.since(at) < VACATED_FOR))
     }
 }
 
-/// One that never had everything up may have failed because somebody else has the address.
+/// Whether all resources are up. An owner that never got that far may have failed on an address conflict.
 fn is_up(entry: &PackageEntry, owner: &Ownership) -> bool {
     let is_up = |report: &ResourceReport| report.state == ResourceState::Up;
     entry.report.as_ref().is_some_and(|said| said.token == owner.token && said.resources.iter().all(is_up))
@@ -84,7 +82,8 @@ mod tests {
         VoterTime::from_millis(ms)
     }
 
-    /// The first node has the package and is to give it to the second, which looks at the log once the first says that it stops.
+    /// A move from the first node to the second, as seen by the second after the first has reported that it is
+    /// stopping.
     fn moving(address: ResourceState) -> (Log, Token, Handovers) {
         let (mut log, mut handovers) = (Log::three(), Handovers::default());
         log.run();

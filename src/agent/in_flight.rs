@@ -1,21 +1,21 @@
-//! Proposals and steps under way, by key: one at a time each, and a short hold after one that came to nothing.
+//! Limits proposals and steps in progress to one per key, with a short delay after a failure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::engine::VoterTime;
 
-/// How long a key is held back after a flight that came to nothing.
+/// How long a key is blocked after a failure.
 const HOLD: Duration = Duration::from_millis(50);
 
-/// InFlight by key.
+/// Maps each key to `None` while its operation is in progress, or to the end of its retry delay.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     under_way: BTreeMap<String, Option<VoterTime>>,
 }
 
 impl InFlight {
-    /// Whether this key may take off now; if so it is under way.
+    /// Marks the key as in progress. Returns false if it already is, or if its retry delay has not elapsed.
     pub(super) fn begin(&mut self, key: &str, now: VoterTime) -> bool {
         let free = match self.under_way.get(key) {
             None => true,
@@ -28,12 +28,11 @@ impl InFlight {
         free
     }
 
-    /// Whether it is under way.
     pub(super) fn is_under_way(&self, key: &str) -> bool {
         self.under_way.get(key).is_some_and(Option::is_none)
     }
 
-    /// A flight has ended, well or not.
+    /// Frees the key, after a delay if the operation failed.
     pub(super) fn finish(&mut self, key: &str, well: bool, now: VoterTime) {
         if well {
             self.under_way.remove(key);
@@ -43,7 +42,7 @@ impl InFlight {
         self.under_way.retain(|_, held| held.is_none_or(|until| until + HOLD * 20 > now));
     }
 
-    /// When the next held key becomes free; one that is free already waits for nothing.
+    /// When the next pending retry delay ends.
     pub(super) fn wake(&self, now: VoterTime) -> Option<VoterTime> {
         self.under_way.values().filter_map(|held| *held).filter(|until| *until > now).min()
     }

@@ -1,9 +1,11 @@
-//! A node whose datagrams come through while its tcp port does not: a firewall, a network that loses packets of full size, or
-//! one that is cut while `links` go another way. Its lease goes on, and nobody could ever learn that something on it has failed.
-//! So it gives up what it has once others can take it: there is a leader, which looks for it. Pure.
+//! Detects a node that is reachable over UDP but not over TCP. No I/O.
 //!
-//! Where keepers hear one another over `links` alone, nobody has to guess for long: the network of `listen` is cut, and with it
-//! most clients.
+//! The cause can be a firewall, a network that drops full-size packets, or a failed network that `links` bypass. The
+//! node keeps its lease but cannot report failures. It therefore releases its packages once a leader probes it, which
+//! shows that other nodes can take them over.
+//!
+//! If the keepers reach each other only over `links`, there is no need to wait: the `listen` network is down, and most
+//! clients are cut off too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,17 +15,17 @@ use crate::engine::{LogIndex, NodeId, VoterTime};
 use crate::package::Millis;
 use crate::raft::RaftStatus;
 
-/// An election, a restart or a slow disk is over by then.
+/// Longer than an election, a restart or a disk stall.
 const LASTS: Duration = Duration::from_secs(10);
 
-/// Members that the leader cannot bring up to date, for as long as they have not moved.
+/// Followers that are unresponsive or lagging, with their matched index and the time since which it has not changed.
 #[derive(Debug, Default)]
 pub(super) struct Unreached {
     since: BTreeMap<NodeId, (Option<LogIndex>, VoterTime)>,
 }
 
 impl Unreached {
-    /// Takes how Raft stands; answers those that are cut off. None if that would be most of them: then it is the leader.
+    /// Returns the followers that are cut off, unless they are at least half of the voters.
     pub(super) fn look(&mut self, status: &RaftStatus, now: VoterTime) -> BTreeSet<NodeId> {
         let last = status.last_log.unwrap_or_default();
         let behind = status.peers.iter().filter(|(_, peer)| {
@@ -40,27 +42,26 @@ impl Unreached {
     }
 }
 
-/// Nodes that this one's keeper hears over `links` alone, each with since when.
+/// Nodes that this node's keeper reaches only over `links`, with the time when that began.
 #[derive(Debug, Default)]
 pub(super) struct Apart(BTreeMap<NodeId, VoterTime>);
 
 impl Apart {
-    /// As the keeper says it now.
+    /// Converts the ages that the keeper reports into points in time.
     pub(super) fn new(said: &BTreeMap<NodeId, Millis>, now: VoterTime) -> Self {
         Self(said.iter().map(|(node, ago)| (*node, now.back(ago.duration()))).collect())
     }
 
-    /// Since when that node is.
     pub(super) fn since(&self, node: NodeId) -> Option<VoterTime> {
         self.0.get(&node).copied()
     }
 
-    /// Whether it is this node that is cut off: from so many voters that others may have a leader.
+    /// Whether this node is cut off from a majority of voters, which could have its own leader.
     pub(super) fn is_own(&self, voters: &BTreeSet<NodeId>) -> bool {
         !voters.is_empty() && voters.iter().filter(|voter| self.0.contains_key(voter)).count() >= majority(voters.len())
     }
 
-    /// Those whose agents do not answer this leader either; none if that would be most of the members.
+    /// The nodes whose agents do not respond to this leader either, unless they are at least half of the voters.
     pub(super) fn unanswered(&self, status: &RaftStatus, ttl: Duration) -> BTreeSet<NodeId> {
         let heard = |node: &NodeId| status.peers.get(node).and_then(|peer| peer.heard);
         let is_mute = |node: &&NodeId| heard(node).is_none_or(|ago| ago.duration() >= ttl / 2);
@@ -68,23 +69,23 @@ impl Apart {
     }
 }
 
-/// Nobody, if that would be most of the voters: then it is the leader that is cut off.
+/// Returns an empty set if at least half of the voters are cut off, because the leader is then the isolated node.
 fn minority(cut_off: BTreeSet<NodeId>, status: &RaftStatus) -> BTreeSet<NodeId> {
     let missing = cut_off.iter().filter(|node| status.voters.contains(node)).count();
     if missing * 2 < status.voters.len() { cut_off } else { BTreeSet::new() }
 }
 
-/// This node's own view.
+/// Decides when this node must release its packages.
 #[derive(Debug, Default)]
 pub(super) struct Isolation {
-    /// Since when nothing that it says gets into the log.
+    /// When this node became unable to commit to the log.
     since: Option<VoterTime>,
     is_told: bool,
 }
 
 impl Isolation {
-    /// Takes whether it is heard by a leader, whether others look for it by datagram, and whether it is known to be cut off. True
-    /// once, when it has to give up.
+    /// Returns true, once, when the node must release its packages. The flags specify whether it can reach a leader,
+    /// whether a leader probes it over UDP, and whether its `listen` network is known to be down.
     pub(super) fn look(&mut self, is_heard: bool, is_sought: bool, is_cut_off: bool, now: VoterTime) -> bool {
         if is_heard {
             *self = Self::default();
@@ -106,7 +107,7 @@ mod tests {
         VoterTime::from_millis(100_000 + s * 1000)
     }
 
-    /// The leader of three, whose last entry is 9, and how far the others are.
+    /// The status of a leader whose last entry is 9. Each peer is (ID, matched index, seconds since its last response).
     fn leader(peers: [(u64, u64, u64); 2]) -> RaftStatus {
         let progress = |(_, matched, heard_s): (u64, u64, u64)| PeerProgress {
             matched: Some(LogIndex(matched)),

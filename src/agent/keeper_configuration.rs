@@ -1,11 +1,11 @@
-//! What this node's keeper is told of the cluster: who it is, whom it talks to, and the datagrams' keys. Pure.
+//! Builds the keeper's cluster configuration: its identity, its peers and the datagram keys. No I/O.
 
 use std::collections::BTreeSet;
 
 use crate::engine::{NodeId, State};
 use crate::keeper_protocol::{Configuration, LeaseView};
 
-/// What the keeper is to know; nothing without a cluster. `lease` is what this keeper said last.
+/// Returns `None` until the cluster exists. `lease` is the keeper's latest report.
 pub(super) fn configuration(state: &State, me: NodeId, lease: &LeaseView) -> Option<Configuration> {
     let cluster = state.cluster.as_ref()?;
     let peers = state.nodes.iter().map(|(id, node)| {
@@ -15,8 +15,8 @@ pub(super) fn configuration(state: &State, me: NodeId, lease: &LeaseView) -> Opt
     });
     let mut keys = cluster.datagram_keys.clone();
     if lease.keys_at.is_none() {
-        // A keeper that says nothing of keys is an older program, which outlives its agent's upgrade. It seals with the
-        // largest that it has, so it gets a key that is coming only once that is used. It is waited for until then.
+        // A keeper that reports no keys is an older version that outlived its agent's upgrade. It seals with its
+        // highest key ID, so it gets a new key only once that key is in use. The rotation waits for such a keeper.
         keys.retain(|id, _| Some(*id) != state.rotation.coming);
     }
     Some(Configuration {
@@ -31,7 +31,7 @@ pub(super) fn configuration(state: &State, me: NodeId, lease: &LeaseView) -> Opt
     })
 }
 
-/// The interfaces on which this node may have to answer for a package.
+/// The interfaces on which this node may have to host a package's address.
 fn devices(state: &State, me: NodeId) -> BTreeSet<String> {
     let Some(name) = state.nodes.get(&me).map(|node| &node.name) else { return BTreeSet::new() };
     let mine = state.packages.values().filter(|entry| entry.definition.nodes.contains(name));

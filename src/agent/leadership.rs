@@ -1,4 +1,4 @@
-//! Leadership as an operator asks for it, from any node: how consensus stands, stepping down, standing for election.
+//! Leadership requests from an operator, accepted on any node: Raft status, step-down and election.
 
 use std::time::Duration;
 
@@ -13,17 +13,16 @@ use crate::engine::{NodeId, codec};
 use crate::raft::peers::{PeerCall, PeerError, Peers};
 use crate::raft::{MembersError, RaftStatus};
 
-/// How long the leader may take to say how it stands; the rest is told without.
+/// Timeout for fetching the leader's Raft status. On timeout, the output omits it.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
-/// How long a leader may take to hand over.
+/// Timeout for a leadership transfer.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
-/// How long a node that stands for election may take to lead.
+/// How long a candidate waits to win the election.
 const ELECTED_WITHIN: Duration = Duration::from_secs(5);
-/// Time between two looks whether it leads.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl<P: Platform> Agent<P> {
-    /// The leader's own word on consensus; none when no leader answers.
+    /// The leader's Raft status, or `None` if no leader responds.
     pub(super) async fn raft_of_the_leader(&self) -> Option<RaftStatus> {
         let here = self.consensus.status();
         if here.is_leader() {
@@ -35,7 +34,7 @@ impl<P: Platform> Agent<P> {
         }
     }
 
-    /// Has the leader hand over, whoever it is.
+    /// Asks the current leader to transfer leadership.
     pub(super) async fn have_handed_over(&self, to: Option<NodeId>) -> Result<(), BackendError> {
         let answer = if self.consensus.status().is_leader() {
             self.hand_over(to).await
@@ -60,7 +59,7 @@ impl<P: Platform> Agent<P> {
         }
     }
 
-    /// Has this node lead, if it can: a leader that answers hands over, and without one it stands for election.
+    /// Tries to make this node the leader: by a transfer if a leader responds, otherwise by an election.
     pub(super) async fn stand_for_election(&self) -> Result<(), BackendError> {
         let status = self.consensus.status();
         if status.is_leader() {
@@ -68,7 +67,7 @@ impl<P: Platform> Agent<P> {
         }
         if status.leader.is_some() {
             match self.have_handed_over(Some(self.me)).await {
-                // One that does not answer is no leader to ask.
+                // The leader did not respond, so fall back to an election.
                 Err(BackendError::Unavailable(_) | BackendError::Unknown(_)) => {}
                 done => return done,
             }
@@ -87,7 +86,7 @@ impl<P: Platform> Agent<P> {
         )))
     }
 
-    /// This node leads: it hands over.
+    /// Transfers leadership away from this node.
     pub(super) async fn hand_over(&self, to: Option<NodeId>) -> AgentResponse {
         let done = match to {
             Some(to) => self.consensus.transfer_leader(to).await,

@@ -1,7 +1,7 @@
-//! The leader's work: silences collected, the planner asked, its steps spawned.
+//! The leader's work: tracks unresponsive sessions, runs the planner and executes its steps.
 //!
-//! Nothing here is authority: every decision is a command that `apply` checks, or a step that consensus checks. A new
-//! leader starts over with what it sees itself (rule 17).
+//! No decision here is final: each is a command that `apply` checks, or a step that Raft checks. A new leader starts
+//! over from its own observations (rule 17).
 //!
 //! A leader whose keeper is partitioned cannot expire leases, so it steps down, at most every 30 s. A leader that is
 //! not a lease voter receives no renewals, so it treats a node as down only once the voters agree to its expiry.
@@ -27,25 +27,25 @@ use crate::package::Millis;
 use crate::raft::peers::{PeerCall, Peers};
 use crate::raft::{PROMOTE_LAG, RaftStatus, Role};
 
-/// How long another node's agent may take to answer a question.
+/// Timeout for a request to another agent.
 const ASK_WITHIN: std::time::Duration = std::time::Duration::from_secs(3);
 
-/// The key of the one change of Raft's members that is under way.
+/// The in-flight key of all Raft membership changes, so that only one runs at a time.
 const RAFT_CHANGE: &str = "change Raft's members";
 
-/// A keeper says how its lease stands about once a second; one that has not for so long is dead or frozen.
+/// A keeper reports its lease about once a second. After this long without a message, it is dead or frozen.
 pub(super) const KEEPER_SILENCE_MAX: std::time::Duration = std::time::Duration::from_millis(2500);
 
-/// A keeper that gets no lease for so long is heard by no majority. Longer than a restart of it takes.
+/// A keeper without a lease for this long is not reaching a majority. Longer than a keeper restart takes.
 const MUTE_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Where every node's keeper is deaf, leadership must not go round and round.
+/// Minimum interval between step-downs, so that leadership does not keep rotating if every keeper is partitioned.
 const DEAF_AGAIN: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Time between two looks for members that are cut off.
+/// Interval between probes of members that are cut off from Raft.
 const SEEK_EVERY: Duration = Duration::from_secs(2);
 
-/// What a leader gathers; dropped with its leadership.
+/// State that exists only for one term of leadership.
 #[derive(Default)]
 pub(super) struct Leading {
     term: u64,
@@ -56,9 +56,9 @@ pub(super) struct Leading {
     reach: Reach,
     pub(super) links: Links,
     unreached: Unreached,
-    /// Who of them was looked for last, and when.
+    /// The cut-off members that were last probed, and when.
     sought: Option<(Vec<NodeId>, VoterTime)>,
-    /// When each member was asked which program it runs, and what it was told of the others then.
+    /// When each member was last asked for its version, and the versions sent with that request.
     pub(super) programs_asked: BTreeMap<NodeId, (VoterTime, BTreeMap<NodeId, ProgramVersion>)>,
 }
 
@@ -68,8 +68,8 @@ impl<P: Platform> EventLoop<P> {
         self.silent.insert(session, last);
     }
 
-    /// A keeper that is attached says anew who is silent: whoever was heard again meanwhile was told to nobody. And it asks for
-    /// no expiry that it was told of before.
+    /// Clears the unresponsive sessions and expiry collections when the keeper attaches. Recoveries during the
+    /// disconnection went unreported, so the keeper resends its list. It also drops earlier expiry requests.
     pub(super) fn ask_who_is_silent(&mut self) {
         let (now, before) = (self.platform.now(), std::mem::take(&mut self.silent));
         self.consensus.read(|state| before.into_keys().for_each(|session| self.tenures.doubt(state, session, now)));
@@ -109,7 +109,7 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// Leads, if this node is the leader.
+    /// Runs one round of the leader's work, or drops the leader's state if this node no longer leads.
     pub(super) fn lead(&mut self, now: VoterTime) {
         let status = self.consensus.status();
         if status.role != Role::Leader {
@@ -132,7 +132,7 @@ impl<P: Platform> EventLoop<P> {
         if let Some(why) = self.stalled_change.take(plan.waits, now) {
             tracing::warn!("a cluster change is pending: {why}");
         }
-        // Words about one set are no words about the next, which others may have died before.
+        // Reachability results are not valid for a later lease set, because nodes may fail in between.
         if !plan.decisions.iter().any(|decision| is_about_next_set(&decision.step))
             && let Some(leading) = self.leading.as_mut()
         {
@@ -143,13 +143,13 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// Members that take no part in consensus although their keepers renew are looked for by datagram, so that they learn that
-    /// they are missed.
+    /// Probes, over UDP, the members that renew their lease but take no part in Raft. The probe shows them that a
+    /// leader exists and cannot reach them.
     fn look_for_unreached(&mut self, status: &RaftStatus, now: VoterTime) {
         let (apart, is_followed) = (self.apart.unanswered(status, self.ttl()), self.is_followed(status));
         let Some(leading) = self.leading.as_mut() else { return };
         let cut_off = leading.unreached.look(status, now);
-        // One that is itself cut off misses the others one by one, and not all at once.
+        // An isolated leader loses its followers one at a time, so they can briefly look like a cut-off minority.
         if !is_followed {
             return;
         }
@@ -181,14 +181,14 @@ impl<P: Platform> EventLoop<P> {
         spawn::<P>(async move { drop(hands.carry_out(Op::Reach { nodes }).await) });
     }
 
-    /// Whether a majority follows this leader. One without asks no keeper whether it is there: a node that only datagrams reach
-    /// would take that for the word of a leader, and give up what nobody could take.
+    /// Whether a majority follows this leader. Without one it must not probe keepers: a node reachable only over UDP
+    /// would infer a working leader, and release packages that no node could take over.
     fn is_followed(&self, status: &RaftStatus) -> bool {
         status.leads_within(self.consensus.profile().election().1)
     }
 
-    /// A leader whose keeper is dead or frozen hears of no silence and can collect no agreement: somebody else must lead,
-    /// or nothing would fail over (I4).
+    /// Steps down if this node's keeper is dead, frozen or partitioned. Such a leader can neither detect failures nor
+    /// collect agreements, so nothing would fail over (I4).
     fn hand_over_if_deaf(&mut self, status: &RaftStatus, now: VoterTime) {
         let deaf = now.since(self.keeper_heard) > KEEPER_SILENCE_MAX && status.voters.len() > 1;
         let is_settled = self.has_settled(status, now);
@@ -206,8 +206,8 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// Whether a majority has followed for long enough that its keepers should be heard. Right after quorum returns, every
-    /// session is silent to every leader, and another election would only delay the restart of packages.
+    /// Whether a majority has followed for long enough that its heartbeats should have arrived. Right after quorum
+    /// returns, every session looks unresponsive to any leader, and another election would only delay packages.
     fn has_settled(&mut self, status: &RaftStatus, now: VoterTime) -> bool {
         let (is_followed, needed) = (self.is_followed(status), self.ttl() / 3);
         let Some(leading) = self.leading.as_mut() else { return false };
@@ -215,13 +215,13 @@ impl<P: Platform> EventLoop<P> {
         leading.followed_since.is_some_and(|since| now.since(since) >= needed)
     }
 
-    /// Whether this node's keeper alone is cut off from most voters, as far as their agents show: a firewall drops the
-    /// datagrams that come here or leave, say. Such a leader can let nobody's lease end, and everybody may seem unfit to it.
+    /// Whether this node's keeper is cut off from a majority whose agents still respond, for example by a firewall that
+    /// drops UDP in either direction. Such a leader cannot expire leases, and may see all nodes as unresponsive.
     fn is_cut_off(&self, status: &RaftStatus, now: VoterTime) -> bool {
         let is_mute = self.tenures.without_lease(now) > MUTE_AFTER;
         self.consensus.read(|state| {
             let (answering, voters) = (answering(state, status), &state.raft_voters);
-            // One without a session says nothing: its keeper is not up.
+            // A voter without a session is ignored, because its keeper is not up.
             let is_silent = |id: &&NodeId| state.session_of(**id).map(|session| self.silent.contains_key(&session));
             let heard = voters.iter().filter(|id| **id == self.me || is_silent(id) == Some(false)).count();
             let missed = voters.iter().filter(|id| **id != self.me && is_silent(id) == Some(true));
@@ -252,7 +252,7 @@ impl<P: Platform> EventLoop<P> {
         leading.collectors.into_keys().for_each(|session| self.tell_keeper(ToKeeper::Abandon { session }));
     }
 
-    /// Forgets collections of sessions that are over or must not expire.
+    /// Abandons expiry collections for sessions that have ended or must not expire.
     fn drop_settled(&mut self) {
         let live: BTreeSet<SessionId> =
             self.consensus.read(|s| s.sessions.keys().copied().filter(|id| !s.keeps_running(*id)).collect());
@@ -330,7 +330,7 @@ impl<P: Platform> EventLoop<P> {
         });
         let Some((node, ttl, voters)) = asked else { return };
         let last_heard = self.silent.get(&session).copied().unwrap_or(now);
-        // Its lease went on over `links` when nobody reached it any more.
+        // The outage began when `listen` failed, even if the lease was still renewed over `links`.
         let last_heard = self.apart.since(node).map_or(last_heard, |cut| cut.min(last_heard));
         leading.collectors.insert(session, Collector::new(session, last_heard, now).under(self.rules));
         self.tell_keeper(ToKeeper::Collect { session, ttl, voters });
@@ -390,7 +390,7 @@ impl<P: Platform> EventLoop<P> {
             if let Some(keepers) = reached {
                 let _ = back.send(AgentEvent::Reached { host, keepers, asked }).await;
             }
-            // Held back for a moment even when it went well: the answer, not haste, decides what is asked next.
+            // Apply the retry delay even after a success, so that the response is acted on before the next request.
             let _ = back.send(AgentEvent::Finished { key, well: false }).await;
         });
     }
@@ -415,8 +415,8 @@ impl<P: Platform> EventLoop<P> {
     }
 }
 
-/// Nodes whose agents have answered this leader so lately that they are neither cut off nor dead: before a keeper that
-/// stopped at that moment would be called silent.
+/// Nodes whose agents have responded to this leader recently. The window is shorter than the time it takes to declare a
+/// keeper unresponsive, so a node that has failed entirely is excluded by then.
 fn answering(state: &State, status: &RaftStatus) -> BTreeSet<NodeId> {
     let Some(cluster) = &state.cluster else { return BTreeSet::new() };
     let lately = cluster.profile.ttl().duration() / 4;
@@ -424,7 +424,7 @@ fn answering(state: &State, status: &RaftStatus) -> BTreeSet<NodeId> {
     heard.map(|(id, _)| *id).collect()
 }
 
-/// Whether a lease set is to be added, or asked about.
+/// Whether the step adds a lease set or checks reachability for one.
 fn is_about_next_set(step: &Step) -> bool {
     matches!(step, Step::AskReach { .. } | Step::Propose(Command::AddLeaseSet { .. }))
 }

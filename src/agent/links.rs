@@ -1,5 +1,5 @@
-//! Whether what keepers say of their interfaces has settled: a switch that dies takes the links of all nodes, and their words
-//! come one after the other. Pure.
+//! Debounces reports of failed interfaces. A switch failure affects all nodes, but their reports arrive one at a time.
+//! No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::engine::interfaces::DeadInterfaces;
 use crate::engine::{NodeId, VoterTime};
 
-/// Words about one event come within this time.
+/// Reports of the same failure arrive within this time.
 const SETTLES_WITHIN: Duration = Duration::from_millis(500);
 
-/// What the log said last, and since when.
+/// The failed interfaces in the log, and when they last changed.
 #[derive(Debug, Default)]
 pub(super) struct Links {
     stated: BTreeMap<NodeId, DeadInterfaces>,
@@ -18,7 +18,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Takes what the log says now; answers whether more may be about to come.
+    /// Records the current reports. Returns true while more reports may follow.
     pub(super) fn settle(&mut self, stated: &BTreeMap<NodeId, DeadInterfaces>, now: VoterTime) -> bool {
         if self.stated != *stated || self.since.is_none() {
             self.stated.clone_from(stated);
@@ -27,7 +27,7 @@ impl Links {
         !self.stated.is_empty() && self.wake().is_some_and(|at| at > now)
     }
 
-    /// When it has settled.
+    /// When the debounce period ends.
     pub(super) fn wake(&self) -> Option<VoterTime> {
         self.since.filter(|_| !self.stated.is_empty()).map(|since| since + SETTLES_WITHIN)
     }

@@ -88,42 +88,34 @@ use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper};
 use crate::package::NodeName;
 use crate::raft::{Consensus, Failure};
 
-/// How long a keeper that is told to retire may take to stop everything, before it is left to the kernel.
+/// How long to wait for a retiring keeper to stop its resources. After that, the kernel timers stop them.
 const RETIRED_WITHIN: Duration = Duration::from_secs(60);
-/// How often it is looked at meanwhile.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// What a node is made of.
+/// The components from which an agent is started.
 pub struct Parts<P: Platform> {
-    /// This node.
     pub me: NodeId,
-    /// Its name.
     pub name: NodeName,
-    /// Where it answers.
+    /// The address at which other nodes reach this one.
     pub address: SocketAddr,
-    /// Where it answers plain HTTP, if it does.
+    /// The plain HTTP address, if any.
     pub http: Option<SocketAddr>,
-    /// The world around it.
     pub platform: P,
-    /// The way to other nodes.
+    /// The transport to other nodes.
     pub peers: P::Peers,
-    /// Its consensus, started.
+    /// A running Raft instance.
     pub consensus: Consensus<P::Rt, P::Peers>,
-    /// The link to its keeper.
     pub keeper: KeeperLink,
-    /// The lease rules that a leader's collectors hold: all of them; simulations drop one.
+    /// The lease rules that the leader's collectors enforce. Always all of them, except that simulations drop one.
     pub rules: Rules,
 }
 
-/// A running agent: what others may ask of it.
+/// A handle to a running agent.
 pub struct Agent<P: Platform> {
-    /// This node.
     pub me: NodeId,
     name: NodeName,
     address: SocketAddr,
-    /// Its consensus.
     pub consensus: Consensus<P::Rt, P::Peers>,
-    /// The world around it.
     pub platform: P,
     view: LocalView,
     hands: Hands<P>,
@@ -150,7 +142,7 @@ impl<P: Platform> Clone for Agent<P> {
 }
 
 impl<P: Platform> Agent<P> {
-    /// Starts the loop and answers the handle to it.
+    /// Starts the event loop and returns a handle to it.
     pub fn start(parts: Parts<P>) -> Self {
         let view = LocalView::default();
         let hands = Hands { platform: parts.platform.clone(), ops: Ops::default(), keeper: parts.keeper.to.clone() };
@@ -201,7 +193,7 @@ impl<P: Platform> Agent<P> {
         self.platform.wall()
     }
 
-    /// Answers another agent's question.
+    /// Handles an encoded request from another agent.
     pub async fn answer(&self, body: &[u8]) -> Vec<u8> {
         let answer = match codec::decode(body) {
             Ok(AgentRequest::Reach { keepers }) => self.reach(keepers.into_iter().collect()).await,
@@ -234,7 +226,7 @@ impl<P: Platform> Agent<P> {
         codec::encode(&answer)
     }
 
-    /// What a member runs, if that is too old for this cluster; it is told what to install.
+    /// An error with upgrade instructions, if the member's version is too old for this cluster.
     pub fn too_old(&self, node: NodeId) -> Option<String> {
         let level = self.consensus.read(|state| state.level);
         let program = self.programs.too_old(node, level)?;
@@ -247,8 +239,9 @@ impl<P: Platform> Agent<P> {
         ))
     }
 
-    /// Waits until this node can take part no more, has the keeper stop everything in order and renew no more, and says
-    /// why. A keeper that is not there has nothing to retire; one that hangs is not waited for: the kernel ends its lease.
+    /// Waits for a fatal Raft failure, has the keeper stop its resources gracefully and stop renewing, and returns the
+    /// failure. An absent keeper is not waited for. The wait for a hung one is bounded, since the kernel enforces its
+    /// lease.
     pub async fn retired(&self) -> Failure {
         let failure = self.consensus.failed().await;
         let _ = self.hands.keeper.send(ToKeeper::Retire { why: failure.why.clone() }).await;
@@ -276,12 +269,12 @@ impl<P: Platform> Agent<P> {
     }
 }
 
-/// Starts a task that comes back as an event, or ends with the agent; nobody waits for its end.
+/// Spawns a detached task, which reports its result as an event or ends with the agent.
 fn spawn<P: Platform>(task: impl Future<Output = ()> + Send + 'static) {
     drop(P::Rt::spawn(task));
 }
 
-/// Carries one stream of facts into the loop's own.
+/// Forwards a channel's items to the event loop.
 fn pump<P: Platform, T: Send + 'static>(
     from: async_channel::Receiver<T>,
     to: async_channel::Sender<AgentEvent>,

@@ -1,4 +1,4 @@
-//! Operations for the keeper, each with its answer; and the host as resource kinds see it.
+//! Keeper requests and their responses, and the `Host` implementation that resource operations use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +15,7 @@ use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName, Question};
 use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Trouble};
 
-/// Operations under way, by id.
+/// Tracks pending keeper operations by ID, and the open leashes.
 #[derive(Clone, Default)]
 pub(super) struct Ops {
     inner: Arc<Mutex<Waiting>>,
@@ -38,8 +38,8 @@ impl Ops {
         act(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sends an operation and waits for its answer. A broken link answers `Refused`: nothing is known about the
-    /// outcome, and starts and stops are safe to ask again.
+    /// Sends an operation and waits for its outcome. Returns `Refused` if the connection breaks: the outcome is then
+    /// unknown, but starts and stops are safe to retry.
     pub(super) async fn carry_out(&self, to: &async_channel::Sender<ToKeeper>, op: Op) -> OperationOutcome {
         let (answer, answered) = oneshot::channel();
         let id = self.with(|w| {
@@ -55,10 +55,10 @@ impl Ops {
         answered.await.unwrap_or_else(|_| lost())
     }
 
-    /// An answer came.
+    /// Delivers an outcome to the waiting caller.
     pub(super) fn done(&self, id: u64, outcome: OperationOutcome) {
         if let Some(answer) = self.with(|w| w.answers.remove(&id)) {
-            // The asker may have given up; then nobody wants the answer.
+            // The caller may have stopped waiting.
             let _ = answer.send(outcome);
         }
     }
@@ -106,13 +106,13 @@ impl Ops {
         self.with(|w| w.pids = alive.collect());
     }
 
-    /// The link broke: everybody who waits is told.
+    /// Fails all pending operations after the connection was lost.
     pub(super) fn all_lost(&self) {
         self.with(|w| w.answers.clear());
     }
 }
 
-/// The host as resource kinds see it: through the keeper.
+/// Implements `Host` by sending operations to the keeper.
 #[derive(Clone)]
 pub(super) struct Hands<P> {
     pub(super) platform: P,
@@ -145,7 +145,7 @@ impl<P: Platform> Hands<P> {
         command
     }
 
-    /// Has the keeper record a token as released, with everything down (rule 20).
+    /// Has the keeper record a token as released, once all resources are down (rule 20).
     pub(super) async fn record_release(
         &self,
         package: PackageName,

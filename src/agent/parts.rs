@@ -1,5 +1,5 @@
-//! What has a supervisor of its own on a node: what a package's owner runs of it, and what every node of its list does. Which
-//! duty each has, and what of it an earlier agent left running.
+//! A package has two parts, each with its own supervisor: the owner's resources and the every-node resources. This
+//! module computes each part's duty (desired state), and adopts resources that a previous agent left running.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,21 +14,19 @@ use crate::engine::{SessionId, State, Token};
 use crate::package::{Millis, On, PackageName};
 use crate::resource::{Host, Place};
 
-/// How a program ends that nobody knows any more: by this signal, and by force after that time.
+/// A program that is no longer configured gets this signal, and is killed after the grace period.
 const SIGTERM: i32 = 15;
 const LEFT_GRACE: Millis = Millis(10_000);
 
-/// One of the two.
+/// Identifies either the owner's resources or the every-node resources of a package.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part {
-    /// Of which package.
     pub(super) package: PackageName,
-    /// Which of them.
     pub(super) on: On,
 }
 
 impl Part {
-    /// That to which a place belongs.
+    /// The part to which a place belongs.
     pub(super) fn of(place: &Place) -> Self {
         Self { package: place.package.clone(), on: side(place) }
     }
@@ -47,8 +45,8 @@ fn side(place: &Place) -> On {
 }
 
 impl<P: Platform> EventLoop<P> {
-    /// The duties that are others than those that were given. Both the state's packages and the runners are in the order of
-    /// their names, so that one pass finds them.
+    /// The duties that differ from those last given to the supervisors. Packages and runners are both sorted by name,
+    /// so one merge pass finds them.
     pub(super) fn new_duties(&self) -> Vec<(Part, Option<Grounds>, Duty)> {
         let session = self.session();
         self.consensus.read(|state| {
@@ -62,7 +60,7 @@ impl<P: Platform> EventLoop<P> {
                     }
                     let given = known.next_if(|(other, _)| other.key() == (name, on)).and_then(|(_, grounds)| grounds);
                     let grounds = self.grounds(state, session, entry, on);
-                    // What runs on every node is not released: where nothing of it is left there is nothing to take down.
+                    // Every-node resources need no release, so there is nothing to do if they are already stopped.
                     let nothing = on == On::EveryNode && given.is_none() && grounds.is_some_and(Grounds::yields);
                     if grounds != given && !nothing {
                         let part = Part { package: name.clone(), on };
@@ -78,15 +76,15 @@ impl<P: Platform> EventLoop<P> {
     fn grounds(&self, state: &State, session: Option<SessionId>, entry: &PackageEntry, on: On) -> Option<Grounds> {
         let grounds = match on {
             On::Owner => Grounds::of(state, self.me, session?, entry)?,
-            // There is nobody yet who could run it.
+            // Nothing can run until a keeper has attached.
             On::EveryNode if self.keeper.is_none() => return None,
             On::EveryNode => Grounds::everywhere(state, self.me, entry)?,
         };
         Some(grounds.or_yields(self.why_it_ends(&entry.definition.name, on, grounds.token).is_some()))
     }
 
-    /// A keeper that is to end gives everything up in good order; and a token that it has recorded as released, for an
-    /// earlier agent that did not live to commit it, can only be released (rule 20), whatever is wanted by now.
+    /// The duty from the log, changed to a release in two cases: the keeper is shutting down, or it has recorded the
+    /// token as released for a previous agent that exited before committing the release (rule 20).
     fn duty(&self, state: &State, session: Option<SessionId>, entry: &PackageEntry, on: On) -> Duty {
         let duty = match on {
             On::Owner => session.map_or(Duty::None, |session| duty(state, self.me, session, entry)),
@@ -116,12 +114,12 @@ impl<P: Platform> EventLoop<P> {
                 let released = self.keeper.as_ref()?.released.get(package)?;
                 (token <= *released).then_some("the node had already begun to release the package")
             }),
-            // Clients of what has an owner rely on the rest, until that is gone.
+            // Every-node resources stop last, because clients of the owned resources rely on them.
             On::EveryNode => is_to_end.filter(|_| !self.runners.keys().any(|part| part.on == On::Owner)),
         }
     }
 
-    /// What an earlier agent of this keeper life left running is found, not started again.
+    /// Adopts the resources that a previous agent started under this keeper, instead of restarting them.
     pub(super) fn adopt_running(&mut self) {
         self.adopt_instances();
         self.duties_of = None;
@@ -146,12 +144,13 @@ impl<P: Platform> EventLoop<P> {
             for resource in definition.resources.iter().filter(|resource| up.contains(&resource.name)) {
                 unknown.retain(|place| !(part.has(place) && place.resource == resource.name));
             }
-            // A start may be under way that the earlier agent asked for; what has an owner is stopped before it is released.
+            // A start requested by the previous agent may still be in progress. Owned resources need no such care,
+            // because they are stopped before their release.
             let may_come = part.on == On::EveryNode && matches!(duty, Duty::Yield { .. });
             if up.is_empty() && !may_come {
                 continue;
             }
-            // What runs on every node is always said anew: its word goes with the session.
+            // Every-node resources are always reported again, because their report is dropped with the session.
             let said = self.consensus.read(|state| {
                 let report = state.packages.get(&part.package).and_then(|entry| entry.report.as_ref());
                 report.filter(|report| report.token == token).map(|report| report.phase)
@@ -166,7 +165,7 @@ impl<P: Platform> EventLoop<P> {
         unknown.into_iter().for_each(|place| self.end_unknown(place));
     }
 
-    /// Its package was deleted or has another definition, and no agent was there to take it down.
+    /// Stops a resource whose package was deleted or redefined while no agent was running.
     fn end_unknown(&self, place: Place) {
         let hands = self.hands.clone();
         tracing::info!(package = %place.package, resource = %place.resource, "stopping a resource that is no longer configured");

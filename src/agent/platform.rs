@@ -1,4 +1,4 @@
-//! What an agent needs of the world around it, so that the same agent runs on a host and in the simulator.
+//! The agent's interface to the operating system, so that the same agent runs on a host and in the simulator.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -22,17 +22,17 @@ use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
-/// The world around an agent.
+/// The host services that an agent uses. The default methods are stubs for platforms without real disks or processes.
 pub trait Platform: Clone + Send + Sync + 'static {
     /// The executor.
     type Rt: AsyncRuntime;
-    /// The way to other nodes.
+    /// The transport to other nodes.
     type Peers: Peers;
 
-    /// This node's clock as one who waits counts it.
+    /// The monotonic clock, for timeouts.
     fn now(&self) -> VoterTime;
 
-    /// The wall clock, for people.
+    /// The wall clock, for timestamps.
     fn wall(&self) -> WallMillis;
 
     /// A random number.
@@ -62,29 +62,28 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { false }
     }
 
-    /// Makes a directory for what commands keep of themselves, unless it is there. A world without disks needs none.
+    /// Creates a directory for the runtime state of resource commands, unless it exists.
     fn make_directory(&self, _path: &str) {}
 
-    /// Sends a test to everybody whom this node would tell of what happens. A world without people tells nobody.
+    /// Sends a test notification to each of this node's targets.
     fn test_notices(&self, _cluster: String, _node: NodeName) -> impl Future<Output = Vec<NotifyOutcome>> + Send {
         std::future::ready(Vec::new())
     }
 
-    /// The longest time that a core of this machine stood still, and that the disk took to keep all but the slowest hundredth of
-    /// some writes, for so long. A world without machines stands still for nobody.
+    /// Measures for the given duration. Returns the longest CPU stall and the 99th percentile of disk sync latency.
     fn measure(&self, _over: Duration) -> impl Future<Output = Result<(Millis, Millis), String>> + Send {
         std::future::ready(Ok((Millis(0), Millis(0))))
     }
 
-    /// What this node has counted. A world without disks and clients counts nothing.
+    /// This node's metrics.
     fn figures(&self) -> Figures {
         Figures::default()
     }
 
-    /// The file that a package's programs write to, and its events.
+    /// The log file for a package's program output and events.
     fn log_file(&self, package: &PackageName) -> String;
 
-    /// Whether a device is not there and may yet come by itself. A world without devices waits for none.
+    /// Whether a device is missing but may still appear.
     fn may_still_come(&self, _device: &str) -> bool {
         false
     }
@@ -99,8 +98,8 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { Ok(Vec::new()) }
     }
 
-    /// Runs a fence agent with this on its standard input, for so long at most. `whole`: all of what it writes is wanted,
-    /// not only the end. A world without agents has none.
+    /// Runs a fence agent with `input` on its standard input. With `whole`, its output is kept from the beginning;
+    /// otherwise only the end is kept.
     fn run_fence_agent(
         &self,
         _agent: String,
@@ -111,8 +110,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { FenceSaid::Absent }
     }
 
-    /// Asks whether something answers on this node's network, for so long at most; the error says what was seen. A world
-    /// without services finds them well.
+    /// Runs a TCP or HTTP health check from this node. The error describes what was observed.
     fn ask(&self, _question: Question, _within: Duration) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
     }
@@ -122,7 +120,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { true }
     }
 
-    /// Has systemd start a service once the leash is open that holds its lease; answers what to show. A world without systemd has none.
+    /// Starts a systemd unit once the leash that ties it to the lease is open. Returns a status detail for display.
     fn unit_up(
         &self,
         _unit: String,
@@ -142,17 +140,18 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { Err("this platform does not implement containers".to_owned()) }
     }
 
-    /// Has it stop one.
+    /// Stops a systemd unit.
     fn unit_down(&self, _unit: String, _within: Duration) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
     }
 
-    /// Asks how one is.
+    /// Checks the health of a systemd unit.
     fn unit_ask(&self, _unit: String, _within: Duration) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
     }
 
-    /// These services, and no others, run here only under a lease from now on; not all of them yet where one runs on its own.
+    /// Sets the systemd units that may run here only under a lease. Returns false if one could not be bound yet because
+    /// it runs outside pkgctl.
     fn bind_units(&self, _units: BTreeSet<String>) -> impl Future<Output = Result<bool, String>> + Send {
         async { Ok(true) }
     }
@@ -210,7 +209,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         Err("this platform cannot send signals".to_owned())
     }
 
-    /// What this node says to a package. A world without devices, users and programs lacks nothing.
+    /// Checks a package's prerequisites on this node.
     fn examine(&self, _package: Package) -> impl Future<Output = Examination> + Send {
         async { Examination::default() }
     }
@@ -240,25 +239,24 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { None }
     }
 
-    /// What processes here wait for, in words, if they wait so much that it matters; none in a world without processes.
+    /// Describes the host's resource pressure, if it is significant.
     fn pressure(&self) -> Option<String> {
         None
     }
 
-    /// Whether somebody who may be a member of some cluster takes connections there. A world where nobody can be asked knows
-    /// of none.
+    /// Whether a possible member of any cluster accepts connections at the address.
     fn answers(&self, _address: SocketAddr) -> impl Future<Output = bool> + Send {
         async { false }
     }
 
-    /// Events since then that were kept beyond what the ledger holds, oldest first. A world without disks has none.
+    /// Events since the given time from the on-disk history, which reaches further back than the ledger. Oldest first.
     fn history(&self, _since: WallMillis) -> impl Future<Output = Vec<Event>> + Send {
         async { Vec::new() }
     }
 
-    /// The agent's loop has gone round: it lives. Says how this node is, in one line.
+    /// Reports that the event loop is alive, with a one-line status.
     fn turned(&self, status: &str);
 
-    /// Appends a line of ours to a package's log. Losing one is no failure.
+    /// Appends one of the agent's lines to a package's log, on a best-effort basis.
     fn log_line(&self, package: &PackageName, line: &str);
 }

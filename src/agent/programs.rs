@@ -14,34 +14,33 @@ use crate::engine::level::ProgramVersion;
 use crate::engine::{Level, NodeId, VoterTime, codec};
 use crate::raft::peers::{PeerCall, Peers};
 
-/// How often a member is asked again that runs what this node runs, or a newer one: it may be put back to an older one.
+/// Polling interval for a member that is up to date. It could still be downgraded.
 const ASK_EVERY: Duration = Duration::from_secs(15);
-/// How often one is asked that has said nothing yet, or runs an older one, or that knows less than the leader.
+/// Polling interval for a member whose version is unknown or older, or that lacks the leader's latest results.
 const ASK_SOON: Duration = Duration::from_secs(1);
 /// How long a member may take to answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// What members said, shared by the agent's loop and whoever answers for it.
+/// The members' versions, shared between the event loop and the `Agent` handles.
 #[derive(Clone, Default)]
 pub(super) struct Programs(Arc<Mutex<BTreeMap<NodeId, ProgramVersion>>>);
 
 impl Programs {
-    /// What is known of them.
     pub(super) fn known(&self) -> BTreeMap<NodeId, ProgramVersion> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// One member's own word.
+    /// Records the version that a member has reported.
     pub(super) fn hear(&self, node: NodeId, program: ProgramVersion) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, program);
     }
 
-    /// What the leader knows: it asks everybody, so that its word replaces what was known here.
+    /// Replaces all versions with the leader's, which is authoritative because it queries every member.
     pub(super) fn hear_all(&self, known: BTreeMap<NodeId, ProgramVersion>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = known;
     }
 
-    /// What a member runs, if that cannot read what a cluster of that level writes.
+    /// The member's version, if it cannot decode the entries of a cluster at that level.
     pub(super) fn too_old(&self, node: NodeId, level: Level) -> Option<ProgramVersion> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(&node).filter(|program| program.level < level).cloned()
@@ -49,7 +48,7 @@ impl Programs {
 }
 
 impl<P: Platform> EventLoop<P> {
-    /// Asks every member whose word is due; for the leader.
+    /// Queries each member whose version is due for a refresh. Runs on the leader.
     pub(super) fn ask_programs(&mut self, now: VoterTime) {
         self.programs.hear(self.me, ProgramVersion::this());
         let members: Vec<_> =
@@ -71,7 +70,7 @@ impl<P: Platform> EventLoop<P> {
                 let Ok(said) = peers.call(node, address, PeerCall::Ask, body, ANSWER_WITHIN).await else { return };
                 let program = match codec::decode(&said) {
                     Ok(AgentResponse::Program(program)) => program,
-                    // It answers, and does not know the question.
+                    // The member responds, but predates this request.
                     Ok(_) | Err(_) => ProgramVersion::before_levels(),
                 };
                 let _ = back.send(AgentEvent::Program { node, program }).await;

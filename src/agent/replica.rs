@@ -16,7 +16,7 @@ use crate::raft::Consensus;
 use crate::resource::replica::{self, Request};
 use crate::resource::{Host, Target, Trouble};
 
-/// Pause while the controller is not there.
+/// Retry interval while the controller is unavailable.
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 /// How long a stopping copy tries to leave the wait set. Otherwise the primary drops it after a lease time.
 const WITHDRAW_WITHIN: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ impl<P: Platform> Hands<P> {
         let deadline = self.platform.now() + target.resource.start_timeout.duration();
         if !place.is_leased() {
             let pid = self.program_up(place.clone(), replica::controller(self, target, service, paths).await?).await?;
-            // The supervisor learns of an exit by itself.
+            // The supervisor is notified of an exit separately.
             let is_starting = || self.ops.pid(&place).is_some() && self.platform.now() < deadline;
             while is_starting() && self.observe(target, None).await.is_err() {
                 P::Rt::sleep(ASK_AGAIN).await;

@@ -66,7 +66,7 @@ async fn monitor<P: Platform>(hands: &Hands<P>, consensus: &Consensus<P::Rt, P::
             None => None,
         };
         let description = consensus.read(|state| description(state, package, me, details?));
-        // Without a known observation, the controller answers at once.
+        // Without a known observation, the controller responds immediately.
         known = known.filter(|_| description.is_none());
         let request = Request::Exchange { orders: Some(Box::new(orders.clone())), known: known.clone().map(Box::new) };
         let changed = async {
@@ -87,7 +87,7 @@ async fn monitor<P: Platform>(hands: &Hands<P>, consensus: &Consensus<P::Rt, P::
         let (commands, by) = consensus.read(|state| {
             (monitor.decide(state, (package, me), &seen, now, password), format!("agent@{}", state.name_of(me)))
         });
-        // After an entry of its own, the next one may be due at once.
+        // Do not wait for a new observation after a proposal, because another may be due immediately.
         known = commands.is_empty().then(|| seen.clone());
         for command in commands.into_iter().chain(description) {
             let entry = Entry { wall: platform.wall(), by: by.clone(), command };

@@ -49,7 +49,7 @@ impl<P: Platform> EventLoop<P> {
         is_ready.then_some(Command::AdvanceRollout { package, stage, failure })
     }
 
-    /// A restarted replica has to rejoin before the next copy stops. None while it is on its way.
+    /// A restarted replica has to rejoin before the next copy stops. Returns `None` while it is still rejoining.
     fn replica_outcome(&self, state: &State, part: &Part) -> Option<Result<(), String>> {
         let Some(group) = state.packages.get(&part.package).and_then(|entry| Group::of(state, entry)) else {
             return Some(Ok(()));

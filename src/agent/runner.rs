@@ -1,4 +1,4 @@
-//! One package on this node: its supervisor, and the tasks that carry its actions out.
+//! Drives the package supervisors on this node, and spawns the tasks that execute their actions.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,39 +23,39 @@ use crate::package::{Millis, On, PackageName, ResourceName, uuid};
 use crate::raft::ProposeError;
 use crate::resource::{self, Place, Target, Trouble};
 
-/// Pause before a report that may not have been taken is delivered again.
+/// Delay before resending a report that may not have been committed.
 const REPORT_AGAIN: Duration = Duration::from_millis(100);
-/// Packages of which a resource is being started at one time; for the others it has not begun. More than a keeper has under
-/// way at a time, so that it never waits for the next.
+/// How many packages may start a resource concurrently. This exceeds the keeper's own limit, so that the keeper is
+/// never idle.
 pub(super) const STARTS_MAX: usize = 16;
-/// A start that takes longer holds up no other one.
+/// A start that takes longer than this no longer counts towards [`STARTS_MAX`].
 pub(super) const START_HOLDS_PLACE: Duration = Duration::from_secs(1);
 /// Reports kept while one is being delivered; the oldest is dropped first.
 const REPORTS_MAX: usize = 32;
-/// For so long nobody else has an address that was given up for this node.
+/// How long an address that was released for this node is assumed to remain unused.
 const VACATED_FOR: Duration = Duration::from_secs(1);
 
-/// A supervisor and what is under way for it.
+/// A supervisor with its pending actions and reports.
 #[derive(Default)]
 pub(super) struct Runner {
     pub(super) supervisor: Supervisor,
-    /// What its duty follows from, as it was when it was given.
+    /// The inputs from which the current duty was derived.
     pub(super) grounds: Option<Grounds>,
-    /// Something has happened since its supervisor was asked last.
+    /// The supervisor received input since it was last polled.
     stirred: bool,
     /// Number of the newest action; outcomes of older ones are stale.
     action: u64,
-    /// The ownership last learned of, and when.
+    /// The token of the latest ownership, and when this node learned of it.
     learned: Option<(Token, VoterTime)>,
-    /// Another node gave it up just before.
+    /// Another node released the package just before this ownership.
     was_handed_over: bool,
-    /// How it is here, if it is what runs on every node and has said so.
+    /// The latest report of an every-node supervisor.
     pub(super) condition: Option<LocalReport>,
     /// The last definite result of [`Supervisor::is_service_down`].
     is_service_down: bool,
-    /// What that has been through since the log says how it is.
+    /// State changes of the every-node resources that are not yet in the log.
     pub(super) unsaid: Vec<Turn>,
-    /// What its resources have been through that the cluster was not told yet.
+    /// State changes of the resources that are not yet part of a report.
     pub(super) course: Course,
     reports: VecDeque<PendingReport>,
     reporting: bool,
@@ -63,14 +63,13 @@ pub(super) struct Runner {
     reports_force: bool,
     /// The release that waits for that report, which the log would refuse afterwards.
     deferred_release: Option<(u64, Action)>,
-    /// What went wrong last under the ownership last learned of.
+    /// The last failure logged under the current ownership.
     trouble: Option<String>,
 }
 
-/// A report that is to be delivered.
 struct PendingReport {
     report: Report,
-    /// Time from learning of the ownership.
+    /// Time since this node learned of the ownership.
     after: Millis,
     turns: Vec<Turn>,
 }
@@ -102,7 +101,7 @@ impl Runner {
 
     pub(super) fn session_over(&mut self, session: SessionId, now: VoterTime) {
         self.handle(Input::SessionOver { session }, now);
-        // That has taken its duty away.
+        // The supervisor has dropped its duty.
         self.grounds = None;
         if self.supervisor.is_idle() {
             self.action += 1;
@@ -123,7 +122,7 @@ impl Runner {
         }
     }
 
-    /// Whether its addresses were given up just now, for this node.
+    /// Whether the previous owner has only just released the addresses.
     fn is_vacated(&self, now: VoterTime) -> bool {
         self.was_handed_over && self.learned.is_some_and(|(_, at)| now.since(at) < VACATED_FOR)
     }
@@ -142,12 +141,12 @@ impl Runner {
 }
 
 impl<P: Platform> EventLoop<P> {
-    /// Gives packages their duties where these have changed, and carries out what is due.
+    /// Gives supervisors their changed duties, and executes the actions that are due.
     pub(super) fn run_packages(&mut self, now: VoterTime) {
         let (handovers, me) = (&mut self.handovers, self.me);
         self.consensus.read(|state| handovers.look(state, me, now));
         let of = (self.consensus.read(|state| state.applied), self.session());
-        // A keeper that is to end gives things up as others are gone.
+        // During a keeper shutdown, duties also depend on which other parts have already stopped.
         let is_same = !self.leaving && self.duties_of == Some(of);
         let new = if is_same { Vec::new() } else { self.new_duties() };
         self.duties_of = Some(of);
@@ -206,7 +205,8 @@ impl<P: Platform> EventLoop<P> {
                 self.starts.enter(part.clone(), now);
                 self.inspections.soon(now);
             }
-            // Openings and checks go on beside the others, and their ends say which one it was.
+            // Opens and checks run concurrently with other actions, and their results carry the resource instead of a
+            // number.
             if !matches!(action, Action::Open { .. } | Action::Check { .. }) {
                 runner.action += 1;
             }
@@ -276,7 +276,7 @@ impl<P: Platform> EventLoop<P> {
                 Action::Open { resource, token, session } => {
                     resource::open(&hands, &target(resource, token, session)).await
                 }
-                // It was carried out above.
+                // Handled above.
                 Action::Check { .. } => Ok(String::new()),
                 Action::Stop { resource, token, session } if resource.is_replicated() => {
                     hands.stop_replica(&consensus, &target(resource, token, session)).await
@@ -305,7 +305,7 @@ impl<P: Platform> EventLoop<P> {
         uuid::search(self.runners.get(part).map_or(&[], |runner| runner.supervisor.resources()), resource)
     }
 
-    /// Why this node's keeper cannot start it, if it is that of an older release: it outlives its agent's upgrade.
+    /// An error if the keeper is too old to start the resource. A keeper can outlive its agent's upgrade.
     fn why_too_old(&self, part: &Part, action: &Action) -> Option<String> {
         let Action::Start { resource, .. } = action else { return None };
         let is_new_mount = matches!(resource.kind.hold(), Hold::Mount(mount) if mount.is_bind() || mount.is_network());
@@ -326,7 +326,7 @@ impl<P: Platform> EventLoop<P> {
         })
     }
 
-    /// Asks a resource how it is, beside whatever else is under way.
+    /// Spawns a health check, which runs concurrently with other actions.
     fn check(&self, part: Part, target: Target) {
         let (hands, back) = (self.hands.clone(), self.to_self.clone());
         let knows_commands = self.keeper.as_ref().is_some_and(|keeper| keeper.version >= RUNS_COMMANDS);
@@ -344,7 +344,7 @@ impl<P: Platform> EventLoop<P> {
         });
     }
 
-    /// What a check that failed has seen is in the package's log, whatever its supervisor makes of it.
+    /// Passes a check result to the supervisor. A failure is logged regardless of the supervisor's reaction.
     pub(super) fn checked(&mut self, part: &Part, resource: ResourceName, token: Token, finding: Finding) {
         if let Finding::Ill { why } | Finding::Gone { why } = &finding {
             self.note_once(part, &format!("{resource}: health check failed: {why}"));
@@ -376,7 +376,7 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// What is tried again in a moment may fail in the same way for a long time.
+    /// Logs a failure unless it repeats the previous one, since retries can fail the same way for a long time.
     fn note_once(&mut self, part: &Part, why: &str) {
         let news = |runner: &&mut Runner| runner.trouble.as_deref() != Some(why);
         let Some(runner) = self.runners.get_mut(part).filter(news) else { return };
@@ -385,7 +385,7 @@ impl<P: Platform> EventLoop<P> {
         self.platform.log_line(&part.package, why);
     }
 
-    /// Delivers the oldest report; the next follows when it has landed.
+    /// Delivers the oldest report. Only one is in flight at a time.
     fn deliver_report(&mut self, part: &Part) {
         let name = &part.package;
         let Some(runner) = self.runners.get_mut(part).filter(|r| !r.reporting) else { return };
@@ -400,7 +400,7 @@ impl<P: Platform> EventLoop<P> {
         let entry = self.entry(Command::Report { package: name.clone(), token, phase, resources, after, note, steps });
         let (consensus, back, part) = (self.consensus.clone(), self.to_self.clone(), part.clone());
         spawn::<P>(async move {
-            // What is shown of a package rests on its newest report: it is said until it is in the log, or refused there.
+            // The displayed status depends on the latest report, so retry until it is committed or fails permanently.
             while let Err(error) = consensus.submit(entry.clone(), PROPOSAL_WITHIN).await {
                 tracing::debug!(package = %part.package, %error, "report not delivered");
                 let _ = back.send(AgentEvent::Log { answers: false }).await;
@@ -450,8 +450,8 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// What was up at the keeper is not any more. An agent that has yet to become current adopts what is up then, not
-    /// what was up when it attached.
+    /// Records in the keeper's inventory that a resource is down. An agent that is still catching up adopts from this
+    /// inventory later, so it must stay current.
     pub(super) fn ended(&mut self, place: &Place, exit: Option<Exit>) {
         self.inspections.soon(self.platform.now());
         self.hands.ops.set_pid(place, None);
@@ -468,7 +468,7 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
-    /// The link to the same keeper life is back: what ended while it was broken was told to nobody.
+    /// Notifies the supervisors of resources that went down while the connection to the keeper was broken.
     pub(super) fn hear_of_ends(&mut self) {
         let running = self.keeper.as_ref().map(|k| k.running.clone()).unwrap_or_default();
         let believed = |(part, runner): (&Part, &Runner)| {
@@ -499,7 +499,7 @@ pub(super) fn ended(what: &RunningKind) -> Option<Exit> {
     }
 }
 
-/// Commits a release. An answer, even a refusal, means that the ownership is over in the log.
+/// Commits a release. Any reply, even a rejection, means that the ownership has ended in the log.
 async fn commit_release<Rt: AsyncRuntime, Q: crate::raft::peers::Peers>(
     consensus: &crate::raft::Consensus<Rt, Q>,
     entry: Option<crate::engine::command::Entry>,

@@ -1,5 +1,5 @@
-//! What the log must say about this node's keeper: that its voter is up, that it has a session, how its machine's watchdog
-//! is, which datagram keys it goes by. Pure.
+//! Builds the commands that record this node's state in the log: voter incarnation, session, watchdog, interfaces and
+//! datagram keys. No I/O.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::engine::state::{PackageEntry, Watchdog};
 use crate::engine::{Command, Level, NodeId, Nonce, SessionId, State};
 use crate::keeper_protocol::LeaseView;
 
-/// How this node is, in one line for the service manager; no lease when there is no keeper.
+/// A one-line status for systemd. `lease` is `None` while the keeper is disconnected.
 pub(super) fn sentence(state: &State, me: NodeId, leader: Option<NodeId>, lease: Option<&LeaseView>) -> String {
     let leader = match leader {
         Some(id) if id == me => "leader".to_owned(),
@@ -51,14 +51,14 @@ pub(super) fn register(state: &State, me: NodeId, nonce: Nonce, lease: &LeaseVie
     })
 }
 
-/// Another lease time for this keeper's session, if one is due (rule 4a): a longer one before it is asked for, a shorter one once
-/// nothing rests on longer leases.
+/// The `Retime` that is due, if any (rule 4a). A longer TTL is logged before the keeper requests it, and a shorter one
+/// only once nothing depends on the longer leases.
 pub(super) fn retime(state: &State, me: NodeId, lease: &LeaseView) -> Option<Command> {
     let wanted = state.cluster.as_ref().filter(|_| state.level >= Level::SECOND)?.profile.ttl();
     let (session, ceiling) = (lease.session?, lease.ceiling?);
     let registered = state.sessions.get(&session).filter(|live| live.node == me)?.ttl;
     let after = state.timed(session);
-    // It has yet to learn of the newest word.
+    // The keeper has not yet learned of the latest TTL in the log.
     if ceiling.timed != after {
         return None;
     }
@@ -66,8 +66,8 @@ pub(super) fn retime(state: &State, me: NodeId, lease: &LeaseView) -> Option<Com
     (ttl != registered || wanted > ceiling.ttl).then_some(Command::Retime { session, ttl, after })
 }
 
-/// What the log does not say yet of this machine's watchdog, if so. Texts that are too long for the state are cut there,
-/// so that only their beginnings can be compared.
+/// Reports the watchdog's status if it differs from the log. The state truncates long strings, so only a prefix can be
+/// compared.
 pub(super) fn watchdog(state: &State, me: NodeId, lease: &LeaseView) -> Option<Command> {
     let stated = state.watchdogs.get(&me).map(Watchdog::sentence);
     let said = lease.watchdog.as_ref().map(Watchdog::sentence);
@@ -80,8 +80,7 @@ pub(super) fn watchdog(state: &State, me: NodeId, lease: &LeaseView) -> Option<C
     (member && !as_stated).then(|| Command::SayWatchdog { node: me, watchdog: lease.watchdog.clone() })
 }
 
-/// What the log does not say yet of interfaces that carry nothing and of addresses that others claim, if so and if every member
-/// can read it.
+/// Reports failed interfaces and address conflicts if they differ from the log. Requires level 2.
 pub(super) fn interfaces(state: &State, me: NodeId, lease: &LeaseView, pings: &Pings) -> Option<Command> {
     let dead = DeadInterfaces::new(&lease.dead_interfaces).with_silent(pings.unreachable(state.interfaces.get(&me)));
     let contested = ContestedAddresses::new(&lease.contested);
@@ -91,11 +90,11 @@ pub(super) fn interfaces(state: &State, me: NodeId, lease: &LeaseView, pings: &P
     (may && !as_stated).then_some(Command::SayInterfaces { node: me, dead, contested })
 }
 
-/// From one word that a node is about to end to the next; without another one it takes part again after two minutes.
+/// Interval at which a shutdown announcement is renewed. Without renewal, it expires after two minutes.
 pub(super) const SAYS_ENDING_EVERY: Duration = Duration::from_secs(60);
 
-/// What the log does not say yet, or was told long ago, of a keeper that is to end: it is given nothing more, and others take what
-/// it has.
+/// Announces, or announces again, that the keeper is shutting down. The node then receives no packages, and its own
+/// move to other nodes.
 pub(super) fn ending(state: &State, session: Option<SessionId>, was_long_ago: bool) -> Option<Command> {
     let session = session.filter(|_| state.level >= Level::SECOND)?;
     let said = state.ending.get(&session);
@@ -103,13 +102,13 @@ pub(super) fn ending(state: &State, session: Option<SessionId>, was_long_ago: bo
     (said.is_none() || was_long_ago).then_some(Command::SayEnding { session, ends: true, stops })
 }
 
-/// What the log does not say yet of where this node answers plain HTTP, if so.
+/// Reports this node's plain HTTP address if it differs from the log.
 pub(super) fn http(state: &State, me: NodeId, address: Option<SocketAddr>) -> Option<Command> {
     let stale = state.nodes.contains_key(&me) && state.http.get(&me).copied() != address;
     stale.then_some(Command::SayHttp { node: me, address })
 }
 
-/// While the key of the datagrams is being replaced: that this keeper goes by the keys as they are now, if it said so.
+/// During a datagram key rotation, confirms that the keeper has the current keys.
 pub(super) fn have_keys(state: &State, me: NodeId, nonce: Nonce, lease: &LeaseView) -> Option<Command> {
     let waited = matches!(state.key_step(), Some(KeyStep::Use { .. } | KeyStep::Drop { .. }));
     let at = state.rotation.changed;
@@ -129,7 +128,7 @@ pub(super) mod tests {
     use crate::engine::{ClusterId, FOUNDER, LogIndex, Profile, WallMillis};
     use crate::package::Millis;
 
-    /// The state of a cluster of one.
+    /// The state of a single-node cluster.
     pub(in crate::agent) fn founded() -> State {
         let mut state = State::default();
         let cluster = Cluster {
@@ -153,7 +152,7 @@ pub(super) mod tests {
         apply(state, next, &Entry { wall: WallMillis(1), by: "agent@n1".to_owned(), command });
     }
 
-    /// What the log comes to say, after however many proposals it takes; more than one is one too many.
+    /// Reports the watchdog and returns the stored status. Asserts that one proposal is enough.
     fn settle(state: &mut State, watchdog: Option<Watchdog>) -> Option<Watchdog> {
         let lease = LeaseView { watchdog, ..LeaseView::default() };
         if let Some(command) = super::watchdog(state, FOUNDER, &lease) {
@@ -181,7 +180,7 @@ pub(super) mod tests {
         state.level = Level::SECOND;
         let says = |stops| Some(Command::SayEnding { session, ends: true, stops });
         assert_eq!(ending(&state, Some(session), false), says(false));
-        // However the clock stands by which that was stamped.
+        // The wall-clock timestamp of the announcement must not matter.
         state.ending.insert(session, Ending { since: WallMillis(0), stops: true });
         assert_eq!(ending(&state, Some(session), false), None);
         assert_eq!(ending(&state, Some(session), true), says(true));

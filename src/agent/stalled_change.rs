@@ -1,17 +1,16 @@
-//! What a change of the cluster waits for, told only when it lasts: most waits are over before anybody could read of them.
-//! Pure.
+//! Reports why a cluster change is pending, but only if the wait persists, since most waits are brief. No I/O.
 
 use std::time::Duration;
 
 use crate::engine::VoterTime;
 use crate::engine::planner::{ChangeStep, Waits};
 
-/// How long a change waits in one step before it is told.
+/// How long a change must wait in one step before it is reported.
 const TOLD_AFTER: Duration = Duration::from_secs(2);
-/// Time between two lines of the log about one wait.
+/// Interval between log messages about the same wait.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// The wait under way, if any.
+/// The current wait, if any.
 #[derive(Debug, Default)]
 pub(super) struct StalledChange {
     wait: Option<Wait>,
@@ -26,7 +25,7 @@ struct Wait {
 }
 
 impl StalledChange {
-    /// Takes the planner's newest word; answers the line that is due in the log.
+    /// Records the planner's latest reason. Returns it if a log message is due.
     pub(super) fn take(&mut self, waits: Option<Waits>, now: VoterTime) -> Option<&str> {
         let Some(Waits { step, why }) = waits else {
             self.wait = None;
@@ -42,7 +41,7 @@ impl StalledChange {
         })
     }
 
-    /// What an operator is shown.
+    /// The reason to show in the status.
     pub(super) fn shown(&self) -> Option<String> {
         self.wait.as_ref().filter(|wait| wait.told.is_some()).map(|wait| wait.why.clone())
     }

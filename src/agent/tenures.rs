@@ -1,5 +1,5 @@
-//! Which sessions can start anything: a node whose keeper nobody hears is given one after the other by the log, and none of
-//! them ever has a lease. Pure.
+//! Tracks which sessions are ready to start packages. Being in the log is not enough: a node whose keeper is
+//! unreachable registers one session after another and never gets a lease. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,39 +8,40 @@ use crate::engine::state::State;
 use crate::engine::{NodeId, SessionId, VoterTime};
 use crate::keeper_protocol::LeaseView;
 
-/// Longer than a quarter of its ttl: by then its silence has been told, if it is silent, on a busy machine too.
+/// Within a quarter of its TTL plus this margin, an unresponsive session has been reported, even on a busy machine.
 const TOLD_WITHIN: Duration = Duration::from_millis(250);
 /// Nodes register almost together when quorum returns. Waiting this long for the others preserves the preferred placement.
 const REGISTER_TOGETHER: Duration = Duration::from_millis(100);
-/// A session that gets a lease at all has it by then.
+/// A session that can get a lease gets it within this time.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
-/// Pause before the next session, after one that never had a lease; it doubles with each.
+/// Initial delay before registering again after sessions that never got a lease. It doubles with each such session.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// What is known of sessions beside the log.
+/// Local knowledge about sessions that is not in the log.
 #[derive(Debug, Default)]
 pub(super) struct Tenures {
-    /// Until when each may be silent without anybody having said so. Those that were there first are known.
+    /// Until when each session could be unresponsive without having been reported. Sessions that existed at the first
+    /// update start without an entry.
     new_until: BTreeMap<SessionId, VoterTime>,
     /// When each new session appeared, until its keeper has responded to a probe.
     unprobed: BTreeMap<SessionId, VoterTime>,
-    /// Those that were looked at.
+    /// The sessions at the last update.
     seen: Option<BTreeSet<SessionId>>,
-    /// The newest of them, living or not.
+    /// The newest session ever seen, even if it has ended.
     newest: Option<SessionId>,
-    /// This node's own, if it has no lease now.
+    /// This node's session, while it has no lease.
     own: Option<SessionId>,
-    /// Since when this node has no lease.
+    /// When this node's current period without a lease began.
     without_since: Option<VoterTime>,
-    /// This node's own that had one.
+    /// This node's latest session that had a lease.
     leased: Option<SessionId>,
-    /// Sessions of this node in a row that never had a lease, and when the last one ended.
+    /// The number of this node's consecutive sessions that never had a lease, the last of them, and when it ended.
     barren: Option<(u32, SessionId, VoterTime)>,
 }
 
 impl Tenures {
-    /// Takes how the log and this node's keeper stand now.
+    /// Updates the tracker from the state and the keeper's lease.
     pub(super) fn look(&mut self, state: &State, me: NodeId, lease: Option<&LeaseView>, now: VoterTime) {
         let live: BTreeSet<SessionId> = state.sessions.keys().copied().collect();
         if self.seen.as_ref() != Some(&live) {
@@ -72,7 +73,7 @@ impl Tenures {
         }
     }
 
-    /// Whether that session is silent has yet to be told.
+    /// Treats the session as unconfirmed until the keeper has had time to report it as unresponsive.
     pub(super) fn doubt(&mut self, state: &State, session: SessionId, now: VoterTime) {
         self.unprobed.remove(&session);
         if let Some(known) = state.sessions.get(&session) {
@@ -85,20 +86,20 @@ impl Tenures {
         self.unprobed.keys().filter(|id| self.new_until.get(id).is_some_and(|until| *until > now)).copied().collect()
     }
 
-    /// Records that datagrams reach a new session's keeper and return, so there is no need to wait for its silence to show.
+    /// Records that a new session's keeper has answered a probe, which shortens the wait.
     pub(super) fn responded(&mut self, session: SessionId) {
         if let (Some(appeared), Some(until)) = (self.unprobed.remove(&session), self.new_until.get_mut(&session)) {
             *until = (appeared + REGISTER_TOGETHER).min(*until);
         }
     }
 
-    /// Sessions of which more is known in a moment; this node's own, too, while it has been without a lease for no longer.
+    /// Sessions whose readiness is not known yet. This includes the node's own during its first second without a lease.
     pub(super) fn arriving(&self, now: VoterTime) -> BTreeSet<SessionId> {
         let new = self.new_until.iter().filter(|(_, until)| **until > now).map(|(id, _)| *id);
         new.chain(self.own.filter(|_| self.without_lease(now) < ARRIVES_WITHIN)).collect()
     }
 
-    /// The newest session that was looked at. Whoever asks about a newer state must take later ones for arriving.
+    /// The newest session seen. A caller with a newer state must treat later sessions as arriving.
     pub(super) fn newest(&self) -> Option<SessionId> {
         self.newest
     }
@@ -113,19 +114,19 @@ impl Tenures {
         self.without_since.map(|since| now.since(since)).unwrap_or_default()
     }
 
-    /// Whether this node may ask for its next session: one that nobody hears would fill the log with them.
+    /// Whether the registration backoff has elapsed. Without it, an unreachable node would flood the log with sessions.
     pub(super) fn may_register(&self, now: VoterTime) -> bool {
         self.register_at().is_none_or(|at| at <= now)
     }
 
     fn register_at(&self) -> Option<VoterTime> {
         let (count, _, ended) = self.barren?;
-        // The first may just have been unlucky.
+        // The first failure is retried immediately.
         let doublings = count.checked_sub(2)?;
         Some(ended + PAUSE_MIN.saturating_mul(1 << doublings.min(16)).min(PAUSE_MAX))
     }
 
-    /// When something changes without any news.
+    /// When the next timer expires.
     pub(super) fn wake(&self, now: VoterTime) -> Option<VoterTime> {
         let own = self.own.and(self.without_since).map(|since| since + ARRIVES_WITHIN);
         self.new_until.values().copied().chain(self.register_at()).chain(own).filter(|at| *at > now).min()
@@ -145,7 +146,7 @@ mod tests {
         VoterTime::from_millis(1_000_000 + ms)
     }
 
-    /// The next session of a node of this state.
+    /// Registers a new session for the node.
     fn register(state: &mut State, node: NodeId) -> SessionId {
         let supersedes = state.session_of(node);
         say(state, Command::Register { node, nonce: Nonce(1), ttl: Millis(1500), supersedes });

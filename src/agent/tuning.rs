@@ -1,4 +1,4 @@
-//! Has members measure what their machines bear, all at once.
+//! Measures CPU stalls, disk latency and request latency on all members concurrently.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::engine::NodeId;
 use crate::engine::tuning::{NodeMeasurement, all_but_the_slowest};
 use crate::package::Millis;
 
-/// How much longer than the measurement a member may take with its answer.
+/// Added to the duration of the measurement to give the response timeout.
 const LATE: Duration = Duration::from_secs(10);
-/// How often the others are asked for something small.
+/// Interval between latency probes.
 const ASK_EVERY: Duration = Duration::from_millis(100);
-/// How long one of them may take with it.
+/// Timeout of a latency probe.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 impl<P: Platform> Agent<P> {
-    /// What each member has measured; one that cannot be asked says nothing of the others.
+    /// Each member's measurement. A failure of one member does not affect the others.
     pub(super) async fn measure_all(&self, over: Millis) -> Vec<MeasuredNode> {
         let members = self
             .consensus
@@ -46,7 +46,8 @@ impl<P: Platform> Agent<P> {
         }
     }
 
-    /// What this machine bears. Boxed, because it asks others, who may be asked the same by it.
+    /// Measures this node. The future is boxed because it calls other agents, which makes its type potentially
+    /// recursive.
     pub(super) fn measure_here(&self, over: Millis) -> BoxFuture<'_, Result<NodeMeasurement, String>> {
         self.measured(over).boxed()
     }
@@ -58,7 +59,7 @@ impl<P: Platform> Agent<P> {
         Ok(NodeMeasurement { over, stall, fifo, answer, sync })
     }
 
-    /// Whether each other member's agent is there now.
+    /// Whether the agents of all other members respond.
     pub async fn all_answer(&self) -> bool {
         let asked = self.others().into_iter().map(|other| self.fencer.ask(other, &AgentRequest::Waits, ANSWER_WITHIN));
         join_all(asked.collect::<Vec<_>>()).await.iter().all(Result::is_ok)
@@ -68,8 +69,8 @@ impl<P: Platform> Agent<P> {
         self.consensus.read(|state| state.nodes.keys().copied().filter(|id| *id != self.me).collect())
     }
 
-    /// How long other members take with something small. One that never answers is told as such; of any other, what gets no
-    /// answer counts as long as it was waited for.
+    /// The 99th percentile of the round-trip time to other members. A member that never responds is excluded, since it
+    /// is reported separately. For the others, a lost probe counts as the full timeout.
     async fn answers(&self, over: Millis) -> Millis {
         let others = self.others();
         let until = <P::Rt as AsyncRuntime>::Instant::now() + over.duration();

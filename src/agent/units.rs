@@ -1,4 +1,4 @@
-//! Services of systemd that packages of this node name: bound to their leases before one of them is needed here.
+//! Binds the systemd units of this node's packages to the lease, before they have to start.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use crate::engine::{NodeId, State};
 use crate::resource::inspector::Inspector;
 
 pub(super) const KEY: &str = "units";
-/// How often it is seen to that they still are: `systemctl revert`, or whoever manages a machine's files, sets them free.
+/// Interval for verifying the bindings, which `systemctl revert` or configuration management can remove.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Until those that ran on their own are looked at again.
+/// Retry delay if a unit was running outside pkgctl.
 const AGAIN: Duration = Duration::from_secs(3);
-/// The same where systemd could not be asked, which is told each time.
+/// Retry delay after a systemd error. It is long because each failure is logged.
 const AGAIN_AFTER_FAILURE: Duration = Duration::from_secs(60);
 
 impl<P: Platform> EventLoop<P> {
-    /// Has systemd know them, when they have changed, some of them ran on their own, or it was last looked at a while ago.
+    /// Binds the units if the set has changed, or if a retry or periodic check is due.
     pub(super) fn bind_units(&mut self) {
         let now = self.platform.now();
         if self.units_due.is_some_and(|due| due <= now) {

@@ -1,5 +1,6 @@
-//! Letting others join: whoever proves the shared secret is given a token; the token is looked up, the ports are proved by `net::join`, the log gives the id, and this
-//! member signs the certificate with the authority's key from the replicated state.
+//! Admits joining nodes. A node that proves the shared secret is first issued a token. This member then checks the
+//! token, `net::join` verifies the ports, the log assigns the node ID, and this member signs the certificate with the
+//! CA key from the replicated state.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,26 +20,26 @@ use crate::net::identity::Authority;
 use crate::net::introduction::{SharedSecret, Tokens};
 use crate::net::join::{JoinRequest, JoinService, KeeperPort, Member, Welcome};
 
-/// This member as one that lets others in.
+/// Serves join requests on a member.
 pub(super) struct Admission<P: Platform> {
     pub(super) agent: Agent<P>,
-    /// Where this node's keeper answers.
+    /// The address of this node's keeper.
     pub(super) address: SocketAddr,
-    /// Where the secret lies by which others may be introduced.
+    /// The file that contains the shared secret.
     pub(super) secret: PathBuf,
 }
 
-/// How long a joining witness waits for it.
+/// How long a joining witness waits for the cluster level to rise.
 const LEVEL_RISES_WITHIN: Duration = Duration::from_secs(5);
 
 const NOT_YET: &str =
     "this member has not loaded the cluster state yet; try again in a moment, or through another member";
 
-/// How long a token is good that is handed to whoever proves the secret, in seconds: it is used at once. Members' clocks may
-/// be off by a part of that.
+/// Lifetime in seconds of a token issued for the shared secret. It is used immediately, so this mostly covers clock
+/// skew between members.
 const INTRODUCED_VALID_S: u64 = 300;
 
-/// Whether one more token may be made for somebody who proves the secret: operators find places of their own.
+/// Limits the tokens issued for the shared secret, so that operators can still create their own.
 fn room(state: &State, now: WallMillis) -> Result<(), String> {
     if state.tokens_unexpired(now) < INTRODUCED_TOKENS_MAX {
         return Ok(());
@@ -56,8 +57,8 @@ impl<P: Platform> Admission<P> {
         self.agent.read(|state| state.cluster.clone()).ok_or_else(|| NOT_YET.to_owned())
     }
 
-    /// The cluster's level; where that knows of no witness, once it has had time to rise: right after a member has joined or was
-    /// upgraded it is about to.
+    /// The cluster level. If it is too low for witnesses, waits briefly first, because the level rises shortly after a
+    /// member joins or is upgraded.
     async fn level_with_witnesses(&self) -> Level {
         let rising = async {
             let mut applied = LogIndex(0);

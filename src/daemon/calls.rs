@@ -1,11 +1,10 @@
-//! Requests of other members: consensus's own, and questions to this node's agent.
+//! Dispatches requests from other members to Raft or to the agent.
 
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::engine::NodeId;
 use crate::raft::peers::{PeerCall, PeerService};
 
-/// Serves other members.
 pub(super) struct Calls<P: Platform>(pub(super) Agent<P>);
 
 impl<P: Platform> PeerService for Calls<P> {

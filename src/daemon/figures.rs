@@ -1,4 +1,4 @@
-//! What is measured for `/metrics`: the disk's time, and the store's size.
+//! Measures disk sync latency, CPU stalls and the size of the store, for `/metrics` and tuning.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -17,11 +17,11 @@ use crate::host::stalls::{CoreWatch, TICK};
 use crate::package::Millis;
 use crate::raft::store::disk::{Disk, Part, RealDisk};
 
-/// What the disk is tried with, in the state directory.
+/// The scratch file for disk measurements, in the state directory.
 const TRIAL_FILE: &str = "trial";
 const WRITE_EVERY: Duration = Duration::from_millis(100);
 
-/// The real disk, and how long it takes to keep what was written.
+/// Wraps the real disk and records its sync latency.
 pub(super) struct TimedDisk {
     clock: Clock,
     syncs: Histogram,
@@ -50,7 +50,7 @@ impl Disk for TimedDisk {
     }
 }
 
-/// The longest time that a core stood still, and that the disk took to keep all but the slowest hundredth of some writes.
+/// Returns the longest CPU stall and the 99th percentile of disk sync latency.
 pub(super) async fn measure(clock: Arc<Clock>, directory: PathBuf, over: Duration) -> io::Result<(Millis, Millis)> {
     let longest = Arc::<AtomicU64>::default();
     let watch = {
@@ -63,12 +63,12 @@ pub(super) async fn measure(clock: Arc<Clock>, directory: PathBuf, over: Duratio
             },
         )
     };
-    // As the log is written: at the end of a file, and synced once.
+    // Imitate the Raft log: append, then sync once.
     let path = directory.join(TRIAL_FILE);
     let open = move || {
         let _ = fs::remove_file(&path);
         let file = Arc::new(own_files::append(&path)?);
-        // Its name is not needed any more, however this ends.
+        // Unlink the file now, so that it is never left behind.
         fs::remove_file(&path).map(|()| file)
     };
     let file = blocking::run(TRIAL_FILE, open).await??;
@@ -84,12 +84,12 @@ pub(super) async fn measure(clock: Arc<Clock>, directory: PathBuf, over: Duratio
         writes.push(blocking::run(TRIAL_FILE, write).await??);
         tokio::time::sleep(WRITE_EVERY).await;
     }
-    // Its threads are waited for, a tick at most.
+    // Joins the watcher's threads, which takes at most one tick.
     drop(watch);
     Ok((Millis(longest.load(Ordering::Relaxed)), Millis::from(all_but_the_slowest(writes))))
 }
 
-/// Bytes of the files in a directory, and in those one below it.
+/// Total size in bytes of the files in a directory and its immediate subdirectories.
 pub(super) fn size(directory: &Path) -> u64 {
     let entries = |place: &Path| fs::read_dir(place).into_iter().flatten().flatten().collect::<Vec<_>>();
     let below = entries(directory).into_iter().flat_map(|entry| match entry.file_type() {

@@ -1,7 +1,7 @@
-//! The events of the ledger on this node's disk, for as long as an operator wishes to look back.
+//! Archives the ledger's events on this node's disk for the configured retention period.
 //!
-//! They are lines of JSON in files that are named for the first entry in them. Of what is older than is wished, or beyond
-//! the size, whole files go. Nothing rests on them: a line that was lost or damaged is passed over.
+//! Events are JSON lines, in files named after their first log index. Whole files are deleted when they exceed the age
+//! or size limit. The cluster does not depend on the history, so lost or damaged lines are skipped.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,27 +18,24 @@ use crate::host::clock::wall_now;
 use crate::host::own_files;
 use crate::raft::{Changes, Consensus, Peers};
 
-/// The directory in the state directory.
+/// Relative to the state directory.
 pub(super) const HISTORY_DIR: &str = "history";
-/// Only this user looks into it.
 const MODE: u32 = 0o700;
-/// A file that is longer is followed by another one.
+/// A new file is started once the current one reaches this size.
 const FILE_MAX_BYTES: u64 = 2 << 20;
-/// Longest line that is read: an event and its texts are far shorter.
+/// The longest line that is read. Real events are far shorter.
 const LINE_MAX_BYTES: u64 = 1 << 20;
-/// Events of so long are written together.
+/// Events within this window are written as one batch.
 const GATHER: Duration = Duration::from_millis(200);
 
-/// How much is kept.
+/// Limits on the age and total size of the history.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retention {
-    /// For so long.
     pub(super) age: Duration,
-    /// But no more than that.
     pub(super) bytes: u64,
 }
 
-/// Writes what is new in the ledger, as long as this node takes part.
+/// Appends new ledger events to the history until Raft shuts down.
 pub(super) async fn follow<Rt, P>(consensus: Consensus<Rt, P>, directory: PathBuf, keep: Retention, figures: Figures)
 where
     Rt: openraft::AsyncRuntime,
@@ -51,7 +48,7 @@ where
     };
     let mut told = false;
     let mut incidents = Incidents::default();
-    // Who had what before is known by these, and they were counted in an earlier life.
+    // Replay archived events to learn the previous owners, but discard their incidents, which an earlier agent counted.
     consensus
         .read(|state| state.events.iter().filter(|event| event.index <= last).for_each(|event| incidents.read(event)));
     incidents.take_over();
@@ -72,7 +69,7 @@ where
                 lost(&directory, &error);
                 told = true;
             }
-            // It is tried again with the next ones, and was said.
+            // Already logged. The events are retried with the next batch.
             Err(_) => {}
         }
     }
@@ -96,7 +93,7 @@ fn after(state: &State, last: LogIndex) -> Vec<Event> {
     events
 }
 
-/// The files by the first entry in them.
+/// The history files, keyed by their first log index.
 fn files(directory: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
     let found = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
@@ -109,7 +106,7 @@ fn files(directory: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
     Ok(found.filter_map(|entry| numbered(entry.ok()?.path())).collect())
 }
 
-/// The last entry of which an event was written.
+/// The log index of the last archived event. Creates the directory if necessary.
 fn newest(directory: &Path) -> io::Result<LogIndex> {
     own_files::dir(directory, MODE)?;
     for path in files(directory)?.into_values().rev() {
@@ -141,7 +138,7 @@ fn length(path: &Path) -> u64 {
     fs::metadata(path).map_or(0, |about| about.len())
 }
 
-/// A loss of power may have cut the last one.
+/// A power failure may have truncated the last line.
 fn ends_with_a_line(path: &Path) -> bool {
     let Ok(mut file) = fs::File::open(path) else { return true };
     let mut last = [b'\n'];
@@ -155,7 +152,7 @@ fn is_older(path: &Path, than: Duration) -> bool {
     written.is_ok_and(|at| now.duration_since(at).is_ok_and(|age| age > than))
 }
 
-/// Takes away what is too old or too much, the oldest first.
+/// Deletes files, oldest first, until the retention limits are met.
 fn forget(files: BTreeMap<u64, PathBuf>, keep: Retention) -> io::Result<()> {
     let mut bytes: u64 = files.values().map(|path| length(path)).sum();
     for path in files.into_values() {
@@ -168,12 +165,12 @@ fn forget(files: BTreeMap<u64, PathBuf>, keep: Retention) -> io::Result<()> {
     Ok(())
 }
 
-/// What was written since then, in the order of the log; events before that may be among them.
+/// The events since the given time, in log order. Earlier events may be included.
 fn read(directory: &Path, since: WallMillis) -> io::Result<Vec<Event>> {
     let mut events = Vec::new();
     let since = SystemTime::UNIX_EPOCH + Duration::from_millis(since.0);
     for path in files(directory)?.into_values() {
-        // A file was written last when its last event came.
+        // A file's modification time is the time of its last event.
         if fs::metadata(&path).and_then(|about| about.modified()).is_ok_and(|at| at >= since) {
             events.extend(read_file(&path)?);
         }
@@ -193,7 +190,7 @@ fn read_file(path: &Path) -> io::Result<Vec<Event>> {
     }
 }
 
-/// What happened since then, as far as it was kept in that directory.
+/// Reads the history on a blocking thread. On failure, logs the error and returns no events.
 pub(super) async fn since(directory: PathBuf, since: WallMillis) -> Vec<Event> {
     aside(directory, move |directory| read(directory, since)).await.unwrap_or_else(|error| {
         tracing::warn!("the history cannot be read: {error}");

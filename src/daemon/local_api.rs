@@ -1,4 +1,4 @@
-//! One local socket for both lives of a node: what lies behind it can be exchanged while it is open.
+//! The local API socket. Its router can be replaced while it is open, so it serves both before and after a join.
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -14,14 +14,13 @@ use hyper_util::service::TowerToHyperService;
 use crate::api::failure::ApiError;
 use crate::net::http::{ApiSocket, serve_unix};
 
-/// The open socket.
 pub(super) struct LocalApi {
     behind: Arc<RwLock<Router>>,
     serving: tokio::task::JoinHandle<()>,
 }
 
 impl LocalApi {
-    /// Opens the socket with nothing behind it yet.
+    /// Opens the socket. Requests fail with 503 until a router is set.
     pub(super) fn open(path: PathBuf) -> Result<Self> {
         let socket = ApiSocket::bind(path)?;
         let behind = Arc::new(RwLock::new(Router::new().fallback(starting)));
@@ -30,7 +29,7 @@ impl LocalApi {
         Ok(Self { behind, serving: tokio::spawn(serve_unix(socket, router)) })
     }
 
-    /// Puts something else behind it; requests under way end as they began.
+    /// Replaces the router. Requests in progress finish on the old one.
     pub(super) fn set_router(&self, router: Router) {
         *self.behind.write().unwrap_or_else(PoisonError::into_inner) = router;
     }
@@ -42,7 +41,6 @@ impl Drop for LocalApi {
     }
 }
 
-/// What is answered before anything lies behind it.
 async fn starting() -> ApiError {
     let text = "this agent is starting; nothing was changed: try again in a moment";
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)

@@ -1,9 +1,8 @@
-//! Logs are rotated by copy and truncate: programs hold theirs open, and nobody restarts them for it.
+//! Writes and rotates logs. Rotation copies and truncates, because programs keep their log open.
 //!
-//! Of a log that has grown by several times that size since it was last looked at, the newest part is kept.
-//!
-//! What a program writes between the end of the copy and the truncation is lost: a few microseconds' worth. Whoever
-//! follows a log goes on at its new beginning.
+//! If a log has grown far beyond the size limit between two checks, only its end is kept. Output written in the few
+//! microseconds between the copy and the truncation is lost. A client that follows a log continues at its new
+//! beginning.
 
 use std::fs::{self, DirEntry, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -17,11 +16,10 @@ use crate::host::own_files;
 
 /// A log longer than this is rotated.
 const SIZE_MAX_BYTES: u64 = 16 << 20;
-/// Rotated logs kept of each: `P.log.1` is the newest.
+/// Number of rotated files per log. `P.log.1` is the newest.
 const KEPT: u32 = 3;
-/// How many times as long a part is kept of one that has grown faster than that.
+/// A rotation copies at most this multiple of the size limit.
 const GROWTH_MAX: u64 = 2;
-/// How often sizes are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Lines that may wait for the disk.
@@ -55,12 +53,12 @@ impl PackageLogs {
     }
 }
 
-/// Rotates the logs in these directories, for ever.
+/// Rotates the logs in these directories. Never returns.
 pub(super) async fn rotate(directories: Vec<PathBuf>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let directories = directories.clone();
-        // Copying takes as long as the disk likes; nobody waits for it here.
+        // Copying can block on the disk, so it runs off the async workers.
         let looked = tokio::task::spawn_blocking(move || directories.iter().for_each(|d| rotate_in(d, SIZE_MAX_BYTES)));
         if let Err(error) = looked.await {
             tracing::warn!("logs were not rotated: {error}; check the free space in the log directory");
@@ -70,7 +68,7 @@ pub(super) async fn rotate(directories: Vec<PathBuf>) {
 
 fn rotate_in(directory: &Path, size_max: u64) {
     let Ok(found) = fs::read_dir(directory) else { return };
-    // Nothing is opened that is short: there may be hundreds.
+    // Check the size before opening, since there may be hundreds of logs.
     let is_long = |entry: &DirEntry| entry.metadata().is_ok_and(|about| about.is_file() && about.len() > size_max);
     let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
     for path in found.filter_map(Result::ok).filter(is_long).map(|entry| entry.path()).filter(is_log) {
@@ -90,7 +88,7 @@ fn rotate_one(path: &Path, size_max: u64) -> io::Result<()> {
     let numbered = |number: u32| PathBuf::from(format!("{}.{number}", path.display()));
     let fresh = numbered(0);
     if let Err(error) = copy(&mut log, &fresh) {
-        // A half copy on a disk that may be full helps nobody.
+        // Remove the partial copy, since the disk may be full.
         let _ = fs::remove_file(&fresh);
         return Err(error);
     }
@@ -100,7 +98,7 @@ fn rotate_one(path: &Path, size_max: u64) -> io::Result<()> {
             Ok(()) | Err(_) => {}
         }
     }
-    // Again, because a program may have written while the first part was copied.
+    // Also copy what the program wrote during the first pass.
     let mut copied = OpenOptions::new().append(true).open(numbered(1))?;
     io::copy(&mut log, &mut copied)?;
     log.set_len(0)

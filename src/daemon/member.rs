@@ -1,4 +1,4 @@
-//! A node in a cluster: consensus, keeper, agent, listeners, until it is told to stop.
+//! Runs a cluster member: Raft, the keeper connection, the agent and the listeners.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,16 +41,16 @@ const _: () = assert!(
     "what the file's reader says is the default is it"
 );
 
-/// How long another node may take to take the lead before this agent ends.
+/// Timeout for transferring leadership before this agent exits.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long those who watch keys may take to hear that this agent ends.
+/// Timeout for notifying key watchers that this agent is exiting.
 const WATCHES_END_WITHIN: Duration = Duration::from_millis(500);
 
-/// How long the keeper of a removed node may take to stop what is left and end; the kernel has ended its lease already.
+/// How long the keeper of a removed node may take to clean up and exit. The kernel has already enforced its lease.
 pub(super) const KEEPER_ENDS_WITHIN: Duration = Duration::from_secs(30);
 
-/// Lives as a member until SIGTERM, SIGINT, its removal or a fatal error.
+/// Runs as a member until SIGTERM, SIGINT, a change of membership or timing, or a fatal error.
 pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api: LocalApi) -> Result<Ended> {
     let Subject::Node(me) = credentials.bearer().subject.clone() else {
         bail!(
@@ -139,7 +139,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
         told = until_told(&agent) => told.map(|()| None),
         record = removal::learned(&agent, &peers_too, &state_dir) => Ok(Some(Order::Leave(record))),
         other = timing::changed(&agent, timing) => Ok(Some(Order::Timing(other))),
-        // Its sender lives in the local API.
+        // The local API holds the sender.
         Some(order) = ordered.recv() => Ok(Some(order)),
     };
     match &outcome {
@@ -190,7 +190,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
     Ok(Ended::Changed)
 }
 
-/// What this start was told of settings that count at a join alone, if it is not what the member has.
+/// A warning if settings that apply only at join time differ from the member's registered values.
 fn unheeded(member: &Node, config: &Config, listen: SocketAddr) -> Option<String> {
     let others = [
         ("name", config.name.as_ref().is_some_and(|name| *name != member.name)),
@@ -210,12 +210,12 @@ fn unheeded(member: &Node, config: &Config, listen: SocketAddr) -> Option<String
     })
 }
 
-/// Where others reach the plain listener: one on every address is reached at the one that the other nodes use.
+/// The advertised address of the plain HTTP listener. A wildcard IP is replaced with that of `listen`.
 pub(super) fn http_address(given: SocketAddr, listen: SocketAddr) -> SocketAddr {
     if given.ip().is_unspecified() { SocketAddr::new(listen.ip(), given.port()) } else { given }
 }
 
-/// Leads no more, if it did and another can: then the cluster takes writes while this agent is away.
+/// Transfers leadership if possible, so that the cluster accepts writes while this agent is down.
 async fn hand_over(agent: &Agent<HostPlatform>) {
     let status = agent.consensus.status();
     if !status.is_leader() || status.voters.len() < 2 {
@@ -228,7 +228,7 @@ async fn hand_over(agent: &Agent<HostPlatform>) {
     }
 }
 
-/// Members by their id, operators by their name.
+/// Authorizes TLS peers: members by ID and operators by name.
 fn admits(agent: &Agent<HostPlatform>) -> crate::net::listener::Admits {
     let agent = agent.clone();
     let consensus = agent.consensus.clone();

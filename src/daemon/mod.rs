@@ -46,10 +46,10 @@ use crate::keeper::daemon::log::Lines;
 use crate::net::identity::{Credentials, IdentityDir};
 use crate::package::NodeName;
 
-/// The agent's exit code after its disk failed (EX_IOERR of sysexits.h); its unit is not started again by itself then.
+/// The agent's exit code after a disk failure (EX_IOERR of sysexits.h). systemd does not restart it then.
 pub const EXIT_DISK_FAILED: u8 = 74;
 
-/// Its exit code where another start by itself would hardly help: the file is wrong, or somebody else has its port.
+/// The exit code when a restart is unlikely to help: the configuration is invalid, or the port is in use.
 pub(crate) const EXIT_UNUSABLE: u8 = 2;
 
 /// How long an exiting agent waits for blocked threads, and then for its log. Its successor must attach within `agent_grace`.
@@ -61,12 +61,12 @@ const LOG_DIR_WAIT: Duration = Duration::from_secs(1);
 /// The queue in front of standard error, so that a stalled journal does not stall the process.
 static LOG: OnceLock<Lines> = OnceLock::new();
 
-/// The store has failed, and not for want of room: it must not be opened again before somebody has looked at the disk.
+/// The store has failed, other than by a full disk. It must not be reopened until an operator has checked the disk.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct DiskFailed(String);
 
-/// What an agent starts from.
+/// The agent's resolved startup settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Start {
     places: Places,
@@ -74,7 +74,7 @@ pub(crate) struct Start {
     http: HttpOptions,
     name: NodeName,
     listen: std::net::SocketAddr,
-    /// Start the keeper when none is there (no systemd).
+    /// Start the keeper if it is not running. Used without systemd.
     start_keeper: bool,
     systemd: Arc<Systemd>,
 }
@@ -110,7 +110,7 @@ pub(crate) fn run(options: &Options, host_setup: Option<fn()>) -> ExitCode {
     if let Some(host_setup) = host_setup {
         runtime.spawn_blocking(host_setup);
     }
-    // On a worker, where most of what it waits for happens: waking this thread for each would cost more than all else.
+    // Run on a worker thread, where most wakeups originate. Waking the main thread for each would dominate CPU usage.
     let ended = runtime.block_on(runtime.spawn(live(start)));
     runtime.shutdown_timeout(EXIT_WAIT);
     let code = match ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic())) {
@@ -124,7 +124,7 @@ pub(crate) fn run(options: &Options, host_setup: Option<fn()>) -> ExitCode {
     code
 }
 
-/// Whoever starts it again goes by this.
+/// The exit code determines whether the agent is restarted.
 fn exit_code(error: &anyhow::Error) -> u8 {
     let is_in_use = |cause: &(dyn std::error::Error + 'static)| {
         cause.downcast_ref::<std::io::Error>().is_some_and(|e| e.kind() == std::io::ErrorKind::AddrInUse)
@@ -136,7 +136,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
     }
 }
 
-/// Ends with the process that started this one, also when that is killed.
+/// Arranges for this process to get SIGTERM when its parent exits or is killed.
 fn end_with(parent: i32) -> Result<()> {
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGTERM).context("cannot set the parent-death signal")?;
     if nix::unistd::getppid().as_raw() != parent {
@@ -179,7 +179,7 @@ fn own_directories(places: &Places) -> Result<()> {
     let own = |dir: PathBuf, mode| {
         own_files::dir(&dir, mode).with_context(|| format!("cannot use the directory {}", dir.display()))
     };
-    // A group may need the socket in the run directory, and logs are for people to read.
+    // A group may need the socket in the run directory, and users need to read the logs.
     own(places.run_dir(), 0o755)?;
     own(places.state_dir(), 0o700)?;
     // The agent works without logs, so a hung or failed log filesystem must not keep a restarted agent from its keeper.
@@ -217,8 +217,8 @@ pub(crate) fn host_name() -> Result<NodeName> {
     NodeName::new(name).context("the host name is not a valid node name; set `name` in agent.toml")
 }
 
-/// What is logged of crates below us. openraft warns of every heartbeat that a lost node misses, many times a second, and once its
-/// store has failed it says so at every call. What ends it comes back to us, who say it once.
+/// The log filter for dependencies. openraft logs every missed heartbeat, and every call after a store failure. Its
+/// fatal errors are returned to pkgctl, which logs them once.
 const OTHERS: &str = "warn,openraft=off,sled=error";
 
 fn filter(level: &str) -> String {
@@ -271,15 +271,15 @@ async fn live(start: Start) -> Result<()> {
     }
 }
 
-/// How a member's life ended well.
+/// Why a member shut down without an error.
 enum Ended {
-    /// It was told to stop.
+    /// It received SIGTERM or SIGINT.
     Told,
-    /// It is no member any more, or one of another cluster.
+    /// Its membership or the cluster's timing changed, so the agent must restart.
     Changed,
 }
 
-/// Puts a fresh process in this one's place, with nothing left of the member that it was; answers why that failed.
+/// Re-executes the agent to discard its in-memory state. Returns only on failure.
 fn begin_again() -> anyhow::Error {
     drain_log();
     let mut words = std::env::args_os();

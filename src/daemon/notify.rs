@@ -1,10 +1,10 @@
-//! Tells people of what happens, each event once: whoever leads does it, and writes down at once how far it has come.
+//! Sends notifications. The leader delivers each event once, and then records its progress in the log.
 //!
-//! Before each notice a leader proves that it still is one, so that two never tell the same. One that dies between a delivery and
-//! its entry leaves a notice that is told again, under the same id.
+//! The leader confirms its leadership before each notification, so that two nodes never send the same one. If it fails
+//! between a delivery and the log entry, the notification is sent again with the same ID.
 //!
 //! - `delivery`: attempts and retries. `formats`: the request for each service.
-//! - `quorum`: notifications that every node sends by itself when there is no leader.
+//! - `quorum`: notifications that each node sends independently when there is no leader.
 
 mod delivery;
 mod formats;
@@ -36,12 +36,12 @@ use crate::package::NodeName;
 
 /// How often the leader looks for outages.
 const DETECT_EVERY: Duration = Duration::from_secs(1);
-/// What happens within so long of the first event is looked at together.
+/// Events within this time of the first one are processed together.
 const GATHER: Duration = Duration::from_millis(200);
-/// How often a node that has nothing to tell looks whether it leads.
+/// How often an idle node checks whether it has become the leader.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// Tells every target of what happens while this node leads, until it is dropped.
+/// Sends notifications to all targets until the future is dropped.
 pub(super) async fn follow(agent: Agent<HostPlatform>, targets: Arc<[Target]>, state_dir: PathBuf) {
     if targets.is_empty() {
         return;
@@ -75,13 +75,13 @@ fn cluster_name(agent: &Agent<HostPlatform>) -> String {
 }
 
 async fn tell_all(agent: &Agent<HostPlatform>, target: &Target) {
-    // What this node has told, also where the entry about it was lost: it at least does not repeat itself.
+    // Progress is also tracked locally, so that this node does not repeat a notification whose log entry was lost.
     let (mut applied, mut told) = (LogIndex(0), LogIndex(0));
     loop {
         applied = agent.applied_after(applied, LOOK_EVERY).await;
         sleep(GATHER).await;
         while let Some((up_to, alerts)) = next(agent, target, told).await {
-            // A leader that was replaced and has not heard of it may know of nothing new, and must not tell what another tells.
+            // A deposed leader may not know it yet, and must not duplicate its successor's notifications.
             if agent.linearize().await.is_err() || !agent.raft().is_leader() {
                 break;
             }
@@ -95,14 +95,14 @@ async fn tell_all(agent: &Agent<HostPlatform>, target: &Target) {
     }
 }
 
-/// The next thing that a target is to be told; none where another node tells it.
+/// The next alerts for a target, and the log index that they cover. `None` on a follower, or if nothing is pending.
 async fn next(agent: &Agent<HostPlatform>, target: &Target, by_me: LogIndex) -> Option<(LogIndex, Vec<Alert>)> {
     if !agent.raft().is_leader() || agent.read(|state| state.level) < Level::SECOND {
         return None;
     }
     let told = agent.read(|state| state.told.get(&target.name).map(|told| told.up_to));
     let Some(told) = told else {
-        // It begins now: nobody wants to be told of last month.
+        // A new target starts at the current index and receives no past events.
         say(agent, target, agent.read(|state| state.applied), None).await;
         return None;
     };
@@ -126,7 +126,7 @@ async fn say(agent: &Agent<HostPlatform>, target: &Target, up_to: LogIndex, lost
         target = %target.name,
         "cannot record that a notification was delivered, so another node may send it again: {why}"
     );
-    // Each refusal is an entry, which wakes this again.
+    // A rejection is itself a log entry that wakes the caller, so pause to avoid a busy loop.
     sleep(PAUSE_MAX).await;
 }
 
@@ -157,7 +157,7 @@ async fn deliver_in_the_end(agent: &Agent<HostPlatform>, target: &Target, alerts
     dropped
 }
 
-/// Tries every target once, with something that did not happen.
+/// Sends a test notification to every target, without retries.
 pub(super) async fn test(targets: &[Target], cluster: &str, node: &NodeName, at: WallMillis) -> Vec<NotifyOutcome> {
     let notice = Notice {
         id: LogIndex(0),

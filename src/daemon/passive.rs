@@ -1,4 +1,4 @@
-//! A node that is in no cluster: it says so, and waits for `cluster init`, `cluster join` or, where it has the shared secret,
+//! Runs a node that is not in a cluster. It waits for `cluster init`, `cluster join` or, if it has the shared secret,
 //! an invitation.
 
 use std::net::{IpAddr, SocketAddr};
@@ -40,39 +40,39 @@ use crate::net::token::{BadToken, JoinToken};
 use crate::net::{random, vacant};
 use crate::raft::{self, Consensus, Identity, Options, PeerCall, PeerError, Peers};
 
-/// How long a cluster of one may take to commit its first entry.
+/// How long a new cluster may take to commit its first entry.
 const FOUND_WITHIN: Duration = Duration::from_secs(15);
 
-/// What a node says that was never in a cluster.
+/// The status of a node that has never been in a cluster.
 const WAITING: &str = "not in a cluster yet: waiting for `pkgctl cluster init` or `pkgctl cluster join TOKEN` here, or for `pkgctl \
      raft add` on a member";
 
-/// The code of a refusal because no other node would reach this one.
+/// The error code for an address that other machines cannot reach.
 const ONLY_HERE: &str = "only_here";
 
-/// How long a question for changes is kept waiting by a node in no cluster.
+/// How long a `/v1/changes` request is held.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Longest time between two turns of a passive node's loop.
+/// Maximum interval between iterations of the wait loop.
 const TURN_WITHIN: Duration = Duration::from_secs(2);
 
-/// What the passive routes share.
+/// State shared by the routes of a node that is not in a cluster.
 #[derive(Clone)]
 struct Outside {
     start: Start,
     files: Arc<IdentityDir>,
-    /// The cluster that this node was removed from; its store is set aside before it becomes something else.
+    /// Set if this node was removed from a cluster. Its old store is archived before it joins or creates another.
     removed: Option<Record>,
     /// One `init` or `join` at a time.
     busy: Arc<tokio::sync::Mutex<()>>,
     done: mpsc::Sender<Arc<Credentials>>,
-    /// The cluster's port, which a join needs for itself.
+    /// Listens for invitations on the cluster port, which it must release during a join.
     waiting: Waiting,
-    /// Names this node's attempts to join, so that a repeated one finds the id that it was given.
+    /// The ID shared by this node's join attempts, so that a retry gets the same node ID.
     request: Arc<Mutex<Option<crate::engine::Nonce>>>,
 }
 
-/// Serves until the node is in a cluster; answers its credentials.
+/// Serves the API until the node is in a cluster, and returns its credentials.
 pub(super) async fn wait(
     start: &Start,
     files: &IdentityDir,
@@ -115,14 +115,14 @@ pub(super) async fn wait(
                 Ok(joined) => return joined.context("the API server stopped before this node joined a cluster"),
                 Err(_elapsed) => start.systemd.turned(),
             }
-            // Its filesystem was mounted only now, over the directory that this began with.
+            // An identity appears if the state filesystem is mounted after the agent has started.
             if begins_as_nobody && outside_busy.try_lock().is_ok() && ready.is_empty() && files.load()?.is_some() {
                 tracing::info!("this node's state directory is now available: restarting as a cluster member");
                 return Err(super::begin_again());
             }
         }
     };
-    // With the answer the listener is gone, and the port free for the member.
+    // Returning drops the listener, which frees the port for the member.
     tokio::select! {
         joined = turns => joined,
         () = waiting.serve(start.listen, invitee) => bail!("this node stopped listening for `pkgctl raft add`; restart the agent"),
@@ -142,7 +142,7 @@ async fn status(State(outside): State<Outside>) -> Json<Status> {
     Json(Status { cluster: None, removed, local, node, applied: LogIndex(0), stale: false, packages: Vec::new() })
 }
 
-/// Nothing changes here but the node's joining; whoever waits is let go when that may have happened.
+/// The only possible change is a join, so respond after a short delay and let the client check again.
 async fn changes() -> Json<Progress> {
     tokio::time::sleep(LOOK_AGAIN).await;
     Json(Progress { applied: LogIndex(0) })
@@ -159,7 +159,7 @@ async fn outside_any_cluster(State(outside): State<Outside>) -> impl IntoRespons
 }
 
 impl Outside {
-    /// Makes room for another life, if this node had one before.
+    /// Archives the store and identity of a previous membership, if any.
     fn make_room(&self) -> Result<()> {
         let Some(record) = &self.removed else { return Ok(()) };
         let state_dir = self.start.places.state_dir();
@@ -169,7 +169,7 @@ impl Outside {
         Ok(())
     }
 
-    /// This node has another life: its removal is over.
+    /// Archives the removal record, if any, and passes the credentials to [`wait`].
     async fn become_member(&self, credentials: Credentials) -> Result<()> {
         if let Some(record) = &self.removed {
             record.close(&self.start.places.state_dir())?;
@@ -179,7 +179,7 @@ impl Outside {
 }
 
 impl Start {
-    /// Whether other nodes can reach this one where its configuration says.
+    /// Checks that other nodes could reach the configured addresses.
     fn is_reachable(&self) -> Result<(), ApiError> {
         [self.listen].iter().chain(&self.config.links).try_for_each(|address| {
             reachable(&address.ip().to_string(), vec![*address]).map(drop).map_err(|e| only_here(&e))
@@ -187,7 +187,7 @@ impl Start {
     }
 }
 
-/// A cluster may be on one machine, as a whole.
+/// Loopback addresses are allowed only if both nodes use one.
 fn is_reachable_by(own: IpAddr, member: IpAddr) -> Result<(), ApiError> {
     match (own.is_loopback(), member.is_loopback()) {
         (true, true) | (false, false) => Ok(()),
@@ -212,7 +212,7 @@ fn not_joined(error: &JoinError) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, code_of(error), error.to_string())
 }
 
-/// Says whether another try with the same token may come to more.
+/// The API error code, from which a client decides whether to retry with the same token.
 fn code_of(error: &JoinError) -> &'static str {
     match error {
         JoinError::Refused(why) if Rejected::is_of_token(why) => TOKEN_REFUSED,
@@ -235,7 +235,7 @@ async fn init(State(outside): State<Outside>, Body(request): Body<InitRequest>) 
         return Err(ApiError::new(StatusCode::CONFLICT, "in_a_cluster", "this node is already in a cluster"));
     }
     outside.start.is_reachable()?;
-    // A store whose node cannot come up would stay, and be in the way of whatever is tried next.
+    // Check the ports first. Otherwise a store would remain for a node that cannot start, and block the next attempt.
     let _port = outside.waiting.free().await;
     let (listen, config) = (outside.start.listen, &outside.start.config);
     let http = config.http_listen.map(|http| http_address(http, listen));
@@ -246,7 +246,7 @@ async fn init(State(outside): State<Outside>, Body(request): Body<InitRequest>) 
     Ok(Json(Joined { cluster, node: FOUNDER }))
 }
 
-/// The store first, with the cluster in its log; the identity last, because it is what makes the node a member.
+/// Creates a cluster. The identity is written after the store, because its presence marks the node as a member.
 async fn found(outside: &Outside, request: &InitRequest) -> Result<crate::engine::ClusterId> {
     let id = random::cluster_id();
     let authority = Authority::create(id, request.name.as_str())?;
@@ -271,7 +271,7 @@ async fn found(outside: &Outside, request: &InitRequest) -> Result<crate::engine
     Ok(id)
 }
 
-/// Makes the store and commits the cluster's first entry in it; nobody else is asked.
+/// Creates the store and commits the cluster's first entry, without contacting other nodes.
 async fn first_entry(start: &Start, identity: Identity, entry: Entry) -> Result<()> {
     let dir = start.places.state_dir();
     raft::create_store(&dir, identity)?;
@@ -282,7 +282,7 @@ async fn first_entry(start: &Start, identity: Identity, entry: Entry) -> Result<
     Ok(())
 }
 
-/// The other members of a cluster of one.
+/// A transport for a single-node cluster. Every call fails.
 #[derive(Clone)]
 pub(super) struct Nobody;
 
@@ -306,7 +306,7 @@ async fn join(State(outside): State<Outside>, Body(request): Body<JoinRequest>) 
 }
 
 impl Outside {
-    /// Joins by a token; answers what makes this node a member.
+    /// Joins with a token, and returns the new member's credentials.
     async fn join_by(&self, token: &str, is_witness: bool) -> Result<(Joined, Credentials), ApiError> {
         let _one = self.busy.lock().await;
         let token: JoinToken = token.parse().map_err(|e: BadToken| ApiError::bad_request(e.to_string()))?;

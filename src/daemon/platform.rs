@@ -1,4 +1,4 @@
-//! The real world around an agent.
+//! The `Platform` implementation for a real Linux host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
@@ -47,10 +47,9 @@ use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
-/// What is kept there is root's, and others may look it up.
+/// The state directory of resource commands is writable by root and readable by all.
 const STATE_MODE: u32 = 0o1755;
 
-/// This host.
 #[derive(Clone)]
 pub(super) struct HostPlatform {
     clock: Arc<Clock>,
@@ -126,7 +125,7 @@ impl Platform for HostPlatform {
     }
 
     fn make_directory(&self, path: &str) {
-        // Who needs it says so if there is none.
+        // A command that needs the directory reports its absence.
         let _ = DirBuilder::new().mode(STATE_MODE).create(path);
     }
 

@@ -27,52 +27,49 @@ use crate::raft::store::disk::{RealDisk, sync_directory};
 use crate::raft::store::identity::{IDENTITY_FILE, STORE_DIR, write_file};
 use crate::raft::{PeerCall, Peers};
 
-/// The directory of what removed nodes leave behind, in the state directory.
+/// The archive of former stores and identities, in the state directory.
 const ASIDE_DIR: &str = "removed";
 /// The identity's directory in the state directory.
 pub(super) const IDENTITY_DIR: &str = "identity";
-/// How often a member is asked whether this node still is one. Whoever campaigns is told by that; a node without a vote
+/// Interval for asking a member whether this node was removed. A voter finds out when it campaigns, but a non-voter
 /// never campaigns.
 const KNOCK_EVERY: Duration = Duration::from_secs(5);
-/// How long one may take to answer.
 const KNOCK_WITHIN: Duration = Duration::from_secs(1);
 
-/// How a node came to be no member any more.
+/// How a node's membership ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum How {
     /// The cluster removed it.
     #[default]
     Removed,
-    /// It left by itself; the cluster may not know.
+    /// It left on its own, and the cluster may not know.
     Left,
 }
 
-/// What a node keeps of its removal.
+/// The persistent record of this node's removal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// From which cluster.
     pub(super) cluster: ClusterId,
-    /// Its name, if this node had learned it.
+    /// The cluster's name, or empty if this node never learned it.
     pub(super) name: String,
-    /// Which node this was.
+    /// This node's former ID.
     pub(super) node: NodeId,
     /// The entry that removed it, or the last one it knew when it left.
     pub(super) index: LogIndex,
-    /// Which of the two.
     #[serde(default)]
     pub(super) how: How,
-    /// Who said so, for people.
+    /// The node or user that reported or requested the removal, for display.
     pub(super) by: String,
-    /// When it was said.
+    /// When this node learned of the removal.
     pub(super) since: WallMillis,
-    /// Which of this node's places its store goes to; see [`free_turn`].
+    /// The number of the archive directory for the store; see [`free_turn`].
     #[serde(default)]
     pub(super) turn: u32,
 }
 
 impl Record {
-    /// What happened, what still holds, what to do.
+    /// A message that explains the removal and how to rejoin.
     pub(super) fn sentence(&self) -> String {
         let Self { cluster, name, node, index, how, by, since: _, turn: _ } = self;
         let (what, goes_on) = match how {
@@ -92,7 +89,7 @@ impl Record {
         )
     }
 
-    /// The record in that state directory, if it is about the identity that is there now, or none is.
+    /// Reads the record. It is ignored if the state directory now holds a different identity.
     pub(crate) fn read(state_dir: &Path) -> Result<Option<Self>> {
         let path = state_dir.join(REMOVAL_FILE);
         let text = match std::fs::read(&path) {
@@ -110,7 +107,7 @@ impl Record {
         Ok(now.is_none_or(|now| (now.cluster, now.node) == (record.cluster, record.node)).then_some(record))
     }
 
-    /// Keeps it, over a loss of power too.
+    /// Writes the record durably.
     pub(super) fn keep(&self, state_dir: &Path) -> Result<()> {
         let path = state_dir.join(REMOVAL_FILE);
         let text = serde_json::to_string_pretty(self)? + "\n";
@@ -121,8 +118,8 @@ impl Record {
         place_aside(state_dir, self.cluster, self.node, self.turn)
     }
 
-    /// Moves the store and the identity of the removed node away, `node.json` last, so that what is interrupted goes on.
-    /// Answers where they are. The record stays until [`Self::close`].
+    /// Archives the store and identity, and returns the archive directory. `node.json` moves last, so that an
+    /// interrupted call can be resumed. The record stays until [`Self::close`].
     pub(super) fn set_aside(&self, state_dir: &Path) -> Result<PathBuf> {
         let aside = self.aside(state_dir);
         make_aside(&aside)?;
@@ -136,35 +133,32 @@ impl Record {
         Ok(aside)
     }
 
-    /// The node has another life: the record goes where the store went.
+    /// Moves the record into the archive, once the node is a member of a cluster again.
     pub(super) fn close(&self, state_dir: &Path) -> Result<()> {
         move_away(&state_dir.join(REMOVAL_FILE), &self.aside(state_dir).join(REMOVAL_FILE))?;
         sync(state_dir)
     }
 }
 
-/// Where the store and identity of a node are kept once they are no longer its own. From the second turn on the name says
-/// which it is.
+/// The archive directory for a node's former store and identity. All but the first have a numeric suffix.
 pub(super) fn place_aside(state_dir: &Path, cluster: ClusterId, node: NodeId, turn: u32) -> PathBuf {
     let again = if turn == 0 { String::new() } else { format!(".{}", turn + 1) };
     state_dir.join(ASIDE_DIR).join(format!("{cluster}-n{node}{again}"))
 }
 
-/// The first turn whose place is not there yet. There are several when a store that was kept is put back by hand: then the same
-/// node of the same cluster ends more than once. To be chosen once and written down, or an exchange that was interrupted
-/// would not find what it has moved.
+/// The first unused archive number. A node has several archives if an operator restores one and the node is then
+/// removed again. Choose the number once and persist it, or an interrupted move could not find its files.
 pub(super) fn free_turn(state_dir: &Path, cluster: ClusterId, node: NodeId) -> u32 {
     (0..u32::MAX).find(|turn| !place_aside(state_dir, cluster, node, *turn).exists()).unwrap_or(u32::MAX)
 }
 
-/// Makes that directory.
 pub(super) fn make_aside(aside: &Path) -> Result<()> {
     own_files::dir(aside.parent().unwrap_or(aside), 0o700)?;
     own_files::dir(aside, 0o700)?;
     Ok(())
 }
 
-/// Renames, unless it was done before.
+/// Renames `from`, unless it is missing or `to` already exists.
 pub(super) fn move_away(from: &Path, to: &Path) -> Result<()> {
     if to.exists() {
         return Ok(());
@@ -181,7 +175,7 @@ pub(super) fn sync(dir: &Path) -> Result<()> {
     sync_directory(&RealDisk, dir).with_context(|| format!("cannot sync {}", dir.display()))
 }
 
-/// Waits until this node learns that it was removed: from a member that turns it away, or from the log itself.
+/// Waits until this node learns that it was removed, from a member's rejection or from its own log.
 pub(super) async fn learned<P: Platform>(agent: &Agent<P>, peers: &TlsPeers, state_dir: &Path) -> Record {
     let (me, identity) = (agent.me, agent.consensus.identity());
     let (removed, by) = tokio::select! {
@@ -197,7 +191,7 @@ pub(super) async fn learned<P: Platform>(agent: &Agent<P>, peers: &TlsPeers, sta
     Record { cluster, name, node: me, index, how: How::Removed, by, since, turn }
 }
 
-/// Asks one member after the other, so that one of them says it; answers when this node's own log does.
+/// Polls the members in turn, so that one can report the removal. Returns if this node's own log shows it.
 async fn found<P: Platform>(agent: &Agent<P>, peers: &TlsPeers) -> LogIndex {
     let mut turns = interval(KNOCK_EVERY);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -211,7 +205,7 @@ async fn found<P: Platform>(agent: &Agent<P>, peers: &TlsPeers) -> LogIndex {
             return index;
         }
         if let Some((id, address)) = others.get(turn % others.len().max(1)) {
-            // What it answers does not matter, nor that it does not: only the word of removal counts.
+            // The result is irrelevant. A removal is reported through `peers.removed()`.
             let _ = peers.call(*id, *address, PeerCall::Ask, codec::encode(&AgentRequest::Waits), KNOCK_WITHIN).await;
         }
     }
@@ -264,7 +258,7 @@ mod tests {
         a_node(dir.path(), 20);
         let store: Vec<_> = fs::read_dir(dir.path().join(STORE_DIR)).unwrap().map(|f| f.unwrap().file_name()).collect();
         record(20).keep(dir.path()).unwrap();
-        // A first attempt that came as far as the identity, whose directory the next start makes again.
+        // Simulate an attempt that moved only the identity, whose directory the next start recreates.
         let aside = record(20).aside(dir.path());
         own_files::dir(&aside, 0o700).unwrap();
         fs::rename(dir.path().join(IDENTITY_DIR), aside.join(IDENTITY_DIR)).unwrap();

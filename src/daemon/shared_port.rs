@@ -1,4 +1,4 @@
-//! A node's end of a port that is held for it and for others (`pkgctl witness`), as its listener and its join take it.
+//! The client side of a port that `pkgctl witness` holds for several nodes. The listener and the join both use it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,17 +17,17 @@ use crate::host::packets::watched;
 use crate::host::shared_port::{Arrived, SharedPort, ToHolder, is_held};
 use crate::net::port::Shared;
 
-/// Pause before the holder is looked for again.
+/// Delay before reconnecting to the process that holds the port.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// What may wait to be taken here; more is lost, as on any full port.
+/// Queue capacity. Excess connections and datagrams are dropped, as on any overloaded port.
 const WAITING_MAX: usize = 256;
 
-/// Where the holder listens, if this node's port is held for it.
+/// The holder's socket, if this node uses a shared port.
 pub(super) fn holder(places: &Places) -> Option<PathBuf> {
     Some(places.shared_port()).filter(|way| is_held(way))
 }
 
-/// The connections that ask for a cluster by this name, from whoever holds the port by and by.
+/// Receives the connections for the named cluster, and reconnects whenever the holder restarts.
 pub(super) fn connections(holder: PathBuf, name: String) -> Shared {
     let (shared, ours) = queues();
     tokio::spawn(async move {
@@ -48,7 +48,7 @@ pub(super) fn connections(holder: PathBuf, name: String) -> Shared {
     shared
 }
 
-/// What proves the port of a node that joins. Waits while another node of this machine does so.
+/// Acquires the port for the reachability test of a join. Waits while another node on this machine is joining.
 pub(super) async fn joining(holder: PathBuf) -> Result<Shared> {
     let port = open(&holder, &ToHolder::Joining {}).with_context(|| {
         format!("cannot connect to {}, which provides this node's port: is `pkgctl witness` running?", holder.display())
@@ -73,9 +73,9 @@ struct Queues {
 }
 
 enum Ended {
-    /// Nobody here takes what comes any more.
+    /// The local consumer was dropped.
     Here,
-    /// The holder has.
+    /// The holder has exited.
     There,
 }
 
@@ -93,7 +93,7 @@ impl Queues {
             tokio::select! {
                 arrived = next(port) => match arrived {
                     Some(Arrived::Connection(stream, from)) => {
-                        // One that was closed meanwhile, or for which there is no room, is gone.
+                        // The connection is dropped if it has been closed or the queue is full.
                         let _ = TcpStream::from_std(stream).map(|stream| self.connections.try_send((stream, from)));
                     }
                     Some(Arrived::Datagram(bytes, from)) => drop(self.datagrams.try_send((bytes, from))),
@@ -101,7 +101,7 @@ impl Queues {
                     None => return Ended::There,
                 },
                 sent = self.to_send.recv() => match sent {
-                    // Lost here is lost like anywhere on the way.
+                    // A failed send is ordinary packet loss.
                     Ok((bytes, to)) => drop(port.get_ref().send_to(&bytes, to)),
                     Err(_) => return Ended::Here,
                 },
@@ -110,7 +110,7 @@ impl Queues {
     }
 }
 
-/// What arrives next; none when the holder has ended, or speaks another language.
+/// The next message, or `None` if the holder has exited or uses an incompatible protocol.
 async fn next(port: &AsyncFd<SharedPort>) -> Option<Arrived> {
     port.async_io(Interest::READABLE, |port| port.receive().map_err(io::Error::from)).await.ok().flatten()
 }

@@ -1,5 +1,5 @@
-//! The intervals of consensus follow the cluster's profile, and whether it has a witness: an agent whose cluster has changed in that
-//! begins again, as after an upgrade, and nothing that runs notices.
+//! Raft's intervals depend on the cluster's profile and on whether it has a witness. When either changes, the agent
+//! restarts as it does for an upgrade, without interrupting packages.
 
 use std::fmt;
 use std::path::Path;
@@ -14,23 +14,22 @@ use crate::engine::{Profile, State};
 use crate::raft::store::disk::RealDisk;
 use crate::raft::store::identity::write_file;
 
-/// In the state directory, once the timing is another one than that of the profile with which the cluster was made.
+/// A file in the state directory, written once the timing differs from the profile in the node's identity.
 pub(super) const FILE: &str = "profile";
-/// Members begin again one after the other, so that a majority is always there.
+/// Members restart this far apart, so that a majority stays up.
 const TURN: Duration = Duration::from_secs(3);
-/// How many more turns are waited for members that are not there: then one of them is lost, and not beginning again.
+/// How many more intervals to wait for unresponsive members. After that, they are assumed to be down, not restarting.
 const TURNS_MORE: u32 = 20;
 
-/// What the intervals follow from.
+/// The settings that determine Raft's intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Timing {
-    /// The cluster's profile.
     pub(super) profile: Profile,
     /// Whether a member is a witness, which may be far away.
     pub(super) witness: bool,
 }
 
-/// Follows the profile's word in the file where there is one.
+/// Follows the profile name in the file if the cluster has a witness.
 const WITNESS: &str = "witness";
 
 impl fmt::Display for Timing {
@@ -41,13 +40,13 @@ impl fmt::Display for Timing {
 }
 
 impl Timing {
-    /// That of a cluster which is as this state says; none where it knows of no cluster.
+    /// The timing that the state requires, or `None` if it has no cluster yet.
     fn of(state: &State) -> Option<Self> {
         let profile = state.cluster.as_ref()?.profile;
         Some(Self { profile, witness: state.nodes.values().any(|node| node.witness) })
     }
 
-    /// What this agent goes by, whose cluster was made with that profile.
+    /// Reads the saved timing. The profile defaults to `made_with`.
     pub(super) fn read(state_dir: &Path, made_with: Profile) -> Self {
         let text = std::fs::read_to_string(state_dir.join(FILE)).unwrap_or_default();
         let mut words = text.split_whitespace();
@@ -55,7 +54,7 @@ impl Timing {
         Self { profile, witness: words.next() == Some(WITNESS) }
     }
 
-    /// Goes by this from the next start on.
+    /// Saves the timing for the next start.
     pub(super) fn write(self, state_dir: &Path) -> Result<()> {
         let path = state_dir.join(FILE);
         write_file(&path, format!("{self}\n").as_bytes(), &RealDisk)
@@ -63,14 +62,14 @@ impl Timing {
     }
 }
 
-/// Waits until the cluster asks for other timing than that, and it is this node's turn to begin again.
+/// Waits until the cluster's timing differs from `present` and it is this node's turn to restart.
 pub(super) async fn changed(agent: &Agent<HostPlatform>, present: Timing) -> Timing {
     let other = || agent.read(Timing::of).filter(|now| *now != present);
     // Waiting on Raft's metrics would wake the agent's main task at every tick, a hundred times a second.
     let mut changes = agent.consensus.changes();
     loop {
         if let Some(now) = other() {
-            // Whoever leads is the last: an election by mixed timing is spared.
+            // The leader restarts last, which avoids an election among nodes with different timing.
             let place = agent.read(|state| state.nodes.keys().filter(|id| **id < agent.me).count());
             let last = agent.read(|state| state.nodes.len());
             let turns = if agent.raft().is_leader() { last } else { place };

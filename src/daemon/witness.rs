@@ -10,7 +10,7 @@ use crate::raft::store::identity::write_file;
 
 use super::member::KEEPER_ENDS_WITHIN;
 
-/// The node is to be a witness from now on, or none any more. A keeper that began as the other one ends, and begins again.
+/// Sets or clears the witness marker. If the role changes, the keeper is stopped so that it restarts in the new role.
 pub(super) async fn mark(places: &Places, witness: bool) -> Result<()> {
     if places.is_witness() == witness {
         return Ok(());
@@ -26,7 +26,7 @@ pub(super) async fn mark(places: &Places, witness: bool) -> Result<()> {
     Ok(())
 }
 
-/// Nothing is left of the mark.
+/// Removes the witness marker.
 pub(super) fn forget(places: &Places) -> Result<()> {
     let path = places.state_dir().join(WITNESS_FILE);
     match std::fs::remove_file(&path) {

@@ -22,7 +22,7 @@ use crate::resource::replica::Request;
 /// Interval of attempts to reach a controller that is still starting.
 const CONNECT_EVERY_MS: u16 = 20;
 
-/// Runs the role.
+/// The entry point of `pkgctl replica-anchor`.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let token = arguments.get(1).and_then(|token| token.to_str()?.parse().ok());
     let (Some(socket), Some(token)) = (arguments.first(), token) else {

@@ -22,7 +22,7 @@ use crate::host::packets::PacketListener;
 use crate::host::replica::by_short_name;
 use crate::resource::replica::Settings;
 
-/// The pause between two passes while nothing is expected to change, and while something is.
+/// The pause between passes: `STEADY` normally, and `SOON` while a change is expected.
 pub(super) const STEADY: Duration = Duration::from_millis(200);
 pub(super) const SOON: Duration = Duration::from_millis(20);
 
@@ -63,7 +63,7 @@ pub(super) trait Driver {
     }
 }
 
-/// Runs the role.
+/// The entry point of `pkgctl replica-controller`.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let [socket, settings] = arguments else {
         eprintln!("pkgctl replica-controller is an internal command started by the keeper; nothing was done");

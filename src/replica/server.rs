@@ -18,7 +18,7 @@ use crate::host::packets::{PacketListener, Packets, Wait, watched};
 use crate::host::replica::{is_tied, receive};
 use crate::resource::replica::Request;
 
-/// How long an exchange waits for news. It sets the rate at which the agent sees positions.
+/// How long an exchange waits for a change. It sets the rate at which the agent sees positions.
 const EXCHANGE_WAIT: Duration = Duration::from_millis(200);
 
 /// What the controller is asked to do.
@@ -74,7 +74,7 @@ impl Shared {
         let listener = watched(listener)?;
         loop {
             let connection = listener.async_io(Interest::READABLE, |listener| Ok(listener.accept()?)).await?;
-            // A client that has given up is no concern of the copy.
+            // Errors on a client connection do not affect the copy, and are ignored.
             tokio::task::spawn_local(self.clone().serve(watched(connection)?));
         }
     }
@@ -114,7 +114,7 @@ impl Shared {
         let is_monitor = orders.is_some();
         if let Some(orders) = orders {
             self.inputs.send_if_modified(|inputs| {
-                // R8.
+                // Orders with an older revision are ignored (R8).
                 let is_new =
                     inputs.orders.as_ref().is_none_or(|old| old.revision <= orders.revision && *old != *orders);
                 inputs.orders = if is_new { Some(*orders) } else { inputs.orders.take() };

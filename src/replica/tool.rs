@@ -17,7 +17,7 @@ const KEPT_BYTES: usize = 2048;
 /// How long output is awaited after the exit. A daemon that the program has started keeps the pipes open.
 const DRAIN: Duration = Duration::from_millis(20);
 
-/// How a program has ended.
+/// The exit status and output of a program.
 pub(super) struct Ran {
     /// The program's name and first argument.
     words: String,

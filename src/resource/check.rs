@@ -1,4 +1,4 @@
-//! Asking a resource how it is. What an answer means is its supervisor's to judge.
+//! Runs a resource's health check. The supervisor decides how to react to the result.
 //!
 //! Check commands run in the program's leash, so they share its namespaces and die with it.
 
@@ -6,12 +6,12 @@ use super::{Host, ProgramSpec, Target, Trouble, program, verbs};
 use crate::package::kind::{Hold, Verb};
 use crate::package::{Check, Question};
 
-/// It is not as it should be.
+/// A failed health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unwell {
-    /// What was seen.
+    /// The observed failure.
     pub why: String,
-    /// Nothing of it runs, for certain.
+    /// The resource is known to have stopped completely.
     pub is_gone: bool,
 }
 
@@ -21,10 +21,10 @@ impl From<String> for Unwell {
     }
 }
 
-/// Asks it once.
+/// Runs the health check once.
 ///
 /// # Errors
-/// What was seen, if it is not as it should be.
+/// The resource is unhealthy.
 pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<(), Unwell> {
     let hold = target.resource.kind.hold();
     let command = match (&check.question, hold) {
@@ -42,10 +42,10 @@ pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<()
         }
         Hold::Verbs(verbs) => verbs::spec(host, target, verbs, Verb::Ask, command.clone()),
         Hold::Unit(_) | Hold::Replica(_) => program::as_root(host, target, command.clone()),
-        // A package file gives a command to nothing else.
+        // Package validation rejects check commands for these kinds.
         Hold::Address(_) | Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => return Ok(()),
     };
-    // Asked for as long as it runs, what each leaves would pile up.
+    // Checks repeat indefinitely, so their leftover processes would accumulate unless killed.
     let spec = ProgramSpec { ends_whole: true, ..spec };
     let name = command.first().map_or("", String::as_str);
     let ran = match hold.unit() {

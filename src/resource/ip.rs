@@ -1,13 +1,13 @@
-//! A floating address. Everything that must end with the lease is the keeper's; see `keeper::ip`.
+//! Starts and stops a floating IP. The keeper does the work, because it is tied to the lease; see `keeper::ip`.
 
 use super::port::AddressStep;
 use super::{Host, Target, Trouble};
 use crate::package::IpResource;
 
-/// Begins to take the address over: it is there for programs to bind to, and silent.
+/// Assigns the address so that programs can bind to it. Its traffic stays blocked until [`open`].
 ///
 /// # Errors
-/// The device is missing, or a rule refused it.
+/// The interface is missing, or a lease rule refused the operation.
 pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
     let (place, vacated, options) = (target.place(), target.vacated, target.resource.kind.ip_options());
     match options {
@@ -18,10 +18,10 @@ pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Resul
     Ok(format!("{}{}", describe(ip), if probes { ": checking for an address conflict" } else { "" }))
 }
 
-/// Opens it, once nobody else has claimed it.
+/// Unblocks the address once duplicate address detection has passed.
 ///
 /// # Errors
-/// Somebody else answers for the address (named by its MAC), or a rule refused it.
+/// Another host uses the address (the error names its MAC), or a lease rule refused the operation.
 pub async fn open<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
     match target.resource.kind.ip_options() {
         Some(options) => host.ip_take(target.place(), ip.clone(), options.clone(), AddressStep::Open).await?,
@@ -35,7 +35,7 @@ fn describe(ip: &IpResource) -> String {
     format!("{}/{}{on}{}", ip.address, ip.prefix, ip.device)
 }
 
-/// Gives the address up: its connections are reset, so that clients reconnect at once.
+/// Releases the address and resets its connections, so that clients reconnect immediately.
 ///
 /// # Errors
 /// The address could not be deleted.

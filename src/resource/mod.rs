@@ -32,22 +32,20 @@ use crate::package::{NodeName, PackageName, Resource};
 /// One resource of one ownership on one node.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Its package.
     pub package: PackageName,
-    /// As defined.
     pub resource: Resource,
-    /// The ownership.
+    /// The fencing token of the ownership.
     pub token: Token,
-    /// Its session.
+    /// The owner's session.
     pub session: SessionId,
     /// This node.
     pub node: NodeName,
-    /// The owner before this one has just given it up for this node, so nobody else has its address.
+    /// The previous owner has just released the package, so duplicate address detection can be skipped.
     pub vacated: bool,
 }
 
 impl Target {
-    /// The resource's place for the keeper.
+    /// The identifier of this resource in keeper operations.
     pub fn place(&self) -> Place {
         Place {
             package: self.package.clone(),
@@ -58,10 +56,10 @@ impl Target {
     }
 }
 
-/// Brings it up; what is up already under this ownership is found, not started twice. Answers what to show.
+/// Starts the resource, unless it is already up under this ownership. Returns a status detail for display.
 ///
 /// # Errors
-/// [`Trouble`] says whether it failed or a rule refused it.
+/// The start failed, or a lease rule refused it.
 pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
     match target.resource.kind.hold() {
         Hold::Address(ip) => ip::start(host, target, ip).await,
@@ -75,10 +73,10 @@ pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble
     }
 }
 
-/// Ends what [`start`] began, where that only laid the ground.
+/// Completes a two-phase [`start`] by unblocking an address. For a systemd unit, permits manual starts.
 ///
 /// # Errors
-/// [`Trouble`] says whether it failed or a rule refused it.
+/// The operation failed, or a lease rule refused it.
 pub async fn open<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
     match target.resource.kind.hold() {
         Hold::Address(ip) => ip::open(host, target, ip).await,
@@ -88,10 +86,10 @@ pub async fn open<H: Host>(host: &H, target: &Target) -> Result<String, Trouble>
     }
 }
 
-/// Takes it down in good order; done means that nothing of it is left.
+/// Stops the resource gracefully. Success means that no part of it remains.
 ///
 /// # Errors
-/// [`Trouble`] says what is still there.
+/// Part of the resource is still up, as described in the error.
 pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
     match target.resource.kind.hold() {
         Hold::Address(_) => ip::stop(host, target).await,

@@ -1,4 +1,4 @@
-//! What a kind may ask of the host. The agent answers through the keeper, tests and the simulator with fakes.
+//! The host interface for resource operations. The agent implements it through the keeper, and tests use fakes.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -11,12 +11,10 @@ use crate::package::{
     FilesystemResource, IpResource, LunResource, Millis, PackageName, Question, ResourceName, VolumeGroupResource,
 };
 
-/// Which resource of which ownership an operation is about.
+/// Identifies one resource under one ownership.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
-    /// Its package.
     pub package: PackageName,
-    /// Its name there.
     pub resource: ResourceName,
     /// The ownership it runs under. The keeper refuses a start at or below a released token and below the largest
     /// token it has seen for the package (rule 20).
@@ -26,43 +24,39 @@ pub struct Place {
 }
 
 impl Place {
-    /// Whether it is under a lease, and not what runs on every node.
+    /// Whether the resource runs under a lease. Every-node resources do not.
     pub fn is_leased(&self) -> bool {
         self.session != SessionId::NONE
     }
 }
 
-/// A program, with everything looked up that must be looked up outside its namespace.
+/// A command to run. All lookups that cannot be done inside its namespace are already resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramSpec {
     /// Executable and arguments.
     pub command: Vec<String>,
     /// Numeric user, group and supplementary groups.
     pub credentials: Option<Credentials>,
-    /// Working directory.
     pub working_directory: String,
     /// The whole environment, `PKG_TOKEN` included.
     pub environment: BTreeMap<String, String>,
     /// File that stdout and stderr are appended to.
     pub log: String,
-    /// Whether what it leaves running in its session ends with it.
+    /// Whether the other processes in its session are killed when it exits.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends_whole: bool,
 }
 
-/// What the keeper takes and mounts, and gives up with the lease.
+/// A storage resource, which the keeper acquires, and releases when the lease ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Storage {
-    /// A LUN.
     Lun(LunResource),
-    /// A volume group.
     VolumeGroup(VolumeGroupResource),
-    /// A filesystem.
     Filesystem(FilesystemResource),
 }
 
-/// How far the takeover of an address proceeds before it is answered.
+/// How far the takeover of an address proceeds before the keeper responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AddressStep {
@@ -75,21 +69,20 @@ pub enum AddressStep {
     Open,
 }
 
-/// A command that has ended.
+/// The result of running a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ran {
-    /// Its exit code; none if a signal ended it.
+    /// The exit code, or `None` if it was killed by a signal.
     pub code: Option<i32>,
-    /// The same in words: `exit code 1`.
+    /// The exit status for display, such as `exit code 1`.
     pub how: String,
-    /// The last that it wrote, in one line.
+    /// The end of its output, as one line.
     pub said: String,
 }
 
-/// Whom a program runs as.
+/// The user and groups that a program runs as.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
-    /// User id.
     pub uid: u32,
     /// Primary group id.
     pub gid: u32,
@@ -97,21 +90,22 @@ pub struct Credentials {
     pub groups: Vec<u32>,
 }
 
-/// Why an operation did not end well.
+/// The error of a resource operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
-    /// It was tried and failed; nothing of it is left up unless the text says so.
+    /// The operation was attempted and failed. Nothing remains up unless the message says so.
     #[error("{0}")]
     Failed(String),
-    /// A rule refused it: no lease ahead, an old token, another session. The resource is not to blame.
+    /// A lease rule refused the operation: no lease time left, a stale token or another session. The resource is not at
+    /// fault.
     #[error("refused: {0}")]
     Refused(String),
 }
 
-/// The host as kinds see it.
+/// The host operations that resource kinds use.
 pub trait Host: Clone + Send + Sync + 'static {
-    /// Begins to take an address over; done when it is set, guarded and shut, and being asked for on the network, unless its last
-    /// owner has just vacated it.
+    /// Begins an address takeover. Returns once the address is assigned and blocked by the guard. Duplicate address
+    /// detection continues in the background, and is skipped if `vacated` is set.
     fn ip_set(&self, place: Place, ip: IpResource, vacated: bool) -> impl Future<Output = Result<(), Trouble>> + Send;
 
     /// Takes an address over, duplicate check and announcement included.
@@ -128,13 +122,13 @@ pub trait Host: Clone + Send + Sync + 'static {
         async { Err(Trouble::Failed("this host does not support announce, label or routes".to_owned())) }
     }
 
-    /// Gives an address up.
+    /// Releases an address.
     fn ip_down(&self, place: Place) -> impl Future<Output = Result<(), Trouble>> + Send;
 
-    /// Starts a program in a fresh leash; answers its process id.
+    /// Starts a program in a new leash and returns its PID.
     fn program_up(&self, place: Place, program: ProgramSpec) -> impl Future<Output = Result<i32, Trouble>> + Send;
 
-    /// Signals a program, waits, then ends everything it left.
+    /// Signals a program, waits up to `grace`, and then kills all remaining processes.
     fn program_down(
         &self,
         place: Place,
@@ -157,7 +151,7 @@ pub trait Host: Clone + Send + Sync + 'static {
         VoterTime::default()
     }
 
-    /// Runs a command beside a program that is up, in its leash, for so long at most.
+    /// Runs a command in the leash of a running program, with a timeout.
     fn run(
         &self,
         place: Place,
@@ -175,17 +169,17 @@ pub trait Host: Clone + Send + Sync + 'static {
         self.run(place, command, within)
     }
 
-    /// Asks whether something answers on this node's network, for so long at most; the error says what was seen.
+    /// Runs a TCP or HTTP health check from this node. The error describes what was observed.
     fn ask(&self, question: Question, within: Millis) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Takes a LUN, activates a volume group, or mounts a filesystem.
+    /// Reserves a LUN, activates a volume group, or mounts a filesystem.
     fn storage_up(&self, place: Place, storage: Storage) -> impl Future<Output = Result<(), Trouble>> + Send;
 
-    /// Gives a LUN up, or unmounts a filesystem; done means that its device is free on this node. After `within` an
-    /// answer comes that it is not done yet.
+    /// Reverses [`Host::storage_up`]. Success means that the device is free on this node. Fails after `within` if the
+    /// operation is still in progress.
     fn storage_down(&self, place: Place, within: Millis) -> impl Future<Output = Result<(), Trouble>> + Send;
 
-    /// Has a service of systemd's started once its leash is open, which holds its lease; answers what to show.
+    /// Starts a systemd unit once the leash that ties it to the lease is open. Returns a status detail for display.
     fn unit_up(
         &self,
         unit: String,
@@ -193,10 +187,10 @@ pub trait Host: Clone + Send + Sync + 'static {
         within: Millis,
     ) -> impl Future<Output = Result<String, Trouble>> + Send;
 
-    /// Has it stopped in good order.
+    /// Stops a systemd unit gracefully.
     fn unit_down(&self, unit: String, within: Millis) -> impl Future<Output = Result<(), Trouble>> + Send;
 
-    /// Asks systemd how it is; the error says what is wrong.
+    /// Checks the health of a systemd unit.
     fn unit_ask(&self, unit: String, within: Millis) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Queries the user database, so that [`Host::credentials`] need not.
@@ -215,7 +209,7 @@ pub trait Host: Clone + Send + Sync + 'static {
         async { false }
     }
 
-    /// Makes a directory for what commands keep of themselves, unless it is there.
+    /// Creates a directory for the runtime state of resource commands, unless it exists.
     fn make_directory(&self, path: &str);
 
     /// The file that a package's programs write to.

@@ -1,4 +1,4 @@
-//! A program in the foreground, run under a leash. It is up from the moment it runs.
+//! Runs a foreground program in a leash. It counts as up as soon as it has been executed.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use crate::engine::Token;
 use crate::engine::event::FORCED;
 use crate::package::{Millis, ProgramResource};
 
-/// The search path a program starts with; its definition may set another.
+/// The default `PATH`, which the resource's definition can override.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Starts it.
+/// Starts the program.
 ///
 /// # Errors
-/// There is no such user, or it could not be executed.
+/// The user does not exist, or the program could not be executed.
 pub async fn start<H: Host>(host: &H, target: &Target, program: &ProgramResource) -> Result<String, Trouble> {
     if let Some(user) = &program.user {
         // Less than the whole timeout: nothing may start after the supervisor has given up.
@@ -23,7 +23,7 @@ pub async fn start<H: Host>(host: &H, target: &Target, program: &ProgramResource
     Ok(format!("pid {pid}"))
 }
 
-/// A command as the program's user, in its directory and environment.
+/// Builds a command with the program's user, working directory and environment.
 ///
 /// # Errors
 /// There is no such user.
@@ -43,7 +43,7 @@ pub fn spec<H: Host>(
     })
 }
 
-/// A command as root, with nothing of its own in its environment.
+/// Builds a command that runs as root with only the standard environment.
 pub(super) fn as_root<H: Host>(host: &H, target: &Target, command: Vec<String>) -> ProgramSpec {
     ProgramSpec {
         command,
@@ -55,10 +55,10 @@ pub(super) fn as_root<H: Host>(host: &H, target: &Target, command: Vec<String>) 
     }
 }
 
-/// Stops it: its signal, its time, then the end of everything it left.
+/// Sends the stop signal, waits up to the stop timeout, and then kills the remaining processes.
 ///
 /// # Errors
-/// Something of it cannot die, which the text names.
+/// A process cannot be killed. The error names it.
 pub async fn stop<H: Host>(host: &H, target: &Target, program: &ProgramResource) -> Result<String, Trouble> {
     terminate(host, target, program.stop_signal, target.resource.stop_timeout).await
 }
@@ -77,14 +77,14 @@ pub(super) async fn terminate<H: Host>(
 }
 
 pub(super) fn environment(target: &Target, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    // In a process namespace of its own systemctl finds systemd by its bus alone.
+    // From another PID namespace, systemctl can reach systemd only over D-Bus.
     let defaults = [("PATH", DEFAULT_PATH), ("SYSTEMCTL_FORCE_BUS", "1")];
     let mut all = BTreeMap::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
     all.extend(given.clone());
     all.insert("PKG_NAME".to_owned(), target.package.to_string());
     all.insert("PKG_NODE".to_owned(), target.node.to_string());
     all.insert("PKG_RESOURCE".to_owned(), target.resource.name.to_string());
-    // What runs on every node is under no ownership.
+    // Every-node resources have no fencing token.
     if target.token != Token::NONE {
         all.insert("PKG_TOKEN".to_owned(), target.token.to_string());
     }

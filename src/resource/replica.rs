@@ -29,12 +29,12 @@ pub enum Request {
     },
     /// From an anchor, with the read end of a pipe that closes when it dies.
     Bind {
-        /// The ownership.
+        /// The fencing token of the ownership.
         token: Token,
     },
     /// From an anchor. Answered by an empty value once the copy accepts no writes and is no longer tied.
     Demote,
-    /// Answered at once by `Details`. A controller of 0.3.0 closes the connection instead.
+    /// Answered immediately by `Details`. A controller of 0.3.0 closes the connection instead.
     Describe(Box<Guidance>),
     /// Reloads the service within this time. Answered by an [`Observation`] whose `problem` is the reload's error. A
     /// controller of 0.3.0 closes the connection instead.
@@ -47,9 +47,8 @@ pub enum Request {
 pub enum Settings {
     /// A database.
     Postgresql {
-        /// As defined.
         database: PostgresqlResource,
-        /// Of its user.
+        /// The credentials of the database's user.
         credentials: Credentials,
     },
     /// A mirrored block device.

@@ -1,22 +1,22 @@
-//! What lies on the host until it is undone: a LUN's reservation (what a device is asked for it is `reservation`), a
-//! mount. The keeper does and undoes it, because it ends with its lease.
+//! Starts and stops LUN reservations, volume groups and mounts. They persist until undone, so the keeper manages them
+//! and releases them with its lease. See `reservation` for the SCSI protocol.
 
 use super::{Host, Storage, Target, Trouble};
 use crate::package::{FilesystemResource, LunResource, VolumeGroupResource};
 
-/// Takes a LUN, from an older ownership if that still has it.
+/// Reserves a LUN, preempting an older owner if necessary.
 ///
 /// # Errors
-/// The device is missing or has no reservations, somebody else uses it, or a rule refused it.
+/// The device is missing, lacks reservation support or has another user, or a lease rule refused the operation.
 pub async fn reserve<H: Host>(host: &H, target: &Target, lun: &LunResource) -> Result<String, Trouble> {
     host.storage_up(target.place(), Storage::Lun(lun.clone())).await?;
     Ok(format!("{} reserved, token {}", lun.device, target.token))
 }
 
-/// Makes a volume group this node's own and activates it.
+/// Takes ownership of a volume group and activates it.
 ///
 /// # Errors
-/// LVM does not find it or has no system ID here, or it lies on something that is not reserved.
+/// LVM cannot find the group or has no system ID on this node, or the group uses a device that is not reserved.
 pub async fn activate<H: Host>(host: &H, target: &Target, group: &VolumeGroupResource) -> Result<String, Trouble> {
     host.storage_up(target.place(), Storage::VolumeGroup(group.clone())).await?;
     Ok(format!("{} active", group.group))
@@ -31,10 +31,10 @@ pub async fn mount<H: Host>(host: &H, target: &Target, filesystem: &FilesystemRe
     Ok(format!("{} on {}", filesystem.device, filesystem.mount))
 }
 
-/// Undoes it; done means that its device is free on this node.
+/// Releases the storage resource. Success means that its device is free on this node.
 ///
 /// # Errors
-/// Something on this node uses it, which the text names.
+/// The device is still in use on this node. The error names the user.
 pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
     host.storage_down(target.place(), target.resource.stop_timeout).await?;
     Ok(String::new())

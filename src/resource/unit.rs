@@ -1,11 +1,11 @@
-//! A service of systemd's under a leash: an idle process of ours holds the leash open, and the service's own lease hangs on it
-//! (`keeper::unit`).
+//! Runs a systemd service under a leash. An idle anchor process holds the leash open, and the service's lease unit
+//! depends on it (`keeper::unit`).
 
 use super::{Host, ProgramSpec, Target, Trouble, program};
 use crate::package::{Millis, SystemdResource};
 
 const SIGKILL: i32 = 9;
-/// How long what was ended by force may take to be gone.
+/// How long a killed unit may take to stop.
 const FORCED_WITHIN: Millis = Millis::from_secs(10);
 
 /// Describes a unit that is not running, by its `ActiveState`.
@@ -18,10 +18,10 @@ pub(crate) fn is_stopped(why: &str) -> bool {
     ["inactive", "failed"].iter().any(|state| why.starts_with(&describe(state)))
 }
 
-/// Opens a leash and has the service started under it.
+/// Opens a leash and starts the service under it.
 ///
 /// # Errors
-/// What systemd said; nothing is left then.
+/// The service did not start. The leash is then closed again.
 pub async fn start<H: Host>(host: &H, target: &Target, service: &SystemdResource) -> Result<String, Trouble> {
     let leash = async { host.program_up(target.place(), anchor(host, target, service)).await.map(drop) };
     match host.unit_up(service.unit.clone(), leash, target.resource.start_timeout).await {
@@ -43,10 +43,10 @@ pub(super) async fn allow_manual_start<H: Host>(
     Ok("controlled with systemctl during maintenance".to_owned())
 }
 
-/// Has it stopped in good order, then takes its lease away, which ends whatever is left.
+/// Stops the service gracefully, and then closes its leash, which kills any remaining processes.
 ///
 /// # Errors
-/// Something of it is still there.
+/// Part of the service is still running.
 pub async fn stop<H: Host>(host: &H, target: &Target, service: &SystemdResource) -> Result<String, Trouble> {
     let asked = host.unit_down(service.unit.clone(), target.resource.stop_timeout).await;
     host.program_down(target.place(), SIGKILL, Millis(0)).await?;

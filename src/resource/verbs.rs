@@ -1,4 +1,5 @@
-//! What commands start, stop and ask. All of it runs in one leash, which an idle process of ours holds open, and ends with it.
+//! Runs resources that have start, stop and status commands: scripts and OCF agents. All commands and their children
+//! run in one leash, which an idle anchor process holds open.
 
 use super::check::Unwell;
 use super::instance::Instance;
@@ -9,20 +10,21 @@ use crate::package::Millis;
 use crate::package::kind::{Verb, Verbs};
 use crate::package::secret::variables;
 
-/// This program, as the leash's init runs it, whatever was installed over its file since; see `keeper::unit`.
+/// `/proc/self/exe` is the binary that the leash's init runs, even if an upgrade has replaced the file; see
+/// `keeper::unit`.
 const ANCHOR: [&str; 2] = ["/proc/self/exe", "anchor"];
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
 /// Time for the anchor to exit when the stop command has used up the timeout.
 const GRACE_MIN: Millis = Millis(250);
-/// Which part of a start's time the look for leftovers may take, and as much again their stop: half of it is the start's own,
-/// whatever hangs before.
+/// The probe for leftovers and their stop each get the start timeout divided by this. Half of the timeout thus remains
+/// for the start, even if both hang.
 const TIDY_PART: u64 = 4;
 
-/// Opens a leash and has the start command run in it.
+/// Opens a leash and runs the start command in it.
 ///
 /// # Errors
-/// What the command said. What it has left is there to be stopped, in its leash.
+/// The command failed. Its processes remain in the leash until the resource is stopped.
 pub async fn start<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<String, Trouble> {
     if let Some(directory) = verbs.directory() {
         host.make_directory(directory);
@@ -30,28 +32,28 @@ pub async fn start<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Res
     let anchor = spec(host, target, verbs, Verb::Start, ANCHOR.map(str::to_owned).to_vec());
     let pid = host.program_up(target.place(), anchor).await?;
     tidy_up(host, target, verbs).await;
-    // What is left of its time; whoever waits for it is told by then.
+    // The full timeout is only an upper bound. The supervisor enforces the overall deadline.
     let started = run(host, target, verbs, Verb::Start, target.resource.start_timeout).await;
-    // After a start that failed the stop command cleans up, and needs the leash for that; a refused one is owed no stop.
+    // After a failed start, the stop command needs the leash to clean up. A refused start is not followed by a stop.
     if matches!(started, Err(Trouble::Refused(_))) {
         host.program_down(target.place(), SIGKILL, Millis(0)).await?;
     }
     started.map(|_| format!("started, in the PID namespace of process {pid}"))
 }
 
-/// A leash that was ended by force has left pid files and the like, by which a start might find something running.
+/// Cleans up after a killed leash, whose stale PID files could make the start command assume a running service.
 async fn tidy_up<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) {
     let probe = spec(host, target, verbs, Verb::Probe, verbs.command(Verb::Probe));
     let within = Millis(target.resource.start_timeout.0 / TIDY_PART);
     let probed = host.run(target.place(), probe, within).await;
     let may_be_left = match probed {
         Ok(ran) => !verbs.is_down(ran.code),
-        // It hangs, or cannot say.
+        // The probe timed out or could not run.
         Err(Trouble::Failed(_)) => true,
         Err(Trouble::Refused(_)) => false,
     };
     if may_be_left {
-        // The start says what is wrong, if anything still is.
+        // If a problem remains, the start reports it.
         let _ = run(host, target, verbs, Verb::Stop, target.resource.stop_timeout.min(within)).await;
     }
     if let Some(command) = verbs.recovery_command(&instance_name(target)) {
@@ -63,16 +65,16 @@ async fn tidy_up<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) {
 /// Runs the stop command. Processes that remain get SIGTERM and the rest of the timeout.
 ///
 /// # Errors
-/// Something of it cannot die, which the text names.
+/// A process cannot be killed. The error names it.
 pub async fn stop<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<String, Trouble> {
     let began = host.now();
     let stopped = run(host, target, verbs, Verb::Stop, target.resource.stop_timeout).await;
     let rest = target.resource.stop_timeout.duration().saturating_sub(host.now().since(began));
     let detail = program::terminate(host, target, SIGTERM, Millis::from(rest).max(GRACE_MIN)).await?;
     Ok(match stopped {
-        // What it has not ended is ended now, by force.
+        // The stop command failed, so the processes were terminated by signal.
         Err(Trouble::Failed(why)) => format!("{FORCED}{why}"),
-        // Nothing of it was up, or its lease has ended it.
+        // A refusal means that the resource was not up, or was killed with the lease.
         Ok(_) | Err(Trouble::Refused(_)) => detail,
     })
 }
@@ -99,10 +101,10 @@ pub(crate) async fn stop_without_lease<H: Host>(
     if is_stopped { Ok(()) } else { stopped.map(drop) }
 }
 
-/// Has it say how it is.
+/// Runs the status command.
 ///
 /// # Errors
-/// What is wrong.
+/// The resource is unhealthy.
 pub async fn ask<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs, within: Millis) -> Result<(), Unwell> {
     let (words, ran) = call(host, target, verbs, Verb::Ask, within).await.map_err(|trouble| trouble.to_string())?;
     if let Some(script) = verbs.dead_if_lsb(ran.code)
@@ -125,7 +127,7 @@ async fn run<H: Host>(
     judged(verbs, verb, &words, ran).map_err(Trouble::Failed)
 }
 
-/// Runs the command for a verb, whatever it comes to; its words, and how it ended.
+/// Runs the command for an action. Returns its command line and result, without interpreting the exit code.
 async fn call<H: Host>(
     host: &H,
     target: &Target,
@@ -143,7 +145,7 @@ async fn call<H: Host>(
     Ok((words, ran))
 }
 
-/// What such a command has come to; the error says what is wrong, in its own words where it has some.
+/// Interprets a command's exit code. The error includes the command's output, if any.
 fn judged(verbs: &dyn Verbs, verb: Verb, words: &str, ran: Ran) -> Result<Ran, String> {
     match verbs.trouble(verb, ran.code) {
         None => Ok(ran),
@@ -152,7 +154,7 @@ fn judged(verbs: &dyn Verbs, verb: Verb, words: &str, ran: Ran) -> Result<Ran, S
     }
 }
 
-/// A command of this resource's, as root.
+/// Builds a command that runs as root with the resource's environment.
 pub(super) fn spec<H: Host>(
     host: &H,
     target: &Target,
@@ -171,7 +173,7 @@ pub(super) fn spec<H: Host>(
     spec
 }
 
-/// Agents name files after it, which all packages of a node share.
+/// OCF agents name their state files after this, so it must be unique across packages.
 fn instance_name(target: &Target) -> String {
     format!("{}-{}", target.package, target.resource.name)
 }

@@ -78,7 +78,7 @@ async fn run(words: &[String], cluster: &str, notice: &Notice) -> Result<(), Str
         return Err("the notification target's `command` is empty".to_owned());
     };
     let list = |all: Vec<String>| all.join(" ");
-    // A NUL ends a variable, and would keep the program from being started.
+    // A NUL in an environment variable would prevent the program from starting.
     let plain = |text: &str| plain_text(text).replace(char::is_control, " ");
     let environment = BTreeMap::from([
         ("PKGCTL_SENTENCE".to_owned(), plain(&notice.sentence)),

@@ -1,9 +1,8 @@
-//! The store of the cluster of one is made beside the old one, and takes its place in steps that each survive a loss of
-//! power.
+//! Creates the standalone cluster's store alongside the old one, and swaps them in crash-safe steps.
 //!
-//! Everything new lies in `standalone.new/` before `standalone.json` is written. Without that file the old store is in
-//! force, and what lies beside is thrown away. With it the new one is: whoever finds it goes on exchanging, before
-//! anything is opened. It goes last.
+//! `standalone.json` is the commit marker, and is written once `standalone.new/` is complete. Without the marker, the
+//! old store is current and the staged files are discarded. With it, the new store is current, and a starting agent
+//! completes the swap before opening anything. The marker is removed last.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -21,35 +20,34 @@ use crate::raft::store::disk::{Disk, RealDisk};
 use crate::raft::store::identity::{IDENTITY_FILE, STORE_DIR, StoreLock, write_file};
 use crate::raft::{Identity, LogEnd, create_standalone, identity};
 
-/// Says that the new store is in force.
+/// Its presence commits the switch to the new store.
 const MARKER_FILE: &str = "standalone.json";
-/// Where it is made.
+/// The staging directory for the new store.
 const NEW_DIR: &str = "standalone.new";
-/// What changes places, in this order: `node.json` last, so that the store and whose it is fit together whenever it reads.
+/// Swapped in this order. `node.json` is last, so that it names the new cluster only once the store is in place.
 const PARTS: [&str; 3] = [IDENTITY_DIR, STORE_DIR, IDENTITY_FILE];
 
-/// Which node of which cluster becomes which cluster.
+/// The contents of the commit marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Marker {
     /// The old cluster.
     pub(crate) from: ClusterId,
-    /// This node, in both.
+    /// This node's ID, which is the same in both clusters.
     pub(crate) node: NodeId,
     /// The new cluster.
     pub(crate) to: ClusterId,
-    /// Which of this node's places the old store goes to: it may have been kept before, and put back by hand.
+    /// The number of the old store's archive directory. The store may have been archived before and restored manually.
     #[serde(default)]
     turn: u32,
 }
 
 impl Marker {
-    /// Where the old store goes.
     fn aside(&self, state_dir: &Path) -> PathBuf {
         place_aside(state_dir, self.from, self.node, self.turn)
     }
 
-    /// Whether the store that it is about is there, ready or in place. A marker without it has come back with a kept store, and
-    /// decides nothing.
+    /// Whether the marker's new store exists, staged or in place. If not, the marker was restored with an archived
+    /// store and must be ignored.
     fn holds(&self, state_dir: &Path) -> Result<bool> {
         for dir in [state_dir.join(NEW_DIR), state_dir.to_owned()] {
             if identity(&dir)?.is_some_and(|made| made.cluster == self.to) {
@@ -60,31 +58,31 @@ impl Marker {
     }
 }
 
-/// A new store that is ready and not in force.
+/// A new store that is staged but not yet committed.
 #[derive(Debug)]
 pub(crate) struct Going {
     marker: Marker,
-    /// How far the old log went when it was made.
+    /// The end of the old log when the store was staged.
     pub(crate) end: LogEnd,
 }
 
-/// What a new store is made of.
+/// The inputs for a new store.
 pub(super) struct Making<'a> {
-    /// The identity in force.
+    /// The current identity.
     pub(super) old: Identity,
     /// This node's name.
     pub(super) name: &'a NodeName,
-    /// Where it answers.
+    /// This node's address.
     pub(super) address: SocketAddr,
-    /// The state with which the new cluster begins.
+    /// The initial state of the new cluster.
     pub(super) state: Arc<State>,
-    /// Its authority.
+    /// The new cluster's CA.
     pub(super) authority: &'a Authority,
-    /// How far the old log goes.
+    /// The end of the old log.
     pub(super) end: LogEnd,
 }
 
-/// Makes store and identity of the new cluster, durably; nothing is in force yet.
+/// Durably stages the new cluster's store and identity. The old store remains current.
 pub(super) fn prepare(state_dir: &Path, making: &Making, disk: Arc<dyn Disk>) -> Result<Going> {
     discard(state_dir)?;
     let Making { old, name, address, state, authority, end } = making;
@@ -102,7 +100,7 @@ pub(super) fn prepare(state_dir: &Path, making: &Making, disk: Arc<dyn Disk>) ->
 }
 
 impl Going {
-    /// From here on the new store is in force.
+    /// Writes the marker, which makes the new store current.
     pub(crate) fn commit(&self, state_dir: &Path) -> Result<()> {
         let path = state_dir.join(MARKER_FILE);
         let text = serde_json::to_string_pretty(&self.marker)? + "\n";
@@ -120,7 +118,7 @@ impl Going {
     }
 }
 
-/// Throws away what was made and did not come into force.
+/// Deletes the staging directory.
 pub(crate) fn discard(state_dir: &Path) -> Result<()> {
     let place = state_dir.join(NEW_DIR);
     if place.exists() {
@@ -130,10 +128,10 @@ pub(crate) fn discard(state_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Brings a new store into force whose marker is there, however far that came before; throws one away that has none.
-/// To be called before anything in the directory is opened.
+/// Completes a committed swap from wherever it was interrupted, or discards an uncommitted one. Must be called before
+/// anything in the state directory is opened.
 pub(crate) fn finish(state_dir: &Path) -> Result<Option<Marker>> {
-    // A second agent on the same directory must not take part in the exchange, or throw away what is being made.
+    // A second agent on the same directory must not interfere with the swap or discard a store that is being staged.
     let _alone = StoreLock::take(state_dir)?;
     let Some(marker) = read(state_dir)? else {
         discard(state_dir)?;
@@ -164,7 +162,7 @@ fn read(state_dir: &Path) -> Result<Option<Marker>> {
     }
 }
 
-/// The next move, by what lies where; durable before it answers. False once all are done.
+/// Durably performs the next rename, chosen by which files exist. Returns false when the swap is complete.
 fn step(state_dir: &Path, marker: &Marker) -> Result<bool> {
     let (new, aside) = (state_dir.join(NEW_DIR), marker.aside(state_dir));
     for part in PARTS {
@@ -189,7 +187,7 @@ fn step(state_dir: &Path, marker: &Marker) -> Result<bool> {
     Ok(false)
 }
 
-/// It is over: the marker goes where the old store is, unless it is there already. One that stayed would be obeyed again.
+/// Archives the marker, or deletes it if the archive has a copy. A marker left in place would be acted on again.
 fn close(state_dir: &Path, marker: &Marker) -> Result<()> {
     let aside = marker.aside(state_dir);
     let (here, there) = (state_dir.join(MARKER_FILE), aside.join(MARKER_FILE));

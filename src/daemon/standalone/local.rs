@@ -1,4 +1,4 @@
-//! What root on this node may ask for: to go on alone, to leave the cluster.
+//! Requests that only local root may make: forcing standalone and leaving the cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,23 +29,23 @@ use crate::net::random;
 use crate::raft::store::disk::RealDisk;
 use crate::raft::{PeerCall, Peers};
 
-/// How long another voter may take to show that it is there.
+/// Timeout for probing another voter.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// What is said of a second order.
+/// The error for a second request.
 const ENDING: &str = "this node is already leaving the cluster; nothing was changed by this command";
 
-/// What the node's life is to end with.
+/// Why the member must shut down and restart.
 pub(crate) enum Order {
-    /// It goes on alone, with a store that is ready.
+    /// The node becomes standalone, with this staged store.
     Alone(Going),
-    /// It leaves.
+    /// The node has left the cluster or was removed.
     Leave(Record),
-    /// It begins again, with another profile.
+    /// The cluster's timing has changed.
     Timing(Timing),
 }
 
-/// A member as root on its own machine meets it.
+/// The backend of the routes that exist only on the local socket.
 #[derive(Clone)]
 pub(crate) struct Local {
     pub(crate) agent: Agent<HostPlatform>,
@@ -53,14 +53,14 @@ pub(crate) struct Local {
     pub(crate) state_dir: PathBuf,
     pub(crate) address: std::net::SocketAddr,
     pub(crate) links: Vec<std::net::SocketAddr>,
-    /// One at a time, and the first one ends this life.
+    /// The first request sent here shuts the member down.
     pub(crate) orders: mpsc::Sender<Order>,
-    /// Held while one is being prepared; whether one was given.
+    /// Whether a request was sent. Locked while one is being prepared.
     pub(crate) given: Arc<Mutex<bool>>,
 }
 
 impl Local {
-    /// Voters that answer, this node not counted.
+    /// The other voters that respond.
     async fn answering(&self, state: &State) -> Vec<NodeId> {
         let others = state.raft_voters.iter().filter(|id| **id != self.agent.me);
         let asked = others.filter_map(|id| Some((*id, state.nodes.get(id)?.address))).map(async |(id, address)| {
@@ -71,7 +71,8 @@ impl Local {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// The state of the whole log, and who else of the voters answers; or why a majority is there.
+    /// Returns the state including uncommitted entries, the other voters that respond, and a refusal message if a
+    /// majority is reachable.
     async fn seen(&self) -> Result<(Arc<State>, Vec<NodeId>, Option<String>), BackendError> {
         let linear = self.agent.linearize().await.is_ok();
         let state = self.whole_log()?;
@@ -96,7 +97,7 @@ impl Local {
         }
     }
 
-    /// One order is prepared at a time: the next one would throw its store away. After one was given there is no other.
+    /// Serializes requests, because a second one would discard the first one's staged store. Fails once one was sent.
     async fn turn(&self) -> Result<MutexGuard<'_, bool>, BackendError> {
         let given = self.given.lock().await;
         if *given { Err(BackendError::Refused(ENDING.to_owned())) } else { Ok(given) }
@@ -107,7 +108,7 @@ impl Local {
         self.orders.try_send(order).map_err(|_| BackendError::Refused(ENDING.to_owned()))
     }
 
-    /// Makes the new store; aside, because it writes all of the state.
+    /// Stages the new store. It writes the entire state, so it uses a blocking thread.
     async fn make(&self, request: &StandaloneRequest, by: String) -> Result<Going, BackendError> {
         let failed = |e: anyhow::Error| {
             BackendError::Fatal(format!(
@@ -189,14 +190,14 @@ fn other(state: &State, id: NodeId, there: &[NodeId]) -> Option<OtherMember> {
     })
 }
 
-/// A node leaves by itself only where nobody else could let it go.
+/// Refuses to leave while other voters exist and a majority could remove this node instead.
 fn must_stay(state: &State, me: NodeId, majority_is_there: Option<String>) -> Option<String> {
     let others_vote = state.raft_voters.iter().any(|id| *id != me);
     let how = format!("To remove this node from the cluster, run `pkgctl cluster remove {}`", state.name_of(me));
     majority_is_there.filter(|_| others_vote).map(|why| format!("{why}. {how}"))
 }
 
-/// The last entry that wrote a key or a definition that is still there.
+/// The highest revision of any existing key or package definition.
 fn newest_write(state: &State) -> LogIndex {
     let keys = state.kv.range(&Range::All).map(|(_, item)| item.revision);
     let packages = state.packages.values().map(|entry| entry.revision);

@@ -1,7 +1,7 @@
-//! A node that goes on alone, on its disk and at its socket (docs/guides/standalone.md).
+//! Forces a node standalone (docs/guides/standalone.md).
 //!
-//! - `exchange`: the new store beside the old one, and how they change places over any loss of power.
-//! - `local`: what root on this node may ask for.
+//! - `exchange`: stages the new store and swaps it with the old one, safely across power failures.
+//! - `local`: the API backend for local root.
 
 mod exchange;
 mod local;

@@ -23,7 +23,7 @@ pub(super) struct AccessRules {
 }
 
 impl AccessRules {
-    /// Writes the block at once, for a server that is about to start.
+    /// Writes the block immediately, for a server that is about to start.
     pub(super) fn prepare(path: PathBuf, block: &str) -> Result<Self> {
         let rules = Self { path, outdated: None };
         if let Some(old) = rules.read_if_outdated(block)? {

@@ -127,7 +127,7 @@ impl Postgresql {
         settings.push(format!("wal_keep_size={keep}MB"));
         settings.extend(self.recovery_settings(start));
         if self.site.setting("ssl").await? != "on" {
-            // SCRAM with channel binding authenticates the server, so the certificate needs no authority.
+            // SCRAM with channel binding authenticates the server, so a self-signed certificate is enough.
             let [certificate, key] = ["server.crt", "server.key"].map(|name| self.site.directory.work.join(name));
             if !certificate.exists() || !key.exists() {
                 let made = rcgen::generate_simple_self_signed([self.node.clone()])?;

@@ -15,7 +15,7 @@ use crate::engine::LogIndex;
 use crate::engine::replication::{Content, CopyId};
 use crate::package::kind::PostgresqlResource;
 
-/// A random number and the last rebuild.
+/// The marker file, which contains a random number and the log index of the last rebuild.
 const MARKER: &str = "pkgctl.id";
 /// In the work directory during a rewind, and after a failed one.
 const REWINDING: &str = "rewinding";
@@ -124,7 +124,7 @@ impl Directory {
         if is_restoring { replace(&path, "") } else { remove(&path) }
     }
 
-    /// A value in the work directory.
+    /// Reads a JSON value from the work directory.
     pub(super) fn note<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         serde_json::from_slice(&fs::read(self.work.join(name)).ok()?).ok()
     }
@@ -146,7 +146,7 @@ impl Directory {
         self.work.join(REWINDING).exists()
     }
 
-    /// Durably voids the copy's id before its files change.
+    /// Durably invalidates the copy's id before its files change.
     pub(super) fn begin_rewind(&self) -> Result<()> {
         replace(&self.work.join(REWINDING), "")?;
         self.remove_marker()

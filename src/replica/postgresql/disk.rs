@@ -58,7 +58,7 @@ impl Disk {
 
 fn write_everywhere(data: &Path) {
     for directory in locations::links(data).into_values().chain([data.to_owned()]) {
-        // An error is no hang. PostgreSQL exits if it cannot write its WAL.
+        // Only hangs matter here, not errors. PostgreSQL exits if it cannot write its WAL.
         let _ =
             tempfile::tempfile_in(directory).and_then(|mut file| file.write_all(b"\n").and_then(|()| file.sync_data()));
     }

@@ -24,7 +24,7 @@ const OPTIONS: &str =
     AND name NOT IN ('listen_addresses', 'max_stack_depth') AND setting <> boot_val
     AND (name, setting) NOT IN (SELECT name, setting FROM pg_file_settings WHERE name IS NOT NULL)";
 
-/// Runs the role.
+/// The entry point of `pkgctl replica-inspector`.
 pub fn run(_arguments: &[OsString]) -> ExitCode {
     let package = std::env::var("PKG_DEFINITION").ok().and_then(|text| serde_json::from_str::<Package>(&text).ok());
     let Some((resource, Replicated::Postgresql(database))) = package.as_ref().and_then(Package::replicated) else {
@@ -148,7 +148,7 @@ impl Inspector<'_> {
         }
     }
 
-    /// A server that pkgctl is about to adopt.
+    /// Checks a running server that pkgctl is about to adopt.
     async fn foreign_server(&mut self, site: &Installation) {
         let lock = site.directory.lock_file();
         let [_, _, _, port, socket, ..] = lock.as_slice() else { return };

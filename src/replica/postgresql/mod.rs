@@ -211,7 +211,7 @@ impl Driver for Postgresql {
     }
 }
 
-/// Runs beside the passes until the handle is dropped.
+/// Runs concurrently with the passes until the handle is dropped.
 fn in_background<T: 'static>(work: impl Future<Output = T> + 'static) -> RemoteHandle<T> {
     let (task, handle) = work.remote_handle();
     tokio::task::spawn_local(task);

@@ -85,7 +85,7 @@ impl Postgresql {
         Ok(tail.end)
     }
 
-    /// Lets the agent claim.
+    /// Reports the copy as ready for promotion, so that the agent can commit its claim.
     fn offer(&self, binding: Binding, position: u64) -> Duration {
         self.shared.observe(|seen| {
             seen.positions = Some(Positions { current: position, is_replay_idle: true, ..Positions::default() });
@@ -213,7 +213,7 @@ impl Postgresql {
         Ok(())
     }
 
-    /// A step of a recovery, which can take hours.
+    /// Sleeps between polls of a recovery, which can take hours. Fails if the package is stopped meanwhile.
     async fn pause(&mut self) -> Result<()> {
         sleep(POLL).await;
         let inputs = self.shared.inputs.borrow().clone();

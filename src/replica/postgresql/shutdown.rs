@@ -34,7 +34,7 @@ impl Postgresql {
         let limit = self.database.disk_timeout().duration();
         // A hung server would ignore the request to stop.
         self.server()?.check_postmaster().await?;
-        // It only shortens the downtime.
+        // The preparation only shortens the downtime, so its result is ignored.
         let mut preparation = Box::pin(prepare(self.server()?.new_link()?));
         while timeout(STEADY, &mut preparation).await.is_err() && !self.disk.has_hung_for(limit) {}
         drop(preparation);

@@ -119,7 +119,7 @@ impl Postgresql {
                 self.site.directory.data.display()
             );
         }
-        // Together, or the agent would take the outdated problem for a failed start.
+        // Clear both in one update, or the agent would mistake the outdated problem for a failed start.
         self.shared.observe(|seen| {
             seen.problem = seen.problem.take().filter(|_| !seen.is_in_use);
             seen.is_in_use = false;

@@ -71,7 +71,7 @@ impl Control {
 /// The WAL directory of a copy.
 pub(super) struct Wal {
     directory: PathBuf,
-    /// Of the newest segment.
+    /// The timeline history of the newest segment.
     pub history: History,
     /// The start of the newest segment. All earlier WAL was flushed before it was written.
     pub last_segment: u64,
@@ -206,7 +206,7 @@ pub(super) struct SegmentHeader {
     page_size: u64,
 }
 
-/// None for a file that is no segment, or that is only preallocated or recycled.
+/// None for a file that is not a segment, or that is only preallocated or recycled.
 pub(super) fn segment_header(directory: &Path, name: &str) -> Option<SegmentHeader> {
     let timeline = timeline_of(name)?;
     let bytes = read_at(&directory.join(name), 0, SEGMENT_HEADER)?;

@@ -1,23 +1,23 @@
-//! A path that was dead when the LUN was taken, and has come back while it is owned: it is to be registered before anything
-//! is written over it, and never for an owner that has been overtaken.
+//! Registers a path that was down when the LUN was acquired and has since recovered. The path must be registered before
+//! it carries writes, and must never carry those of a preempted owner.
 //!
-//! No command registers on a condition. So nothing may go over the path while this is found out: bar it → does this ownership
-//! hold the LUN? → register → does it still? → admit the path, or end its registration. An owner that stands still anywhere in
-//! between and is overtaken has registered a path at most that nothing uses, and takes it back; one that is overtaken later
-//! loses this registration with all others.
+//! SCSI has no conditional registration, so the path is blocked throughout: block it, check that this ownership holds
+//! the LUN, register, check again, and then either unblock or unregister it. An owner that stalls between these steps
+//! and is preempted has at most registered an unused path, which it then unregisters. An owner that is preempted later
+//! loses this registration with all its others.
 
 use super::{Gated, PrFault, Reservation, ReservationKey, ReservationKind, StepOutcome};
 
-/// What has become of a path.
+/// The result of recovering a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathOutcome {
-    /// It is registered and in use.
+    /// The path is registered and in use.
     Admitted,
-    /// This ownership does not hold the LUN any more, and leaves the path alone.
+    /// This ownership no longer holds the LUN, so the path stays blocked.
     Overtaken,
 }
 
-/// A path coming back.
+/// The state machine that recovers one path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Comeback {
     key: ReservationKey,
@@ -37,12 +37,13 @@ enum Stage {
 }
 
 impl Comeback {
-    /// Begins for a path of a LUN that was taken under this key.
+    /// Begins recovering a path of a LUN that was acquired with this key.
     pub fn new(path: usize, key: ReservationKey) -> Self {
         Self { key, path, stage: Stage::Bar }
     }
 
-    /// Gives the device one command. What fails is over; the path is barred then, and may be registered.
+    /// Sends one command to the device. A failure ends the attempt, and leaves the path blocked and possibly
+    /// registered.
     pub fn step(&mut self, lun: &mut impl Gated) -> StepOutcome<PrFault> {
         match self.act(lun) {
             Ok(stage) => self.stage = stage,
@@ -51,7 +52,7 @@ impl Comeback {
         if let Stage::Over(_) = self.stage { StepOutcome::Done } else { StepOutcome::More }
     }
 
-    /// How it has ended.
+    /// The outcome, once the recovery has finished.
     pub fn settled(&self) -> Option<PathOutcome> {
         match self.stage {
             Stage::Over(settled) => Some(settled),
@@ -67,7 +68,7 @@ impl Comeback {
             }
             Stage::Look => match self.held(lun)? {
                 Some(key) => Stage::Register(key),
-                // An earlier attempt may have been ended when it had registered.
+                // An earlier attempt may have been killed after registering.
                 None => Stage::Withdraw(self.key),
             },
             Stage::Register(key) => {
@@ -91,8 +92,8 @@ impl Comeback {
         })
     }
 
-    /// The key under which this ownership has the reservation. Whoever takes the LUN has it from the moment on in which this
-    /// node's registrations end.
+    /// The key with which this ownership holds the reservation, if it does. A preemption transfers the reservation at
+    /// the same moment that it removes this node's registrations.
     fn held(&self, lun: &mut impl Gated) -> Result<Option<ReservationKey>, PrFault> {
         let held = lun.reservation()?;
         let kind = ReservationKind::WriteExclusiveRegistrantsOnly;
@@ -100,10 +101,10 @@ impl Comeback {
     }
 }
 
-/// Brings a path back.
+/// Runs a path recovery to completion.
 ///
 /// # Errors
-/// It is barred, and may be registered: it is to be tried again.
+/// A command failed. The path is blocked and may be registered, so the caller must retry.
 pub fn come_back(lun: &mut impl Gated, path: usize, key: ReservationKey) -> Result<PathOutcome, PrFault> {
     let mut coming = Comeback::new(path, key);
     loop {

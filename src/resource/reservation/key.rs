@@ -1,4 +1,4 @@
-//! Reservation keys: which ownership of which cluster a LUN was taken for, in 64 bits.
+//! Reservation keys, which encode in 64 bits the cluster and ownership that acquired a LUN.
 //!
 //! ```text
 //!  63       56 55       48 47       40  39  38                               0
@@ -7,14 +7,15 @@
 //! └───────────┴───────────┴───────────┴────┴──────────────────────────────────┘
 //! ```
 //!
-//! The bit `h` (heir) says that the LUN was found registered when it was taken: an older owner has not given it up
-//! itself, and may still be frozen with it mounted. What is registered so stays registered and reserved when it is given
-//! up, and passes from heir to heir: with no reservation at all, that older owner would write once it thaws.
+//! The `h` (heir) bit means that the LUN had other registrations when it was acquired. An older owner never released
+//! it, and may be frozen with it still mounted. An heir therefore stays registered and reserved when it releases the
+//! LUN, which makes the next owner an heir too. Without a reservation, the older owner could write when it resumes.
 //!
-//! The tag tells our keys from other programs', and makes none of them zero, which means "no key". Cluster and node are
-//! folded to eight bits: together with the tag they keep a stranger's key from being taken for ours (one in 65,536),
-//! and the node's are for people to read. What decides is the token: the index of the log entry that gave the
-//! ownership, so that of two keys of one cluster the larger token is the newer ownership, whatever the package.
+//! The tag distinguishes pkgctl's keys from those of other programs, and ensures that no key is zero, which means "no
+//! key". The cluster and node IDs are reduced to eight bits each. The tag and cluster bits give a foreign key a chance
+//! of one in 65,536 of matching, and the node bits are informational. Precedence depends only on the token, which is
+//! the index of the log entry that assigned the ownership. Within a cluster, the larger token is the newer ownership,
+//! even across packages.
 
 use std::fmt;
 
@@ -22,10 +23,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::{ClusterId, NodeId, Token};
 
-/// The uppermost byte of every key of ours.
+/// The most significant byte of every pkgctl key.
 pub const TAG: u8 = 0xB7;
-/// The largest token that a key has room for: 10,000 entries a second fill it in a year and eight months, a thousand in
-/// seventeen years.
+/// The largest token that fits into a key. Reaching it takes 20 months at 10,000 log entries per second, or 17 years at
+/// 1,000.
 pub const TOKEN_MAX: Token = Token((1 << TOKEN_BITS) - 1);
 
 const TOKEN_BITS: u32 = 39;
@@ -34,30 +35,30 @@ const NODE_SHIFT: u32 = TOKEN_BITS + 1;
 const CLUSTER_SHIFT: u32 = 48;
 const TAG_SHIFT: u32 = 56;
 
-/// A reservation key, ours or not; written as sg_persist writes it. Never compared by size: ask [`ReservationKey::ours`].
+/// Any program's reservation key, displayed as by sg_persist. Numeric order does not imply precedence; compare the
+/// tokens from [`ReservationKey::sibling`] instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReservationKey(pub u64);
 
-/// What one of our keys says.
+/// The decoded fields of a pkgctl key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meaning {
-    /// The cluster, folded.
+    /// The cluster ID, folded to eight bits.
     pub cluster: u8,
     /// The lowest eight bits of the node's id.
     pub node: u8,
-    /// The ownership.
+    /// The fencing token.
     pub token: Token,
 }
 
-/// A token that no key has room for.
+/// The token does not fit into a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "fencing token {token} does not fit into a reservation key (at most {TOKEN_MAX}), so no LUN can be reserved; \
      create a new cluster and move the packages to it"
 )]
 pub struct TokenTooLarge {
-    /// The token.
     pub token: Token,
 }
 
@@ -75,29 +76,29 @@ impl ReservationKey {
         Ok(Self(u64::from(TAG) << TAG_SHIFT | folded << CLUSTER_SHIFT | node << NODE_SHIFT | token.0))
     }
 
-    /// The same ownership's, of a LUN that was found registered when it was taken.
+    /// This key with the heir bit set, for a LUN that had other registrations when it was acquired.
     #[must_use]
     pub fn heir(self) -> Self {
         Self(self.0 | HEIR)
     }
 
-    /// Whether it is [`ReservationKey::heir`].
+    /// Whether this is a pkgctl key with the heir bit set.
     pub fn is_heir(self) -> bool {
         self.meaning().is_some() && self.0 & HEIR != 0
     }
 
-    /// Whether both are of the same ownership.
+    /// Whether both keys belong to the same ownership, ignoring the heir bit.
     pub fn is_of(self, other: ReservationKey) -> bool {
         self == other || (self.meaning().is_some() && self.heir() == other.heir())
     }
 
-    /// What it says, if it is one of pkgctl's, of whichever cluster.
+    /// Decodes the key, if it belongs to any pkgctl cluster.
     pub fn meaning(self) -> Option<Meaning> {
         let [tag, cluster, node, ..] = self.0.to_be_bytes();
         (tag == TAG).then_some(Meaning { cluster, node, token: Token(self.0 & TOKEN_MAX.0) })
     }
 
-    /// The token, if it is a key of the same cluster as this one.
+    /// The token of `other`, if both keys belong to the same cluster.
     pub fn sibling(self, other: ReservationKey) -> Option<Token> {
         let (own, other) = (self.meaning()?, other.meaning()?);
         (own.cluster == other.cluster).then_some(other.token)

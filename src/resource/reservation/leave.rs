@@ -1,12 +1,12 @@
-//! Giving a LUN up: this node's own key only, whoever else is registered; every step one command to the device.
+//! Releases a LUN by removing only this node's key. Each step is one command to the device.
 //!
-//! Each path ends its own registration. What is registered over a path that has died since can be ended by another one only,
-//! by preempting its own key. An heir's registration stays, with its reservation: nothing on this node uses the LUN, and the
-//! next owner takes it over.
+//! Each path unregisters itself. A failed path can be unregistered only through another path, by preempting the node's
+//! own key. An heir keeps its registration and reservation until the next owner takes them over, although nothing on
+//! this node uses the LUN any more.
 
 use super::{Abort, PrFault, ReservationKey, Reservations, StepOutcome};
 
-/// A LUN being given up.
+/// The state machine that releases a LUN.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GiveUp {
     key: ReservationKey,
@@ -16,28 +16,28 @@ pub struct GiveUp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Look,
-    /// This path's registration is the next to end.
+    /// Unregister this path.
     Unregister {
         path: usize,
         gathered: bool,
     },
-    /// Is anything left?
+    /// Check whether the key is still registered.
     Confirm {
         gathered: bool,
     },
-    /// A dead path's is: who wants to end it must be registered.
+    /// A failed path is still registered. Register a working path again, because only a registrant can preempt.
     Rejoin,
     Gather,
     Over,
 }
 
 impl GiveUp {
-    /// Begins to give up what was taken under this key.
+    /// Begins releasing a LUN that was acquired with this key.
     pub fn new(key: ReservationKey) -> Self {
         Self { key, stage: Stage::Look }
     }
 
-    /// Gives the device one command.
+    /// Sends one command to the device.
     pub fn step(&mut self, lun: &mut impl Reservations) -> StepOutcome<PrFault> {
         match self.act(lun) {
             Ok(stage) => self.stage = stage,
@@ -52,7 +52,7 @@ impl GiveUp {
             Stage::Look if key.is_heir() || !lun.keys()?.contains(&key) => Stage::Over,
             Stage::Look => Stage::Unregister { path: 0, gathered: false },
             Stage::Unregister { path, gathered } => {
-                // Whatever it says: it has ended, it was preempted, or it is not to be had over this path.
+                // Errors are ignored: the path may be unregistered already, preempted or down.
                 let _ = lun.unregister(path, key);
                 match path + 1 < lun.paths() {
                     true => Stage::Unregister { path: path + 1, gathered },
@@ -63,7 +63,7 @@ impl GiveUp {
                 let keys = lun.keys()?;
                 match (keys.contains(&key), gathered) {
                     (false, _) => Stage::Over,
-                    // Whoever comes next ends it, and is not to be met here.
+                    // Another node is acquiring the LUN and will preempt this key. Do not race with it.
                     (true, false) if keys.iter().any(|other| *other != key) => Stage::Over,
                     (true, false) => Stage::Rejoin,
                     (true, true) => {
@@ -77,7 +77,7 @@ impl GiveUp {
                 joined.map_or(Stage::Confirm { gathered: true }, |_| Stage::Gather)
             }
             Stage::Gather => {
-                // What it refuses is seen when it is looked for.
+                // The `Confirm` stage detects a failure.
                 let _ = lun.preempt(key, key, Abort::No);
                 Stage::Unregister { path: 0, gathered: true }
             }
@@ -86,7 +86,7 @@ impl GiveUp {
     }
 }
 
-/// Gives up what was taken under this key. What somebody else has taken since is theirs.
+/// Releases a LUN that was acquired with this key. A later owner's registrations are not affected.
 ///
 /// # Errors
 /// The key may still be registered.

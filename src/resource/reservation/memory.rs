@@ -1,5 +1,5 @@
-//! A LUN in memory whose reservations behave as SCSI says (SPC, "persistent reservations"): one registration per path
-//! of a node to the device, a preemption of a key that nobody has is a conflict, who is not registered does not write.
+//! An in-memory LUN with SCSI persistent reservation semantics (SPC). Each path has its own registration, preempting an
+//! unregistered key is a conflict, and an unregistered path cannot write to a reserved LUN.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,18 +9,18 @@ use super::{Abort, Gated, PrFault, Reservation, ReservationKey, ReservationKind,
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Nexus(pub u8);
 
-/// A LUN.
+/// A simulated LUN.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MemoryLun {
     registered: BTreeMap<Nexus, ReservationKey>,
     holder: Option<(Nexus, ReservationKind)>,
-    /// Paths that do not answer.
+    /// Paths that have failed.
     dead: BTreeSet<Nexus>,
-    /// Paths that their node keeps itself from writing over.
+    /// Paths on which their node has blocked I/O.
     barred: BTreeSet<Nexus>,
 }
 
-/// A LUN as one node reaches it.
+/// One node's access to a simulated LUN.
 #[derive(Debug)]
 pub struct Port<'l> {
     lun: &'l mut MemoryLun,
@@ -28,28 +28,28 @@ pub struct Port<'l> {
 }
 
 impl MemoryLun {
-    /// Nobody registered.
+    /// A LUN without registrations.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// As a node with one path reaches it.
+    /// Accesses the LUN over one path.
     pub fn port(&mut self, nexus: Nexus) -> Port<'_> {
         self.ports(&[nexus])
     }
 
-    /// As a node with several paths reaches it.
+    /// Accesses the LUN over several paths.
     pub fn ports(&mut self, paths: &[Nexus]) -> Port<'_> {
         Port { lun: self, paths: paths.to_vec() }
     }
 
-    /// Registers somebody who is not pkgctl, with a reservation of some kind if they take one.
+    /// Adds a foreign registration and, optionally, its reservation.
     pub fn occupy(&mut self, nexus: Nexus, key: ReservationKey, reserved: Option<ReservationKind>) {
         self.registered.insert(nexus, key);
         self.holder = reserved.map(|kind| (nexus, kind)).or(self.holder);
     }
 
-    /// A path dies, or comes back. What is registered over it stays.
+    /// Fails or restores a path. Its registration is not affected.
     pub fn set_dead(&mut self, nexus: Nexus, dead: bool) {
         if dead {
             self.dead.insert(nexus)
@@ -58,7 +58,7 @@ impl MemoryLun {
         };
     }
 
-    /// Whether what a node writes over a path is taken, as far as it writes over it.
+    /// Whether the path is in use and the LUN would accept a write over it.
     pub fn may_write(&self, nexus: Nexus) -> bool {
         if self.dead.contains(&nexus) || self.barred.contains(&nexus) {
             return false;
@@ -104,7 +104,7 @@ impl Port<'_> {
         if self.lun.dead.contains(&nexus) { Err(dead(what)) } else { Ok(nexus) }
     }
 
-    /// Every path that answers and is registered under a key, the holder of the reservation first.
+    /// A working path that is registered with the key, preferably the reservation holder.
     fn registered_under(&self, key: ReservationKey, what: &'static str) -> Result<Nexus, PrFault> {
         let answering = || self.paths.iter().copied().filter(|nexus| !self.lun.dead.contains(nexus));
         let mut registered = answering().filter(|nexus| self.lun.registered.get(nexus) == Some(&key));
@@ -157,7 +157,7 @@ impl Reservations for Port<'_> {
             return Err(PrFault::Conflict { what: "preempt" });
         }
         let held = self.lun.holder.is_some_and(|(holder, _)| victims.contains(&holder));
-        // Who asks ends its own registration too, unless it takes the reservation over.
+        // A path that preempts its own key is unregistered too, unless it takes over the reservation.
         victims
             .into_iter()
             .filter(|nexus| !held || *nexus != asking)

@@ -1,10 +1,10 @@
-//! Reservations of LUNs: what a storage device is asked, and the protocol by which one ownership takes a LUN from
-//! another. Pure but for the device behind [`Reservations`].
+//! SCSI persistent reservations: the device interface, and the protocol by which one ownership takes over a LUN from
+//! another. All I/O goes through [`Reservations`].
 //!
-//! - [`key`]: which ownership a key stands for.
-//! - [`take`]: taking a LUN, one command at a time. [`leave`]: giving it up.
-//! - [`comeback`]: a path that comes back while the LUN is owned.
-//! - [`memory`]: a LUN in memory, for tests.
+//! - [`key`]: encodes an ownership as a reservation key.
+//! - [`take`]: acquires a LUN, one command at a time. [`leave`]: releases it.
+//! - [`comeback`]: registers a path that recovers while the LUN is owned.
+//! - [`memory`]: an in-memory LUN for tests.
 
 pub mod comeback;
 pub mod key;
@@ -29,13 +29,13 @@ pub enum ReservationKind {
     WriteExclusive = 1,
     /// Only the holder reads and writes.
     ExclusiveAccess = 2,
-    /// Only who is registered writes. The one that pkgctl takes: SCSI calls it type 5.
+    /// Only registrants write. pkgctl uses this kind, which is type 5 in SCSI.
     WriteExclusiveRegistrantsOnly = 3,
-    /// Only who is registered reads and writes.
+    /// Only registrants read and write.
     ExclusiveAccessRegistrantsOnly = 4,
-    /// As 3, and everybody registered holds it.
+    /// Like 3, but every registrant is a holder.
     WriteExclusiveAllRegistrants = 5,
-    /// As 4, and everybody registered holds it.
+    /// Like 4, but every registrant is a holder.
     ExclusiveAccessAllRegistrants = 6,
 }
 
@@ -45,7 +45,7 @@ impl ReservationKind {
         Self::ALL.into_iter().find(|kind| *kind as u32 == number)
     }
 
-    /// The kind with this number in SCSI's own count (SPC, "persistent reservation types").
+    /// The kind with this SCSI type code (SPC, "persistent reservation types").
     pub fn of_scsi(number: u8) -> Option<Self> {
         let scsi = [1, 3, 5, 6, 7, 8];
         scsi.iter().position(|known| *known == number).map(|at| Self::ALL[at])
@@ -77,115 +77,114 @@ impl fmt::Display for ReservationKind {
 /// A reservation as a device reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reservation {
-    /// The holder's key; zero where everybody registered holds it.
+    /// The holder's key, or zero for the "all registrants" kinds.
     pub key: ReservationKey,
-    /// Its kind.
     pub kind: ReservationKind,
 }
 
-/// Whether commands of a preempted node that the device has accepted already are ended too.
+/// Whether a preemption also aborts the commands that the device has already accepted from the preempted node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Abort {
-    /// PREEMPT AND ABORT: what was under way is ended before the preemption is.
+    /// PREEMPT AND ABORT: outstanding commands are aborted before the preemption completes.
     Yes,
-    /// PREEMPT: a write that the device had taken from the old owner may still reach the medium afterwards.
+    /// PREEMPT: a write accepted from the old owner may still reach the medium afterwards.
     No,
 }
 
-/// Why a device did not do what it was asked.
+/// The failure of a persistent reservation command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum PrFault {
-    /// RESERVATION CONFLICT: this node is not registered with that key, or no one is with the other, or another holds it.
+    /// RESERVATION CONFLICT: this node's key or the victim's is not registered, or the reservation has another holder.
     #[error("{what}: reservation conflict")]
     Conflict {
-        /// What was asked.
+        /// The command.
         what: &'static str,
     },
-    /// The device, its driver or this kernel has no such thing.
+    /// The device, its driver or the kernel does not support the command.
     #[error("{what}: {why}")]
     Unsupported {
-        /// What was asked.
+        /// The command.
         what: &'static str,
-        /// Why not, and what to do.
+        /// The cause and the remedy.
         why: String,
     },
-    /// Anything else.
+    /// Any other failure.
     #[error("{what}: {why}")]
     Failed {
-        /// What was asked.
+        /// The command.
         what: &'static str,
-        /// What the device or the system said.
+        /// The error from the device or the kernel.
         why: String,
     },
 }
 
-/// A LUN as one node reaches it, over one path or several. Every call is one command to the device.
+/// One node's access to a LUN, over one or more paths. Each call is one command to the device.
 ///
-/// A registration is of one path: what is written over another is refused. A key stands for all of a node's paths, and a
-/// command that names no path is given over one that is registered, whichever answers.
+/// A registration applies to one path, and writes over unregistered paths are rejected. All of a node's paths use the
+/// same key. A method without a path argument uses any registered path that responds.
 pub trait Reservations {
-    /// How many paths there are that may answer; they are numbered from 0.
+    /// The number of paths that may respond. They are numbered from 0.
     fn paths(&self) -> usize;
 
-    /// Registers a path under a key, whatever it was registered under before.
+    /// Registers a path with a key, replacing any previous key.
     ///
     /// # Errors
-    /// As the device says; the other paths may answer all the same.
+    /// The command failed on this path. Other paths may still work.
     fn register(&mut self, path: usize, key: ReservationKey) -> Result<(), PrFault>;
 
-    /// Ends a path's registration, and its reservation with it.
+    /// Removes a path's registration, and the reservation if that path holds it.
     ///
     /// # Errors
     /// [`PrFault::Conflict`] if it is not registered under that key.
     fn unregister(&mut self, path: usize, key: ReservationKey) -> Result<(), PrFault>;
 
-    /// Takes the reservation "write exclusive, registrants only"; nothing happens if the path that is asked holds it.
+    /// Reserves the LUN as "write exclusive, registrants only". Does nothing if the issuing path is already the holder.
     ///
     /// # Errors
-    /// [`PrFault::Conflict`] if another holds one, be it a path of this node that does not answer, or none is registered under
-    /// that key.
+    /// [`PrFault::Conflict`] if the key is not registered, or if another path is the holder, even a failed path of this
+    /// node.
     fn reserve(&mut self, key: ReservationKey) -> Result<(), PrFault>;
 
-    /// Ends the registrations under another key. If its owner held the reservation, this node holds it from then on.
+    /// Removes the registrations with the key `victim`. If one of them held the reservation, it passes to this node.
     ///
-    /// Under its own key that is every registration of this node but the one over which it asks, those over dead paths
-    /// included; without a reservation, that one too.
+    /// Preempting the node's own key unregisters all its other paths, including failed ones. Without a reservation, it
+    /// also unregisters the issuing path.
     ///
     /// # Errors
-    /// [`PrFault::Conflict`] if this node is not registered under `own`, or nobody is under `victim`.
+    /// [`PrFault::Conflict`] if this node is not registered with `own`, or `victim` is not registered.
     fn preempt(&mut self, own: ReservationKey, victim: ReservationKey, abort: Abort) -> Result<(), PrFault>;
 
-    /// Ends every registration and the reservation. Nothing of pkgctl asks for it; it is for tests and for repair.
+    /// Removes all registrations and the reservation. The protocol never uses this; it is for tests and repair.
     ///
     /// # Errors
     /// [`PrFault::Conflict`] if this node is not registered under that key.
     fn clear(&mut self, key: ReservationKey) -> Result<(), PrFault>;
 
-    /// Every registration's key; one that is registered over several paths comes as often.
+    /// The registered keys. A key appears once for each registered path.
     ///
     /// # Errors
-    /// As the device says.
+    /// The command failed.
     fn keys(&mut self) -> Result<Vec<ReservationKey>, PrFault>;
 
     /// The reservation, if there is one.
     ///
     /// # Errors
-    /// As the device says.
+    /// The command failed.
     fn reservation(&mut self) -> Result<Option<Reservation>, PrFault>;
 }
 
-/// A LUN whose paths this node can keep itself from writing over.
+/// A LUN on whose individual paths this node can block its own I/O.
 pub trait Gated: Reservations {
-    /// Makes sure that nothing of this node goes over a path, or is on its way there.
+    /// Blocks a path, and ensures that none of this node's I/O is still in flight on it.
     ///
     /// # Errors
-    /// Something still may.
+    /// The path may still carry I/O.
     fn bar(&mut self, path: usize) -> Result<(), PrFault>;
 
-    /// Lets it be used.
+    /// Unblocks a path.
     ///
     /// # Errors
-    /// It is not.
+    /// The path remains blocked.
     fn admit(&mut self, path: usize) -> Result<(), PrFault>;
 }
 

@@ -21,35 +21,35 @@
 use super::{Abort, PrFault, Reservation, ReservationKey, ReservationKind, Reservations};
 use crate::engine::Token;
 
-/// How often the device's answers may send a taker back to its first look, before it gives up.
+/// An acquisition fails after this many retries caused by concurrent changes.
 pub const ROUNDS_MAX: u32 = 16;
-/// Keys that a message names; of the rest it says how many.
+/// The maximum number of keys listed in an error message. The rest are counted.
 const NAMED_MAX: usize = 4;
 
-/// What a taker may do.
+/// Options for acquiring a LUN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Policy {
-    /// Whether commands that a preempted node has under way are ended.
+    /// Whether a preempted node's outstanding commands are aborted.
     pub abort: Abort,
     /// Whether keys that are not this cluster's may be preempted.
     pub preempt_foreign: bool,
 }
 
-/// Why a LUN was not taken.
+/// Why a LUN was not acquired.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum TakeError {
-    /// A newer ownership has it, or two claim the same: this one is not to act any more.
+    /// An ownership with an equal or newer token is registered, so this one must not proceed.
     #[error(
         "the LUN is registered with key {key} by an owner with an equal or newer fencing token ({token}), so this \
          node did not take over the LUN"
     )]
     Newer {
-        /// The key seen.
+        /// The other ownership's key.
         key: ReservationKey,
         /// Its token.
         token: Token,
     },
-    /// Somebody else uses it.
+    /// Another cluster or program is registered.
     #[error(
         "the LUN has registrations from another cluster or program ({}), so it was not taken over. Identify their \
          owner (sg_persist --in --read-full-status DEVICE); if they are no longer needed, set preempt_foreign = true \
@@ -57,10 +57,9 @@ pub enum TakeError {
         named(keys)
     )]
     Foreign {
-        /// The keys seen.
         keys: Vec<ReservationKey>,
     },
-    /// It changes faster than it can be taken.
+    /// The registrations kept changing during the acquisition.
     #[error(
         "the LUN's registrations changed {ROUNDS_MAX} times during the takeover, so the attempt was abandoned; check \
          which other machines use the LUN (sg_persist --in --read-full-status DEVICE)"
@@ -69,7 +68,6 @@ pub enum TakeError {
     /// The device refused a step.
     #[error("{fault}")]
     Device {
-        /// What it said.
         fault: PrFault,
     },
 }
@@ -82,24 +80,25 @@ fn named(keys: &[ReservationKey]) -> String {
     words.join(", ")
 }
 
-/// What a step has come to.
+/// The result of one step of a reservation state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepOutcome<E> {
     /// There is another step.
     More,
-    /// Done: by then only this node is registered and holds the reservation; or what is left of it is an heir's.
+    /// Finished. After an acquisition, this node is the only registrant and holds the reservation. After a release, an
+    /// heir's registration remains.
     Done,
-    /// Failed. Unless the device refused that too, nothing of this key is left there, but what keeps a preempted owner out.
+    /// Failed. The key is unregistered again, unless it keeps a preempted owner out or the device refused that too.
     Failed(E),
 }
 
-/// A LUN being taken.
+/// The state machine that acquires a LUN.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Take {
     key: ReservationKey,
     policy: Policy,
     rounds: u32,
-    /// Somebody's registration was ended: this one's must not leave the LUN open.
+    /// A preemption was attempted, so unregistering could leave the LUN unprotected.
     preempted: bool,
     /// A path is registered; others may be dead.
     registered: bool,
@@ -108,38 +107,38 @@ pub struct Take {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
-    /// Who is registered, before anything is changed?
+    /// Read the keys before changing anything.
     Look,
-    /// This path is the next.
+    /// Register this path.
     Register(usize),
-    /// Who is registered beside this node?
+    /// Read the keys again to find other registrants.
     Survey {
-        /// It has reserved since the last look.
+        /// A RESERVE was issued since the keys were last read.
         reserved: bool,
     },
-    /// These others were registered; the next to be preempted last.
+    /// Preempt these keys, starting from the end.
     Preempt(Vec<ReservationKey>),
     Reserve,
-    /// Only this node was registered after it had reserved: does it hold?
+    /// This node was the only registrant after reserving. Verify that it holds the reservation.
     Confirm,
-    /// Its own registrations are to be ended, this path's next.
+    /// Unregister this node's paths, starting with this one, and then fail with the error.
     Withdraw(usize, TakeError),
     Over(Result<(), TakeError>),
 }
 
 impl Take {
-    /// Begins to take a LUN for the ownership of this key.
+    /// Begins acquiring a LUN with this key.
     pub fn new(key: ReservationKey, policy: Policy) -> Self {
         Self { key, policy, rounds: 0, preempted: false, registered: false, stage: Stage::Look }
     }
 
-    /// Gives the device one command.
+    /// Sends one command to the device.
     pub fn step(&mut self, lun: &mut impl Reservations) -> StepOutcome<TakeError> {
         let stage = std::mem::replace(&mut self.stage, Stage::Look);
         self.stage = match self.act(stage, lun) {
             Ok(next) => next,
             Err((_, over @ Stage::Over(_))) => over,
-            // What the device refused leaves this node registered.
+            // A failure after the initial read may leave this node registered, so it has to withdraw.
             Err((fault, Stage::Look)) => Stage::Over(Err(TakeError::Device { fault })),
             Err((fault, _)) => Stage::Withdraw(0, TakeError::Device { fault }),
         };
@@ -156,7 +155,7 @@ impl Take {
         }
     }
 
-    /// The next stage, or the fault and the stage that it came in.
+    /// Returns the next stage, or a fault with the stage in which it occurred.
     fn act(&mut self, stage: Stage, lun: &mut impl Reservations) -> Result<Stage, (PrFault, Stage)> {
         match stage {
             Stage::Look => match self.judge(&lun.keys().map_err(|fault| (fault, Stage::Look))?) {
@@ -179,14 +178,15 @@ impl Take {
                 match lun.preempt(self.key, victim, self.policy.abort) {
                     Ok(()) if others.is_empty() => Ok(Stage::Survey { reserved: false }),
                     Ok(()) => Ok(Stage::Preempt(others)),
-                    // The victim has gone by itself, or this node was preempted: look again.
+                    // The victim has unregistered, or this node was preempted. Read the keys again.
                     Err(PrFault::Conflict { .. }) => Ok(self.again(Stage::Survey { reserved: false })),
                     Err(fault) => Err((fault, Stage::Preempt(others))),
                 }
             }
             Stage::Reserve => match lun.reserve(self.key) {
                 Ok(()) => Ok(Stage::Survey { reserved: true }),
-                // Somebody else came, and may have gone again; or it is held already, over a path that has died since.
+                // Another node has reserved, perhaps only briefly, or this node is the holder over a path that has
+                // failed.
                 Err(PrFault::Conflict { .. }) => Ok(self.again(Stage::Survey { reserved: true })),
                 Err(fault) => Err((fault, Stage::Reserve)),
             },
@@ -194,15 +194,17 @@ impl Take {
                 let held = lun.reservation().map_err(|fault| (fault, Stage::Confirm))?;
                 let kind = ReservationKind::WriteExclusiveRegistrantsOnly;
                 match held == Some(Reservation { key: self.key, kind }) {
-                    // A plain registration is given up as such, so that only who is alone from the first look has one.
+                    // A key without the heir bit is removed on release, so it gets here only if no other key was ever
+                    // seen.
                     true => Ok(Stage::Over(Ok(()))),
                     false => Ok(self.again(Stage::Survey { reserved: false })),
                 }
             }
-            // Whoever comes next has to find that somebody was preempted here, even one that is newer and on its way.
+            // Stay registered, so that the next owner becomes an heir, even if its acquisition is already in progress.
             Stage::Withdraw(_, why) if self.preempted => Ok(Stage::Over(Err(why))),
             Stage::Withdraw(path, why) if path < lun.paths() => {
-                // A conflict: it is not registered any more. A path that does not answer must not keep the others.
+                // Ignore errors: a conflict means that the path is unregistered, and a failed path must not block the
+                // others.
                 let _ = lun.unregister(path, self.key);
                 Ok(Stage::Withdraw(path + 1, why))
             }
@@ -211,7 +213,7 @@ impl Take {
         }
     }
 
-    /// One path that answers is enough: what is dead just when its LUN is needed elsewhere must keep nobody from it.
+    /// One working path is enough, because a failed path must not prevent a failover.
     fn register(&mut self, path: usize, lun: &mut impl Reservations) -> Result<Stage, (PrFault, Stage)> {
         let registered = lun.register(path, self.key);
         self.registered = registered.is_ok() || (path > 0 && self.registered);
@@ -224,14 +226,14 @@ impl Take {
         }
     }
 
-    /// What follows from who is registered.
+    /// Chooses the next stage from the registered keys.
     fn survey(&mut self, keys: &[ReservationKey], reserved: bool) -> Stage {
         let others = match self.judge(keys) {
             Ok(others) => others,
             Err(why) => return Stage::Withdraw(0, why),
         };
         if !keys.contains(&self.key) {
-            // Preempted since it registered; by whom is seen by looking again.
+            // This node was preempted after registering. Start over to find out by which key.
             return self.again(Stage::Look);
         }
         match (others.is_empty(), reserved) {
@@ -245,7 +247,7 @@ impl Take {
         }
     }
 
-    /// Whom to preempt, or why nobody may be.
+    /// Returns the keys to preempt, or the reason why the acquisition must withdraw.
     fn judge(&self, keys: &[ReservationKey]) -> Result<Vec<ReservationKey>, TakeError> {
         let own = self.key.meaning().map(|meaning| meaning.token);
         let mut others: Vec<ReservationKey> = keys.iter().copied().filter(|key| !key.is_of(self.key)).collect();
@@ -271,10 +273,10 @@ impl Take {
     }
 }
 
-/// Takes a LUN for the ownership of this key. The caller says which device it was.
+/// Acquires a LUN with this key. Errors do not name the device, so the caller must add it.
 ///
 /// # Errors
-/// Nothing is registered under the key then, unless somebody was preempted by it or the device refused that too.
+/// See [`TakeError`]. The key is not left registered, unless it has preempted another or unregistering failed too.
 pub fn take(lun: &mut impl Reservations, key: ReservationKey, policy: Policy) -> Result<(), TakeError> {
     let mut taking = Take::new(key, policy);
     loop {

@@ -1,5 +1,5 @@
-//! Takers in every order: whoever is paused wherever, the newest ownership can take the LUN, and none that it has
-//! ended writes again.
+//! Explores all interleavings of acquisitions. Wherever a node pauses, the newest ownership can acquire the LUN, and a
+//! preempted owner never writes again.
 
 use std::collections::BTreeSet;
 
@@ -15,24 +15,24 @@ fn key(node: u64, token: u64) -> ReservationKey {
     ReservationKey::of(CLUSTER, NodeId(node), Token(token)).unwrap()
 }
 
-/// One node with one ownership: taking, having taken or failed, giving up, gone.
+/// A node with one ownership, and its progress through the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Node {
     paths: Vec<Nexus>,
     key: ReservationKey,
     doing: Doing,
-    /// The last of its paths is dead when it takes the LUN, and comes back while it acts.
+    /// The recovery of its last path, which is down during the acquisition and returns afterwards.
     back: Option<Comeback>,
-    /// It has acted, whatever it does now.
+    /// It has acquired the LUN at some point.
     has_acted: bool,
-    /// A newer one came to act while this one did: it was frozen, with the LUN mounted.
+    /// A newer owner acquired the LUN while this one was frozen with the LUN mounted.
     is_overtaken: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Doing {
     Taking(Take),
-    /// It would mount and write.
+    /// It has acquired the LUN, and may mount it and write.
     Acting,
     Refused(TakeError),
     Leaving(GiveUp),
@@ -56,7 +56,7 @@ impl Node {
         }
     }
 
-    /// With a second path that is dead, and not written over, until it acts.
+    /// A node whose second path is down and blocked until it has acquired the LUN.
     fn with_a_lost_path(lun: &mut MemoryLun, number: u8, token: u64) -> Self {
         let node = Self::over(&[number, number + 100], number, token);
         lun.ports(&node.paths).bar(1).unwrap();
@@ -64,7 +64,7 @@ impl Node {
         node
     }
 
-    /// What it does next, if anything; an owner that acts may be told to give up.
+    /// Performs the next step, or returns false if there is none. With `may_leave`, an owner begins its release.
     fn step(&mut self, lun: &mut MemoryLun, may_leave: bool) -> bool {
         let mut port = lun.ports(&self.paths);
         match &mut self.doing {
@@ -92,7 +92,7 @@ impl Node {
         true
     }
 
-    /// What the watcher of its paths does next, if anything.
+    /// Performs the next step of the path recovery, or returns false if there is none.
     fn step_back(&mut self, lun: &mut MemoryLun) -> bool {
         let Some(back) = self.back.as_mut().filter(|back| back.settled().is_none()) else { return false };
         assert!(!matches!(back.step(&mut lun.ports(&self.paths)), StepOutcome::Failed(_)));
@@ -103,7 +103,7 @@ impl Node {
         self.paths.iter().any(|path| lun.may_write(*path))
     }
 
-    /// Over every path that it uses.
+    /// Whether the node can write over every path that it uses.
     fn writes_well(&self, lun: &MemoryLun) -> bool {
         self.writes(lun) && self.paths.iter().all(|path| lun.may_write(*path) || !lun.is_used(*path))
     }
@@ -111,7 +111,7 @@ impl Node {
 
 type World = (MemoryLun, Vec<Node>);
 
-/// Every world that can be reached when nodes take their steps in any order, leave in order or stop for ever anywhere.
+/// Checks every state that is reachable when nodes step in any order, release gracefully or stall indefinitely.
 fn explore(start: World, check: impl Fn(&World)) -> usize {
     let mut seen = BTreeSet::from([start.clone()]);
     let mut open = vec![start];
@@ -121,7 +121,7 @@ fn explore(start: World, check: impl Fn(&World)) -> usize {
         for at in 0..world.1.len() {
             let (mut lun, mut nodes) = world.clone();
             if let Doing::Taking(_) = nodes[at].doing {
-                // Its process is killed wherever it is, and its keeper undoes what it began.
+                // The storage helper is killed at this point, and the keeper undoes its work.
                 let mut killed = nodes.clone();
                 killed[at].doing = Doing::Leaving(GiveUp::new(killed[at].key));
                 if at + 1 < killed.len() {
@@ -131,7 +131,7 @@ fn explore(start: World, check: impl Fn(&World)) -> usize {
             let (mut lun_too, mut watching) = world.clone();
             if watching[at].step_back(&mut lun_too) {
                 next.push((lun_too.clone(), watching.clone()));
-                // Its process is killed there, and another one begins.
+                // The recovery is killed at this point and restarted.
                 watching[at].back = Some(Comeback::new(1, watching[at].key));
                 next.push((lun_too, watching));
             }
@@ -149,10 +149,10 @@ fn explore(start: World, check: impl Fn(&World)) -> usize {
     seen.len()
 }
 
-/// What must hold in every world, with the newest ownership last.
+/// The invariant for every state. The last node has the newest ownership.
 fn newest_wins((lun, nodes): &World) {
-    // It thaws and writes what it has mounted: refused from the moment a newer one has acted, and for good, whether that
-    // one still has the LUN or has given it up. (One that is only on its way has nothing mounted to write.)
+    // Once a newer owner has acquired the LUN, a resumed owner's writes are rejected permanently, even after the newer
+    // one releases it. A node that is still acquiring has nothing mounted, and so cannot write.
     for old in nodes.iter().filter(|old| old.is_overtaken && old.doing == Doing::Acting) {
         assert!(!old.writes(lun), "{old:?} writes beside {nodes:?}: {lun:?}");
     }
@@ -163,14 +163,14 @@ fn newest_wins((lun, nodes): &World) {
     if newest.has_acted && newest.doing != Doing::Acting {
         return;
     }
-    // Whoever stops for ever wherever they are: the newest finishes, holds, and is not refused.
+    // Even if all other nodes stall here, the newest completes its acquisition and holds the reservation.
     let (mut lun, mut newest) = (lun.clone(), newest.clone());
     while newest.step(&mut lun, false) || newest.step_back(&mut lun) {}
     assert_eq!(newest.doing, Doing::Acting);
     assert!(newest.paths.iter().all(|path| lun.may_write(*path)), "a path stays behind: {lun:?}");
     let held = lun.ports(&newest.paths).reservation().unwrap().expect("it is reserved");
     assert!(held.key.is_of(newest.key) && held.kind == ReservationKind::WriteExclusiveRegistrantsOnly, "{held:?}");
-    // And those that go on come to an end without acting beside it.
+    // If the older nodes then resume, they terminate without gaining write access.
     for old in &mut older.to_vec() {
         let before = old.doing.clone();
         while old.step(&mut lun, false) || old.step_back(&mut lun) {}
@@ -208,7 +208,7 @@ fn only_a_barred_path_keeps_an_overtaken_owner_from_writing_while_it_comes_back(
         let mut lun = MemoryLun::new();
         let mut old = Node::with_a_lost_path(&mut lun, 1, 5);
         while old.step(&mut lun, false) {}
-        // It bars the path, sees that it owns the LUN, and stands still.
+        // The old owner blocks the path, confirms that it holds the LUN, and stalls.
         (0..2).for_each(|_| assert!(old.step_back(&mut lun)));
         if !is_barred {
             lun.ports(&old.paths).admit(1).unwrap();
@@ -227,7 +227,7 @@ fn a_lun_is_taken_over_the_paths_that_answer_and_nothing_of_ours_is_left_over_an
     for dead in [&paths[..0], &paths[..1], &paths[3..5], &paths[..7], &paths[1..]] {
         let mut lun = MemoryLun::new();
         let set = |lun: &mut MemoryLun, is_dead| dead.iter().for_each(|path| lun.set_dead(*path, is_dead));
-        // Dead when it is taken, and back when it is given up; and the other way round.
+        // The paths are down during the acquisition and up during the release, and then the reverse.
         for (first, then) in [(true, false), (false, true)] {
             set(&mut lun, first);
             take(&mut lun.ports(&paths), key(1, 5), POLICY).unwrap();
@@ -311,7 +311,7 @@ fn what_was_preempted_stays_reserved_when_it_is_given_up_so_that_the_old_owner_n
         give_up(&mut lun.port(Nexus(node)), key(node.into(), token)).unwrap();
         assert!(!lun.may_write(Nexus(1)), "frozen with it mounted, and thawed now");
     }
-    // It comes back and gives up what it has not: nothing changes.
+    // The first owner resumes and releases a LUN that it no longer holds, which changes nothing.
     give_up(&mut lun.port(Nexus(1)), key(1, 5)).unwrap();
     assert_eq!(lun.port(Nexus(1)).keys().unwrap(), [key(3, 11).heir()]);
     take(&mut lun.port(Nexus(1)), key(1, 12), POLICY).unwrap();
@@ -375,7 +375,7 @@ fn a_device_that_fails_at_any_step_leaves_nothing_of_ours_registered_but_what_ke
         let outcome = take(&mut Refusing(lun.port(Nexus(1)), refuse), key(1, 5), POLICY);
         assert!(matches!(outcome, Err(TakeError::Device { .. }) | Ok(())), "{outcome:?}");
         assert!(outcome.is_ok() || !lun.is_registered(Nexus(1)));
-        // With an old owner there: either it has the LUN still, or it is kept out.
+        // An old owner either still holds the LUN, or stays locked out.
         let mut lun = MemoryLun::new();
         take(&mut lun.port(Nexus(2)), key(2, 3), POLICY).unwrap();
         let outcome = take(&mut Refusing(lun.port(Nexus(1)), refuse), key(1, 5), POLICY);

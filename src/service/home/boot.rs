@@ -1,7 +1,7 @@
-//! `first-boot`, `start` and `stop`, as lite-raft's users type them on every node, in a directory with `conf/`.
+//! The lite-raft compatible commands `first-boot`, `start` and `stop`, which run in a directory with `conf/`.
 //!
-//! Where pkgctl's units are installed and no other root is named, systemd runs the node, and its files lie where they lie on
-//! such a machine. Elsewhere a process of its own serves the directory, with all files below it.
+//! If pkgctl's units are installed and `--root` is not given, systemd runs the node with the standard system paths.
+//! Otherwise a background `pkgctl serve` runs it, with all files below the directory.
 
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::net::UnixStream;
@@ -25,14 +25,14 @@ use crate::config::Places;
 use crate::net::introduction::SharedSecret;
 use crate::package::NodeName;
 
-/// How long `stop` waits: packages move, the agent ends, the keeper ends.
+/// How long `stop` waits for the packages to move and for the agent and keeper to exit.
 const STOP_WITHIN: Duration = Duration::from_secs(180);
-/// How long a first boot under systemd asks to be let in; elsewhere the node's own process goes on asking.
+/// How long a first boot under systemd tries to join. Without systemd, the background process keeps trying.
 const BOOT_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// What is shown of a log whose process has ended.
+/// The number of log lines shown when the background process exits.
 const LOG_LINES: usize = 5;
-/// What of a log is shown in one go.
+/// The maximum amount of log read per poll.
 const SHOW_MAX_BYTES: u64 = 64 << 10;
 const UNITS: [&str; 2] = ["pkgctl-keeper.service", "pkgctl-agent.service"];
 
@@ -104,7 +104,7 @@ fn ran(args: &Args, work: impl Future<Output = Result<(), Failed>>) -> ExitCode 
     ended.map_or_else(|failed| report(args, &failed), |()| ExitCode::SUCCESS)
 }
 
-/// Who runs the node.
+/// How the node is run.
 enum Ruled {
     Systemd,
     Here(Home),
@@ -197,7 +197,7 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
     Ok(())
 }
 
-/// How the serving process is told the same.
+/// The `pkgctl serve` arguments for these options.
 fn words(entering: &Entering) -> Vec<String> {
     let profile = clap::ValueEnum::to_possible_value(&entering.profile).map(|word| word.get_name().to_owned());
     let mut words = vec!["--patient".to_owned(), "--profile".to_owned(), profile.unwrap_or_default()];
@@ -213,7 +213,7 @@ fn words(entering: &Entering) -> Vec<String> {
     words
 }
 
-/// A directory that was copied after its node had booted holds another node's life, and must not begin it twice.
+/// Rejects a directory that was copied after another node booted in it, since that node must never run twice.
 fn is_this_nodes(home: &Home, name: &NodeName) -> Result<(), Failed> {
     match home.config()?.and_then(|config| config.name) {
         Some(other) if other != *name => Err(Failed::rejected(format!(
@@ -226,7 +226,7 @@ fn is_this_nodes(home: &Home, name: &NodeName) -> Result<(), Failed> {
     }
 }
 
-/// The secret that was copied with the directory; a cluster of one node needs none from elsewhere.
+/// Installs the shared secret that was copied with the directory. A single-node cluster can generate its own.
 fn secret(home: &Home, dir: &Path, nodes: usize) -> Result<(), Failed> {
     if SharedSecret::read(&home.places.secret_file())?.is_some() {
         return Ok(());
@@ -243,7 +243,7 @@ fn secret(home: &Home, dir: &Path, nodes: usize) -> Result<(), Failed> {
     }
 }
 
-/// Starts the process of a node that has booted, unless it runs.
+/// Starts a node that has booted before, unless it is already running.
 async fn resume(home: &Home) -> Result<(), Failed> {
     if let Some(pid) = who(home)? {
         say(&format!("the node is already running as process {pid}"));
@@ -260,7 +260,7 @@ async fn resume(home: &Home) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Shows how far the node is until it votes.
+/// Shows the node's progress until it is a voter.
 async fn followed(home: &Home, started: Option<Started>) -> Result<(), Failed> {
     let votes = async {
         answers(home).await?;
@@ -269,7 +269,7 @@ async fn followed(home: &Home, started: Option<Started>) -> Result<(), Failed> {
     beside(started, votes).await
 }
 
-/// Waits for something that a process is to bring about, unless that process ends. What the process says is shown.
+/// Waits for `wanted` while relaying the background process's messages. Fails if the process exits.
 async fn beside(started: Option<Started>, wanted: impl Future<Output = Result<(), Failed>>) -> Result<(), Failed> {
     let ended = async {
         let Some(Started { mut child, log, from }) = started else { return std::future::pending().await };
@@ -286,8 +286,8 @@ async fn beside(started: Option<Started>, wanted: impl Future<Output = Result<()
     }
 }
 
-/// Shows the whole lines that a node's process has written into its log from there on about itself, and answers how many
-/// bytes that were. What its agent writes is for the log.
+/// Prints the complete lines that `pkgctl serve` has logged since offset `from`, skipping those of the agent. Returns
+/// the number of bytes consumed.
 fn show(log: &Path, from: u64) -> u64 {
     let Ok(text) = read_from(log, from) else { return 0 };
     let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
@@ -304,7 +304,7 @@ fn read_from(log: &Path, from: u64) -> std::io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Or why not: what it said last.
+/// Fails with the end of the log if the process has exited.
 fn alive(child: &mut Child, log: &Path) -> Result<(), Failed> {
     let Ok(Some(status)) = child.try_wait() else { return Ok(()) };
     let text = std::fs::read_to_string(log).unwrap_or_default();

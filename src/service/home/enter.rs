@@ -1,4 +1,4 @@
-//! How a node comes into a cluster: by the words that an operator would type on it, on its own socket.
+//! Creates or joins a cluster by running the ordinary CLI commands against the node's own socket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,29 +17,29 @@ use crate::package::ClusterName;
 
 /// How long an agent may take to start: it reads and checks its whole store first.
 const STARTS_WITHIN: Duration = Duration::from_secs(300);
-/// Pause between two rounds of asking to be let in.
+/// Delay between rounds of join attempts.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// So many rounds in a row must find that nobody is in a cluster: an agent that is started again, or that joins, refuses
-/// connections for a moment.
+/// This many consecutive rounds must find no cluster, because an agent briefly refuses connections while it restarts or
+/// joins.
 const ROUNDS_TO_BE_SURE: u32 = 5;
-/// Reasons for waiting that are told, each once.
+/// The maximum number of distinct retry reasons that are printed.
 const REASONS_MAX: usize = 16;
 
-/// What is to be done.
+/// Options for creating or joining a cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Entering {
     pub(super) bootstrap: Bootstrap,
-    /// Ask again and again, until somebody lets this node in.
+    /// Retry until the join succeeds.
     pub(super) patient: bool,
-    /// Nodes that may have a cluster already; then this one joins it, and makes none.
+    /// If any of these nodes is already in a cluster, join it instead of creating one.
     pub(super) unless: Vec<String>,
     pub(super) profile: ProfileArg,
-    /// Vote only.
+    /// Join as a witness.
     pub(super) witness: bool,
 }
 
-/// Does it, once the agent is there.
+/// Waits for the agent, and then creates or joins a cluster.
 pub(super) async fn enter(home: &Home, entering: &Entering) -> Result<(), Failed> {
     wait_for_agent(home).await?;
     match &entering.bootstrap {
@@ -51,7 +51,8 @@ pub(super) async fn enter(home: &Home, entering: &Entering) -> Result<(), Failed
         Bootstrap::Init => {
             match before_founding(home, entering).await {
                 Before::Nobody => {
-                    // What is said here may go to a file: no token in it. Others come in by the secret.
+                    // The output may go to a log file, so it must not contain a token. Other nodes join with the shared
+                    // secret.
                     let init = ClusterInit { name: ClusterName::default(), profile: entering.profile, no_token: true };
                     perform(&args(home, ClusterArgs::Init(init))).await
                 }
@@ -63,12 +64,12 @@ pub(super) async fn enter(home: &Home, entering: &Entering) -> Result<(), Failed
     }
 }
 
-/// Why something is still being tried, as far as it was said.
+/// The retry reasons that have been printed.
 #[derive(Default)]
 struct Told(BTreeSet<String>);
 
 impl Told {
-    /// Says it, unless it was said. What is to be done about it is said with the first reason only.
+    /// Prints a reason if it is new. The advice is printed only with the first reason.
     fn once(&mut self, what: &str, why: &Failed, advice: impl FnOnce() -> Option<String>) {
         let first = self.0.is_empty();
         if self.0.len() < REASONS_MAX && self.0.insert(why.message.clone()) {
@@ -78,17 +79,17 @@ impl Told {
     }
 }
 
-/// What is known before a cluster is made.
+/// The result of searching for an existing cluster.
 enum Before {
-    /// The others are in none.
+    /// None of the other nodes is in a cluster.
     Nobody,
-    /// One of them is in one, and gave a token.
+    /// Another node is in a cluster and has issued a token.
     Known(Kept),
-    /// This node has come into one meanwhile: somebody typed it here, or invited it.
+    /// This node has become a member meanwhile, by a manual command or an invitation.
     Settled,
 }
 
-/// What one round of questions found.
+/// The result of querying each of the other nodes once.
 #[derive(Debug)]
 enum Round {
     Nobody,
@@ -96,9 +97,9 @@ enum Round {
     Unclear(Failed),
 }
 
-/// A second cluster must not be made beside one whose nodes cannot be heard. So nobody's silence counts, nor any refusal to
-/// let this node in: each of the others must have said that it is in none, or its machine must refuse connections, in
-/// several rounds. Until then they are asked again.
+/// Queries the other nodes until it is certain whether a cluster exists, so that a second one is never created.
+/// Timeouts and rejections are inconclusive. For several consecutive rounds, each node must either report that it has
+/// no cluster or refuse the connection.
 async fn before_founding(home: &Home, entering: &Entering) -> Before {
     let (mut told, mut sure) = (Told::default(), 0);
     while !entering.unless.is_empty() && sure < ROUNDS_TO_BE_SURE {
@@ -135,7 +136,7 @@ async fn round(home: &Home, others: &[String]) -> Round {
     unclear.map_or(Round::Nobody, Round::Unclear)
 }
 
-/// What an operator can do who knows more than can be heard.
+/// Explains how to create the cluster manually if the operator knows that the other nodes have none.
 fn advice(home: &Home, entering: &Entering) -> String {
     let root = match home.dir.parent() {
         Some(_) => format!(" --root {}", home.dir.display()),
@@ -150,7 +151,7 @@ fn advice(home: &Home, entering: &Entering) -> String {
     )
 }
 
-/// Asks one after the other; says each new reason why it came to nothing once.
+/// Tries to join through each node in turn. When retrying, prints each distinct failure once.
 async fn join_any(home: &Home, others: &[String], entering: &Entering, mut kept: Kept) -> Result<(), Failed> {
     let (patient, witness) = (entering.patient, entering.witness);
     let mut told = Told::default();
@@ -173,13 +174,12 @@ async fn join_any(home: &Home, others: &[String], entering: &Entering, mut kept:
     }
 }
 
-/// Tokens by those who gave them. Each is in the cluster's log until it is used or expires, and there is room for few: as long
-/// as it may be good no other is asked for.
+/// Join tokens by issuer. The cluster allows only a few unused tokens, so each is reused while it may still be valid.
 #[derive(Debug, Default)]
 struct Kept(BTreeMap<String, JoinToken>);
 
 impl Kept {
-    /// Tries to join by each of them in turn; the failure of the last join, or else the first reason why no token came.
+    /// Tries each node once. Fails with the last join error, or else with the first error in obtaining a token.
     async fn round(
         &mut self,
         others: &[String],
@@ -213,17 +213,17 @@ async fn join(home: &Home, token: String, witness: bool) -> Result<(), Failed> {
     perform(&joining(home, token, witness)).await
 }
 
-/// Joining by a token, as if that were typed on the node.
+/// The CLI arguments for `cluster join` on this node.
 pub(super) fn joining(home: &Home, token: String, witness: bool) -> Args {
     args(home, ClusterArgs::Join(ClusterJoin { token, rest: Vec::new(), witness, no_wait: false }))
 }
 
-/// Whether that is a join token, and not where a member is.
+/// Whether a `--join` value is a token rather than a member's address.
 pub(super) fn is_token(other: &str) -> bool {
     other.starts_with(TOKEN_PREFIX)
 }
 
-/// A token as it was given, or one of a member that shares the secret.
+/// Parses a token, or obtains one from a member with the shared secret.
 async fn token_of(home: &Home, other: &str) -> Result<JoinToken, Failed> {
     if is_token(other) {
         return other.parse().map_err(|bad: BadToken| Failed::usage(bad.to_string()));
@@ -231,12 +231,12 @@ async fn token_of(home: &Home, other: &str) -> Result<JoinToken, Failed> {
     token_from(&home.places, other).await
 }
 
-/// As if this were typed on the node.
+/// The CLI arguments for a `cluster` subcommand on this node.
 fn args(home: &Home, verb: ClusterArgs) -> Args {
     of(home, VerbArgs::Cluster(verb))
 }
 
-/// Any verb, on this node's socket.
+/// The CLI arguments for running a subcommand against this node's socket.
 pub(super) fn of(home: &Home, verb: VerbArgs) -> Args {
     let socket = Some(home.places.api_socket());
     Args { socket, endpoint: Vec::new(), client: None, root: Some(home.dir.clone()), json: false, verb }
@@ -247,12 +247,12 @@ async fn wait_for_agent(home: &Home) -> Result<(), Failed> {
     timeout(STARTS_WITHIN, answers(home)).await.map_err(late)?
 }
 
-/// Waits until the node's agent is there.
+/// Waits until the node's agent responds.
 pub(super) async fn answers(home: &Home) -> Result<(), Failed> {
     until_it_answers(&status_of(home)).await
 }
 
-/// Asking the node for its status.
+/// The CLI arguments for `status` on this node.
 pub(super) fn status_of(home: &Home) -> Args {
     of(home, VerbArgs::Status(StatusArgs { package: None }))
 }

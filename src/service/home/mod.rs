@@ -1,10 +1,10 @@
-//! A node that lives in a directory: all its files below it, its agent and keeper run by one process, without systemd.
+//! Runs a node without systemd: one directory holds all of its files, and one process supervises its agent and keeper.
 //!
-//! - `settle`: what the node is, from its file, the command line, or answers on a terminal.
-//! - `serve`: the process that runs agent and keeper. `enter`: how the node comes into a cluster.
-//! - `boot`: `first-boot`, `start` and `stop`, as lite-raft's users type them. `node_list`: their directory's `conf/`.
-//! - `supervise`: runs agent and keeper. `witness`: a node for each of several clusters. `port_holder`: one port for all of them.
-//! - `server`: who serves a directory, and how it is told to end.
+//! - `settle`: the node's settings, from its configuration file, the command line or prompts.
+//! - `serve`: `pkgctl serve`. `supervise`: restarts and stops the daemons. `enter`: creates or joins a cluster.
+//! - `boot`: lite-raft's `first-boot`, `start` and `stop`. `node_list`: parses lite-raft's `conf/`.
+//! - `witness`: runs one witness node per cluster. `port_holder`: the port that they share.
+//! - `server`: locks a directory, and finds, starts or stops the process that serves it.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -33,17 +33,17 @@ pub use boot::{first_boot, start, stop};
 pub use serve::run;
 pub use witness::witness;
 
-/// The file in the directory's identity that only a member has.
+/// The node's certificate, relative to the state directory. Only a member has one.
 const CERTIFICATE: &str = "identity/node.crt";
 
-/// The directory.
+/// A node's root directory.
 #[derive(Clone, Debug)]
 struct Home {
     dir: PathBuf,
     places: Places,
 }
 
-/// What a node is, as its file says it.
+/// The node's settings in `agent.toml`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Node {
     name: NodeName,
@@ -58,19 +58,19 @@ impl Home {
         Self { dir: PathBuf::from("/"), places: Places::under(None) }
     }
 
-    /// The directory, made if there is none.
+    /// Opens the directory, creating it if necessary.
     fn open(dir: &Path) -> Result<Self, Failed> {
         let bad = |e: std::io::Error| Failed::usage(format!("cannot use the directory {}: {e}", dir.display()));
         std::fs::create_dir_all(dir).map_err(bad)?;
         Ok(Self::at(&dir.canonicalize().map_err(bad)?))
     }
 
-    /// That directory, whether there is one or not.
+    /// Refers to the directory without checking that it exists.
     fn at(dir: &Path) -> Self {
         Self { dir: dir.to_owned(), places: Places::under(Some(dir)) }
     }
 
-    /// What its file says; none where there is no file yet.
+    /// Reads `agent.toml`. Returns `None` if it does not exist.
     fn config(&self) -> Result<Option<Config>, Failed> {
         let path = self.places.config_file();
         let shown = path.display().to_string();
@@ -81,18 +81,18 @@ impl Home {
         }
     }
 
-    /// Whether the node here is, or was, in a cluster: its state says where it belongs, and nothing is to be asked.
+    /// Whether the node is or was a cluster member, in which case it needs no bootstrap.
     fn has_state(&self) -> bool {
         let state = self.places.state_dir();
         state.join(CERTIFICATE).exists() || state.join("node.json").exists() || state.join(REMOVAL_FILE).exists()
     }
 
-    /// Where the process that serves the directory writes.
+    /// The log file of the process that serves the directory.
     fn log(&self) -> PathBuf {
         self.places.log_dir().join("agent.log")
     }
 
-    /// Makes the directories that the node keeps things in, and its file.
+    /// Creates the node's directories, and `agent.toml` unless it exists.
     fn write(&self, node: &Node) -> Result<(), Failed> {
         let path = self.places.config_file();
         let bad = |e: std::io::Error| Failed::usage(format!("cannot write {}: {e}", path.display()));
@@ -104,7 +104,7 @@ impl Home {
         if path.exists() { Ok(()) } else { std::fs::write(&path, node.file()).map_err(bad) }
     }
 
-    /// The secret for a join: the directory's own, or a copy of the user's. None where there is neither.
+    /// The directory's shared secret. If it has none, the user's is copied into it.
     fn secret(&self) -> Result<Option<SharedSecret>, Failed> {
         if let Some(own) = SharedSecret::read(&self.places.secret_file())? {
             return Ok(Some(own));
@@ -115,9 +115,9 @@ impl Home {
         Ok(Some(secret))
     }
 
-    /// The same; where there is none, one is made for this user, so that the user's other directories find it.
+    /// Like [`Self::secret`], but generates a missing secret and also saves it for the user's other directories.
     fn secret_or_new(&self) -> Result<SharedSecret, Failed> {
-        // Directories that are made at the same moment get the same one.
+        // Lock, so that directories that are created concurrently get the same secret.
         let _one = users_secret().and_then(|path| {
             own_files::dir(path.parent()?, 0o755).ok()?;
             Flock::lock(own_files::lock_file(&path.with_extension("lock")).ok()?, FlockArg::LockExclusive).ok()
@@ -133,13 +133,13 @@ impl Home {
     }
 }
 
-/// `$XDG_CONFIG_HOME/pkgctl/secret`, or below `~/.config`: what all directories of one user share.
+/// The secret that all of a user's directories share: `pkgctl/secret` in `$XDG_CONFIG_HOME` or `~/.config`.
 fn users_secret() -> Option<PathBuf> {
     crate::cli::reach::config_dir().map(|dir| dir.join("secret"))
 }
 
 impl Node {
-    /// The file that makes the node this.
+    /// The contents of `agent.toml`.
     fn file(&self) -> String {
         let mut text =
             "# Configuration of the node in this directory. pkgctl's conf/agent.toml explains every key.\n".to_owned();

@@ -1,4 +1,4 @@
-//! lite-raft's `conf/`: the nodes of the cluster, the election timeout, the snapshot period. All problems at once.
+//! Parses lite-raft's `conf/`: the node list, election timeout and snapshot period. All errors are reported together.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -11,23 +11,24 @@ use crate::config::{FILE_LIMIT, PORT_DEFAULT, SNAPSHOT_PERIOD};
 use crate::net::only_here::{OnlyHere, is_own, reachable};
 use crate::package::NodeName;
 
-/// What lite-raft's author takes, in seconds; below the last one he would not go in production.
+/// The accepted election timeouts in seconds, and the minimum that lite-raft's author recommends for production.
 const ELECTION_S: std::ops::RangeInclusive<u32> = 1..=60;
 const ELECTION_PRODUCTION_S: u32 = 10;
 
-/// What `conf/` says.
+/// The settings from `conf/`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodeList {
     /// In the order of the file.
     pub(super) nodes: Vec<NodeName>,
     pub(super) profile: ProfileArg,
     pub(super) snapshot_period: Option<u32>,
-    /// What is worth saying.
+    /// Notes to print for the user.
     pub(super) remarks: Vec<String>,
 }
 
 impl NodeList {
-    /// Who makes the cluster: the first by name, so that nodes whose files differ in order do not all think it is them.
+    /// The node that creates the cluster. It is the first by name, so that nodes agree even if their lists differ in
+    /// order.
     pub(super) fn founder(&self) -> &NodeName {
         self.nodes.iter().min().unwrap_or(&self.nodes[0])
     }
@@ -77,8 +78,8 @@ fn parse(list: &str, election: Option<&str>, snapshots: Option<&str>) -> Result<
     Ok(NodeList { nodes, profile, snapshot_period, remarks })
 }
 
-/// Timeouts come as profiles here, whose intervals fit each other; both are shorter than what lite-raft's users set, because
-/// its elections wait for seconds without need.
+/// Maps an election timeout to a profile, which keeps all intervals consistent. Both profiles elect faster than the
+/// given timeout, because lite-raft's waits of several seconds are unnecessary.
 fn timing(election: Option<u32>) -> (ProfileArg, Vec<String>) {
     let Some(seconds) = election else { return (ProfileArg::Default, Vec::new()) };
     if seconds >= ELECTION_PRODUCTION_S {
@@ -93,7 +94,7 @@ fn timing(election: Option<u32>) -> (ProfileArg, Vec<String>) {
     (ProfileArg::Default, vec![text, advice])
 }
 
-/// Which of them this machine is: by the host's name, or else by an address that it has.
+/// Finds this machine in the list, by its host name or else by one of its addresses.
 pub(super) fn own<'a>(nodes: &'a [NodeName], host: &str) -> Result<(&'a NodeName, SocketAddr), Failed> {
     let named = nodes.iter().find(|node| node.as_str() == host || short(node.as_str()) == short(host));
     let name = match named {
@@ -135,7 +136,7 @@ fn reaches_here(address: SocketAddr) -> bool {
     !address.ip().is_loopback() && is_own(address.ip())
 }
 
-/// Where a node may answer: the older family first, as nodes listen.
+/// Resolves a node's name. IPv4 comes first, because nodes prefer it for listening.
 fn addresses(node: &NodeName) -> std::io::Result<Vec<SocketAddr>> {
     let mut all: Vec<SocketAddr> = (node.as_str(), PORT_DEFAULT).to_socket_addrs()?.collect();
     all.sort_by_key(SocketAddr::is_ipv6);

@@ -1,7 +1,7 @@
-//! Holds one tcp and udp port for several nodes of this machine, each of another cluster, and hands each what is for it.
+//! Shares one TCP and UDP port among several local nodes, each in a different cluster.
 //!
-//! A datagram says which cluster it is for, a client's TLS hello too. What proves a port that joins is for the one node that
-//! does so at the time. Nothing is read of a connection: it is looked at, and goes on to its node as it is.
+//! Datagrams are routed by their cluster ID, and connections by the name in the TLS ClientHello. Join probes go to the
+//! one node that is currently joining. A connection is only peeked at, so its node receives it with no bytes consumed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,22 +28,21 @@ use crate::net::port;
 use crate::net::refusals::{Refusals, TELL_REMOVED_EVERY as TELL_EVERY};
 use crate::net::tls::Hello;
 
-/// From a connection to what tells whom it is for.
+/// How long a new connection may take to send its ClientHello.
 const HELLO_TIME_MAX: Duration = Duration::from_secs(5);
-/// A hello comes in one piece but for odd networks; then it is looked again this often.
+/// Polling interval for the rare ClientHello that arrives in several segments.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Longest hello that is looked at, in bytes; ours have some 300.
+/// The longest ClientHello that is parsed. pkgctl's have about 300 bytes.
 const HELLO_MAX_BYTES: usize = 4 << 10;
-/// Connections that may be without a hello.
+/// The maximum number of connections that have not yet sent a ClientHello.
 const SILENT_MAX: usize = 256;
-/// Connections that may wait to be accepted.
 const BACKLOG: u32 = 256;
-/// Pause after the system refused to accept (no file descriptors left).
+/// Delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 type End = Arc<AsyncFd<NodeEnd>>;
 
-/// The port, and where the nodes come for it.
+/// The shared port, and the control socket to which the nodes connect.
 pub(super) struct PortHolder {
     tcp: TcpListener,
     udp: Arc<UdpSocket>,
@@ -53,7 +52,7 @@ pub(super) struct PortHolder {
     refusals: Refusals,
 }
 
-/// Who is here for what.
+/// The routing table, and the lock that serializes joins.
 #[derive(Default)]
 struct Nodes {
     known: Mutex<Known>,
@@ -62,14 +61,14 @@ struct Nodes {
 
 #[derive(Default)]
 struct Known {
-    /// Agents, by the name that clients give their cluster.
+    /// Agents by the TLS server name of their cluster.
     agents: BTreeMap<String, End>,
     keepers: BTreeMap<ClusterId, End>,
     joiner: Option<End>,
 }
 
 impl PortHolder {
-    /// Takes the port, and makes the name by which nodes find this. Lives inside a tokio runtime.
+    /// Binds the port and the control socket. Must be called within a tokio runtime.
     pub(super) fn bind(address: SocketAddr, path: PathBuf) -> Result<Self, Failed> {
         let (tcp, udp) = port::both(address, BACKLOG).map_err(|(protocol, why)| {
             Failed::rejected(format!(
@@ -83,9 +82,9 @@ impl PortHolder {
         Ok(Self { tcp, udp: Arc::new(udp), control, path, nodes: Arc::default(), refusals: Refusals::default() })
     }
 
-    /// Hands over what comes, until the future is dropped.
+    /// Forwards traffic until the future is dropped.
     pub(super) async fn run(&self) {
-        // Each on its own: where connections cannot be accepted, datagrams go on.
+        // The loops are independent, so datagrams keep flowing while `accept` fails.
         tokio::join!(self.connections(), self.datagrams(), self.nodes());
     }
 
@@ -117,7 +116,7 @@ impl PortHolder {
     async fn datagrams(&self) {
         let mut buffer = [0; datagram::MAX_BYTES + 1];
         loop {
-            // An error is the network's word on something that was sent.
+            // An error only reports that an earlier datagram was undeliverable.
             if let Ok((length, from)) = self.udp.recv_from(&mut buffer).await {
                 self.nodes.pass(&buffer[..length], from);
             }
@@ -138,7 +137,7 @@ impl Drop for PortHolder {
     }
 }
 
-/// In a directory that only this user may enter. Whoever had the name before has ended: the directory is served once.
+/// Binds the socket in a private directory. An existing socket is stale, because this process holds the directory lock.
 fn bind_control(path: &Path) -> io::Result<AsyncFd<PacketListener>> {
     own_files::dir(path.parent().unwrap_or(path), 0o700)?;
     match fs::remove_file(path) {
@@ -157,7 +156,7 @@ async fn next_node(control: &AsyncFd<PacketListener>) -> Packets {
     }
 }
 
-/// What a node says next; none when it has ended, or speaks another language.
+/// A node's next message, or `None` if it has exited or uses an incompatible protocol.
 async fn next(end: &AsyncFd<NodeEnd>) -> Option<ToHolder> {
     end.async_io(Interest::READABLE, |end| end.receive().map_err(io::Error::from)).await.ok().flatten()
 }
@@ -167,7 +166,7 @@ impl Nodes {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A connection goes to whom it is for.
+    /// Passes a connection to its destination node.
     async fn lead(&self, stream: TcpStream, from: SocketAddr) -> Result<(), String> {
         let asked = timeout(HELLO_TIME_MAX, asked(&stream)).await;
         let asked = asked.map_err(|_| format!("the peer sent nothing within {HELLO_TIME_MAX:?}"))?;
@@ -177,7 +176,7 @@ impl Nodes {
         handed.map_err(|errno| format!("cannot pass it to that cluster's witness node: {}", errno.desc()))
     }
 
-    /// A datagram goes to whom it is for, if somebody here is.
+    /// Forwards a datagram to its destination node, if there is one.
     fn pass(&self, bytes: &[u8], from: SocketAddr) {
         let known = self.known();
         let end = match datagram::addressee(bytes) {
@@ -187,12 +186,12 @@ impl Nodes {
             None => None,
         };
         if let Some(end) = end {
-            // Lost here is lost like anywhere on the way.
+            // A failed send is ordinary packet loss.
             let _ = end.get_ref().tell(&ToNode::Datagram { from, bytes: bytes.to_vec() }, None);
         }
     }
 
-    /// Serves a node's connection from its first word to its end.
+    /// Serves a node's control connection until it closes.
     async fn attend(self: Arc<Self>, packets: Packets, udp: Arc<UdpSocket>) {
         let Ok(end) = watched(NodeEnd::new(packets)).map(Arc::new) else { return };
         let mut turn = None;
@@ -218,7 +217,7 @@ impl Known {
     fn for_whom(&self, asked: &Hello) -> Result<End, String> {
         let end = match asked {
             Hello::Wants(Some(name)) => self.agents.get(name),
-            // Who knows no cluster can mean only one.
+            // A client that names no cluster is unambiguous only if there is exactly one.
             Hello::Wants(None) => self.agents.values().next().filter(|_| self.agents.len() == 1),
             Hello::Other => self.joiner.as_ref(),
             Hello::Begun => None,
@@ -230,7 +229,7 @@ impl Known {
         })
     }
 
-    /// One that has ended; who has come in its place stays.
+    /// Removes the routes to a closed connection, but not those that a successor has replaced.
     fn forget(&mut self, gone: &End) {
         let other = |end: &End| !Arc::ptr_eq(end, gone);
         self.agents.retain(|_, end| other(end));
@@ -239,7 +238,7 @@ impl Known {
     }
 }
 
-/// What a connection begins with, left in it unread.
+/// Peeks at the start of a connection without consuming it.
 async fn asked(stream: &TcpStream) -> io::Result<Hello> {
     let mut buffer = [0; HELLO_MAX_BYTES];
     loop {
@@ -281,7 +280,7 @@ mod tests {
         datagram::seal(&keys, ClusterId(cluster), NodeId(9), to, &Message::Ping { nonce: Nonce(1) })
     }
 
-    /// A holder that runs, its address, and how its nodes come to it.
+    /// Starts a holder. Returns its address and a function that connects a node to it.
     async fn held() -> (SocketAddr, impl Fn(&ToHolder) -> AsyncFd<SharedPort>, tempfile::TempDir) {
         let (dir, (tell, told)) = (tempfile::tempdir().unwrap(), oneshot::channel());
         let path = dir.path().join("port/sock");
@@ -323,12 +322,12 @@ mod tests {
             assert_eq!((&bytes, from), (expected, stranger.local_addr().unwrap()));
         }
 
-        // What a node sends leaves from the port.
+        // A node's datagrams are sent from the shared port.
         two.get_ref().send_to(b"answer", stranger.local_addr().unwrap()).unwrap();
         let mut buffer = [0; 9];
         assert_eq!(stranger.recv_from(&mut buffer).await.unwrap(), (6, address));
 
-        // One joins after the other.
+        // Joins are serialized.
         drop(joiner);
         is_ready(&next).await;
     }
@@ -351,7 +350,7 @@ mod tests {
         assert_eq!(first, [22], "a handshake's first byte");
         assert!(shaking.await.unwrap().is_err(), "nobody answered");
 
-        // In pieces, as odd networks bring it.
+        // Only the first segment of a probe has arrived.
         let mut probe = TcpStream::connect(address).await.unwrap();
         probe.write_all(b"PKGJ").await.unwrap();
         assert!(matches!(arrives(&joiner).await, Arrived::Connection(..)));

@@ -1,4 +1,4 @@
-//! `pkgctl serve`: makes a directory's node what the command line says, and runs it until it is told to end.
+//! `pkgctl serve`: configures a node in a directory from the command line, and runs it until it is stopped.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -17,15 +17,15 @@ use crate::net::only_here::is_own;
 use crate::net::only_here::reachable;
 use crate::net::vacant;
 
-/// What its lines begin with.
+/// The prefix of progress messages.
 pub(super) const SAID: &str = "pkgctl: ";
 
-/// A line for whoever looks on.
+/// Prints a progress message to standard error.
 pub(super) fn say(text: &str) {
     let _ = writeln!(anstream::stderr(), "{SAID}{text}");
 }
 
-/// Runs until told to end; says what is wrong and answers the exit code.
+/// Runs `pkgctl serve` until it is stopped. Prints any error and returns the exit code.
 pub fn run(args: &Args, verb: &Serve) -> ExitCode {
     let ended = prepare(args, verb).and_then(|(home, serving, entering)| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -42,7 +42,7 @@ pub fn run(args: &Args, verb: &Serve) -> ExitCode {
 
 fn prepare(args: &Args, verb: &Serve) -> Result<(Home, Serving, Entering), Failed> {
     if verb.detached {
-        // Nothing that happens to a terminal is this process's business.
+        // Detach, so that signals from the terminal do not reach this process.
         setsid().map_err(|e| Failed::outcome(format!("cannot detach from the terminal: {e}")))?;
     }
     let dir = verb.dir.as_ref().or(args.root.as_ref());
@@ -50,12 +50,12 @@ fn prepare(args: &Args, verb: &Serve) -> Result<(Home, Serving, Entering), Faile
     let serving = take(&home)?.map_err(|pid| {
         Failed::rejected(format!("{} is already in use by process {pid}; nothing was started", home.dir.display()))
     })?;
-    // Nobody holds its port for it now, as `pkgctl witness` may have.
+    // Remove the link that `pkgctl witness` may have left, since the node now binds its own port.
     let _ = std::fs::remove_file(home.places.shared_port());
     let (node, bootstrap) = settle(&home, verb, &mut Terminal)?;
     is_here(&home, &node)?;
     if bootstrap != Bootstrap::Settled {
-        // By the directory's file, which may be older than this check.
+        // The address may come from a configuration file that predates this check.
         reachable(&node.listen.ip().to_string(), vec![node.listen]).map_err(|e| {
             Failed::usage(format!("{e} (`listen` in {}); nothing was started", home.places.config_file().display()))
         })?;
@@ -74,7 +74,7 @@ fn prepare(args: &Args, verb: &Serve) -> Result<(Home, Serving, Entering), Faile
     Ok((home, serving, entering))
 }
 
-/// A node lives where it is reached.
+/// Checks that the node's listen address belongs to this machine.
 pub(super) fn is_here(home: &Home, node: &Node) -> Result<(), Failed> {
     if is_own(node.listen.ip()) {
         return Ok(());
@@ -89,12 +89,12 @@ pub(super) fn is_here(home: &Home, node: &Node) -> Result<(), Failed> {
     )))
 }
 
-/// Before anything is made: a node whose ports somebody else has could not come up.
+/// Checks that the node's ports are free, before any state is created.
 pub(super) fn can_listen(node: &Node) -> Result<(), Failed> {
     vacant::prove(node.listen, &[], node.http).map_err(|taken| Failed::rejected(taken.to_string()))
 }
 
-/// The secret: made with a cluster, needed for a join.
+/// Creates the shared secret for a new cluster, or locates it for a join.
 fn share(home: &Home, bootstrap: &Bootstrap, verb: &Serve) -> Result<(), Failed> {
     match bootstrap {
         Bootstrap::Init => {
@@ -114,7 +114,7 @@ fn share(home: &Home, bootstrap: &Bootstrap, verb: &Serve) -> Result<(), Failed>
             ))),
         },
         Bootstrap::Wait => home.secret().map(drop),
-        // Who has taken the secret away from a member meant it.
+        // Do not restore a secret that an operator has deleted from a member.
         Bootstrap::Settled => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! Who serves a directory: one process at a time, found and told to end by the lock that it holds.
+//! The lock that allows one process at a time to serve a directory. It is also used to find and stop that process.
 
 use std::fs::File;
 use std::io::{Read, Seek, Write};
@@ -16,7 +16,7 @@ use crate::cli::exit::Failed;
 use crate::host::own_files;
 use crate::host::process::Process;
 
-/// How often the lock is tried while its holder ends.
+/// Polling interval while waiting for the process to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Held as long as a directory is served.
@@ -34,11 +34,11 @@ fn open(home: &Home) -> Result<File, Failed> {
         .map_err(|e| Failed::usage(format!("cannot use {}: {e}", path.display())))
 }
 
-/// Takes the directory; the process that has it, if one does.
+/// Locks the directory. The inner error is the PID of the current holder.
 pub(super) fn take(home: &Home) -> Result<Result<Serving, i32>, Failed> {
     match Flock::lock(open(home)?, FlockArg::LockExclusiveNonblock) {
         Ok(mut lock) => {
-            // Whoever cannot read the number does not find this process; nothing else depends on it.
+            // The PID is only used to find this process, so a failure to write it is not fatal.
             let _ =
                 lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
             Ok(Ok(Serving(lock)))
@@ -51,7 +51,7 @@ pub(super) fn take(home: &Home) -> Result<Result<Serving, i32>, Failed> {
     }
 }
 
-/// Who serves it now. A directory that never was served is left as it is.
+/// The PID of the process that serves the directory. Creates no files if the directory was never served.
 pub(super) fn who(home: &Home) -> Result<Option<i32>, Failed> {
     if !lock_path(home).exists() {
         return Ok(None);
@@ -65,13 +65,13 @@ pub(super) fn who(home: &Home) -> Result<Option<i32>, Failed> {
     }
 }
 
-/// Tells whoever serves it to end, and waits until it has. False where nobody does.
+/// Sends SIGTERM to the serving process and waits for it to exit. Returns false if there is none.
 pub(super) async fn end(home: &Home, within: Duration) -> Result<bool, Failed> {
     let Some(pid) = who(home)? else { return Ok(false) };
     let gone =
         |why: String| Failed::outcome(format!("cannot signal process {pid}, which serves this directory: {why}"));
     let process = Process::open(Pid::from_raw(pid)).map_err(|e| gone(e.to_string()))?;
-    // Still the one with the lock, and so not another process that was given its number.
+    // Check the lock again after opening the pidfd, in case the PID was reused.
     if who(home)? != Some(pid) {
         return Ok(false);
     }
@@ -91,9 +91,9 @@ pub(super) async fn end(home: &Home, within: Duration) -> Result<bool, Failed> {
 /// A process that serves the directory.
 pub(super) struct Started {
     pub(super) child: Child,
-    /// Where what it says goes.
+    /// The file that receives its output.
     pub(super) log: PathBuf,
-    /// From which byte on.
+    /// The offset at which its output begins.
     pub(super) from: u64,
 }
 
@@ -107,7 +107,7 @@ pub(super) fn detach(home: &Home, words: &[String]) -> Result<Started, Failed> {
     let out = own_files::append(&log).map_err(bad)?;
     let (err, from) = (out.try_clone().map_err(bad)?, out.metadata().map_err(bad)?.len());
     let mut command = Command::new("/proc/self/exe");
-    // It must not depend on a name that leads elsewhere by then, nor on a directory that is to be unmounted.
+    // Use the canonical path, since a link may change, and leave the working directory so that it can be unmounted.
     command.args(["serve", "--detached"]).args(words).arg(&home.dir).current_dir("/");
     let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn().map_err(bad)?;
     Ok(Started { child, log, from })

@@ -1,5 +1,5 @@
-//! What a node in a directory is, and how it comes into a cluster: from its file if it has one, from the command line, or
-//! from answers on a terminal, as raftd asks.
+//! Determines a node's settings and how it bootstraps, from its configuration file, the command line or raftd-style
+//! prompts.
 
 use std::io::{BufRead, Write};
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -11,32 +11,32 @@ use crate::config::{Config, PORT_DEFAULT};
 use crate::net::only_here::{is_own, reachable};
 use crate::package::NodeName;
 
-/// How far raftd's cluster port lies above the one port that its user names, where pkgctl serves HTTP.
+/// raftd's users specify one port. pkgctl serves HTTP there, and adds this offset for the cluster port.
 const RAFTD_OFFSET: u16 = 1000;
 /// raftdb's own defaults.
 const RAFTDB_HTTP: &str = "localhost:8091";
 const RAFTDB_RAFT: &str = "localhost:8089";
 
-/// How a node that is in no cluster comes into one.
+/// How a node becomes a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Bootstrap {
-    /// It is in one, or was: nothing is to be done.
+    /// The node is or was a member, so there is nothing to do.
     Settled,
-    /// It makes one.
+    /// Create a cluster.
     Init,
-    /// It asks these, in turn, to be let in.
+    /// Join through these members or tokens, tried in order.
     Join(Vec<String>),
-    /// It waits for somebody to add it.
+    /// Wait to be added from a member.
     Wait,
 }
 
-/// Somebody who may answer questions.
+/// A source of answers to interactive prompts.
 pub(super) trait Asker {
-    /// The answer to a question; none where nobody can be asked.
+    /// Returns `None` if no input is available.
     fn ask(&mut self, question: &str) -> Option<String>;
 }
 
-/// The terminal, if both ends are one.
+/// Prompts the user if standard input is a terminal.
 pub(super) struct Terminal;
 
 impl Asker for Terminal {
@@ -45,7 +45,7 @@ impl Asker for Terminal {
         if !std::io::stdin().is_terminal() {
             return None;
         }
-        // Nobody is kept from answering by an output that is gone.
+        // Read the answer even if standard output is closed.
         let _ = write!(std::io::stdout(), "{question}");
         let _ = std::io::stdout().flush();
         let mut answer = String::new();
@@ -56,14 +56,14 @@ impl Asker for Terminal {
     }
 }
 
-/// What the node is and how it comes in.
+/// Determines the node's settings and how it bootstraps.
 pub(super) fn settle(home: &Home, verb: &Serve, asker: &mut impl Asker) -> Result<(Node, Bootstrap), Failed> {
     let node = node(home, verb, asker)?;
     let bootstrap = if home.has_state() { Bootstrap::Settled } else { bootstrap(verb, asker)? };
     Ok((node, bootstrap))
 }
 
-/// What the node is.
+/// Determines the node's settings.
 pub(super) fn node(home: &Home, verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
     match home.config()? {
         Some(config) => known(home, &config, verb),
@@ -71,7 +71,7 @@ pub(super) fn node(home: &Home, verb: &Serve, asker: &mut impl Asker) -> Result<
     }
 }
 
-/// The directory's file holds; what the command line says must not say otherwise.
+/// Uses the existing configuration file, and rejects command-line options that contradict it.
 fn known(home: &Home, config: &Config, verb: &Serve) -> Result<Node, Failed> {
     let file = home.places.config_file();
     let file = file.display();
@@ -126,7 +126,7 @@ fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
                 http = asker.ask(HTTP_PROMPT).filter(|answer| !answer.is_empty());
             }
         }
-        // raftd knows one address, where its clients come; the cluster has a port of its own.
+        // raftd has only a client address, so the cluster port is derived from it.
         Some(Like::Raftd) if raft.is_none() => {
             let named = match http.take() {
                 Some(named) => named,
@@ -165,7 +165,7 @@ fn unnamed() -> Failed {
     )
 }
 
-/// A name for a node that its user knows as host and port.
+/// Derives a node name from `host:port`.
 fn name_of(named: &str) -> Result<NodeName, Failed> {
     NodeName::new(named.replace(['[', ']'], "").replace(':', "-"))
         .map_err(|e| Failed::usage(format!("{e}; use --id to choose another node name")))
@@ -182,7 +182,7 @@ fn cluster_port_of(named: &str) -> Result<String, Failed> {
     Ok(format!("{host}:{port}"))
 }
 
-/// Every address of a host, with its port; a port alone is of this machine.
+/// Resolves `host[:port]`, IPv4 first. A bare `:port` refers to 127.0.0.1.
 fn addresses(given: &str, port_default: u16) -> Result<Vec<SocketAddr>, Failed> {
     let bad = |why: String| Failed::usage(format!("'{}': {why}; nothing was started", given.escape_debug()));
     let whole = match given.strip_prefix(':') {
@@ -203,13 +203,13 @@ fn addresses(given: &str, port_default: u16) -> Result<Vec<SocketAddr>, Failed> 
     Ok(all)
 }
 
-/// The same, as far as others can reach this machine there.
+/// Resolves `host[:port]` to the addresses at which other nodes could reach this one.
 fn for_others(given: &str, port_default: u16) -> Result<Vec<SocketAddr>, Failed> {
     let found = addresses(given, port_default)?;
     reachable(given, found).map_err(|e| Failed::usage(format!("{e}; nothing was started")))
 }
 
-/// The first that is an address of this machine.
+/// The first address that belongs to this machine.
 fn own(all: &[SocketAddr], given: &str) -> Result<SocketAddr, Failed> {
     let mine = |address: &&SocketAddr| !address.ip().is_unspecified() && is_own(address.ip());
     all.iter().find(mine).copied().ok_or_else(|| {

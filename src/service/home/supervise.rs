@@ -1,5 +1,5 @@
-//! Runs the agent of a directory, which starts the keeper, until it is told to end; then it ends both in good order. An agent
-//! that dies is started again, as systemd would; its keeper disturbs nothing meanwhile.
+//! Supervises a directory's agent, which starts the keeper, and stops both gracefully on request. A failed agent is
+//! restarted as under systemd, while its keeper keeps the packages running.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -21,35 +21,34 @@ use crate::cli::perform;
 use crate::daemon::{EXIT_DISK_FAILED, EXIT_UNUSABLE};
 use crate::host::{keeper_link, own_files};
 
-/// systemd's pause between the end of an agent and the start of the next.
+/// The same restart delay as in the systemd unit.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 /// How long packages may take to move away.
 const LEAVE_WITHIN: Duration = Duration::from_secs(60);
-/// How long the agent may take to end.
+/// How long the agent may take to exit.
 const AGENT_ENDS_WITHIN: Duration = Duration::from_secs(30);
-/// How long the keeper may take to stop what is left and end.
+/// How long the keeper may take to stop the remaining resources and exit.
 const KEEPER_ENDS_WITHIN: Duration = Duration::from_secs(60);
 
-/// The code of a failure after which nothing is started before somebody has looked at the disk.
+/// The error code for a disk failure. The node must not restart until an operator has checked the disk.
 pub(super) const DISK_FAILED: &str = "disk_failed";
 
-/// The machine of a witness may have little memory, and its threads never have much to do at once: one heap for all of them
-/// (glibc).
+/// Limits glibc to one malloc arena. A witness may have little memory, and its threads rarely contend.
 const FRUGAL: [(&str, &str); 1] = [("MALLOC_ARENA_MAX", "1")];
 
-/// How often somebody has said that this is to end: once is in good order, once more is at once.
+/// The number of stop requests received. The first stops gracefully, and the second skips moving the packages.
 pub(super) type Told = watch::Receiver<u32>;
 
-/// Where the agent writes.
+/// The destination of the agent's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Log {
-    /// Where this process does.
+    /// The same as this process's.
     Here,
-    /// To its directory's log.
+    /// The log file in its directory.
     Own,
 }
 
-/// Counts the signals that ask for an end.
+/// Counts SIGTERM and SIGINT.
 pub(super) fn signals() -> Result<Told, Failed> {
     let stop = |e: io::Error| Failed::outcome(format!("cannot listen for signals: {e}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(stop)?;
@@ -67,12 +66,12 @@ pub(super) fn signals() -> Result<Told, Failed> {
     Ok(told)
 }
 
-/// Waits until it was said that often. Whoever could say it and is gone wants an end, too.
+/// Waits for that many stop requests. Also returns if the sender is dropped.
 pub(super) async fn times(told: &mut Told, wanted: u32) {
     let _ = told.wait_for(|times| *times >= wanted).await;
 }
 
-/// What ends a server, and with what.
+/// Why supervision ended.
 enum Over {
     Told,
     Failed(Failed),
@@ -123,13 +122,12 @@ pub(super) async fn supervise(home: &Home, entering: &Entering, log: Log, mut to
     }
 }
 
-/// What another start would not mend.
+/// Whether the agent exited with an error that a restart would not fix.
 fn for_good(status: ExitStatus) -> bool {
     status.code().is_some_and(|code| [EXIT_UNUSABLE, EXIT_DISK_FAILED].map(i32::from).contains(&code))
 }
 
-/// The agent of the directory. What a terminal sends to all that it started does not reach it, and it ends with this
-/// process.
+/// Spawns the agent. It has its own process group, so terminal signals do not reach it, and exits with this process.
 fn start(home: &Home, witness: bool, log: Log) -> Result<Child, Failed> {
     let bad = |e: io::Error| Failed::outcome(format!("cannot start the agent: {e}"));
     let mut command = Command::new("/proc/self/exe");
@@ -145,7 +143,7 @@ fn start(home: &Home, witness: bool, log: Log) -> Result<Child, Failed> {
     command.process_group(0).stdin(Stdio::null()).spawn().map_err(bad)
 }
 
-/// Packages move away, unless somebody cannot wait for it.
+/// Moves the packages to other nodes. Stops waiting if `impatient` completes.
 pub(super) async fn leave(home: &Home, hint: &str, impatient: impl Future<Output = ()>) {
     if !home.places.state_dir().join(super::CERTIFICATE).exists() {
         return;
@@ -162,9 +160,9 @@ pub(super) async fn leave(home: &Home, hint: &str, impatient: impl Future<Output
     }
 }
 
-/// The agent ends, then the keeper with what is left.
+/// Stops the agent, and then the keeper with any remaining resources.
 async fn wind_down(home: &Home, agent: &mut Child) {
-    // It has been waited for if it has no number any more.
+    // A child without an ID has already been reaped.
     if let Some(pid) = agent.id().and_then(|id| i32::try_from(id).ok()) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         if timeout(AGENT_ENDS_WITHIN, agent.wait()).await.is_err() {

@@ -1,6 +1,6 @@
-//! `pkgctl witness`: this machine votes in several clusters. Each has a node of its own here, in a directory below `clusters`;
-//! all of them are reached at one port. Whatever directory is there is run; that of a cluster which has removed this witness is
-//! deleted.
+//! `pkgctl witness`: votes in several clusters from one machine. Each cluster has its own node in a subdirectory of
+//! `clusters`, and all nodes share one port. Every such directory is run, and is deleted when its cluster removes the
+//! witness.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -37,19 +37,19 @@ use crate::net::tls::short_name;
 use crate::net::token::{BadToken, JoinToken};
 use crate::raft::{self, Identity};
 
-/// Where the nodes' directories are.
+/// The parent of the nodes' directories.
 const CLUSTERS: &str = "clusters";
-/// How often it is looked which there are.
+/// Interval for rescanning the nodes' directories.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Pauses before a node that failed is run again: they double, up to the longest.
+/// Bounds of the exponential backoff for restarting a failed node.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(60);
-/// How long a node may take to hear that it was removed.
+/// How long a node may take to learn that it was removed.
 const HEARS_WITHIN: Duration = Duration::from_secs(5);
-/// How long the node of a cluster that is joined may take to start.
+/// How long a new node may take to start before its join.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
-/// Runs until told to end, joins or lists; says what is wrong and answers the exit code.
+/// Runs `pkgctl witness`, which serves, joins or lists clusters. Prints any error and returns the exit code.
 pub fn witness(args: &Args, verb: &WitnessArgs) -> ExitCode {
     let done = open(args, verb).and_then(|home| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -79,7 +79,7 @@ fn open(args: &Args, verb: &WitnessArgs) -> Result<Home, Failed> {
     Ok(home)
 }
 
-/// What is made there by another user would be of no use to whoever runs it.
+/// Requires the caller to own the directory, because the witness could not use files created by another user.
 fn belongs_to_us(dir: &Path) -> Result<(), Failed> {
     let owner = fs::metadata(dir).map_err(|e| Failed::usage(format!("cannot use {}: {e}", dir.display())))?.uid();
     if owner == geteuid().as_raw() {
@@ -101,7 +101,7 @@ async fn perform(args: &Args, verb: &WitnessArgs, home: &Home) -> Result<(), Fai
     }
     let tokens = verb.join.iter().map(|token| token.parse().map_err(|bad: BadToken| Failed::usage(bad.to_string())));
     let tokens = tokens.collect::<Result<Vec<JoinToken>, Failed>>()?;
-    // Where there is a name already, another one is for the clusters that are joined now.
+    // If the witness already has a name, `--id` applies only to the clusters being joined now.
     let id = verb.id.clone().filter(|_| tokens.is_empty() || home.config().is_ok_and(|config| config.is_none()));
     let serve = Serve { id, raft_addr: verb.raft_addr.clone(), witness: true, ..Serve::parse_from(["serve"]) };
     let node = settle::node(home, &serve, &mut Terminal)?;
@@ -118,7 +118,7 @@ async fn perform(args: &Args, verb: &WitnessArgs, home: &Home) -> Result<(), Fai
     }
 }
 
-/// Where nodes find who holds the port.
+/// The port holder's control socket.
 fn holder(home: &Home) -> PathBuf {
     home.places.run_dir().join("port/sock")
 }
@@ -158,7 +158,7 @@ async fn run(home: &Home, node: &Node, joining: Joining<'_>) -> Result<(), Faile
                 () = &mut holding => {}
                 () = times(&mut told, 1) => break Ok(()),
                 outcome = &mut joining, if is_joining => match outcome {
-                    // Whoever typed this hears of it; a witness of others goes on.
+                    // A failed join is fatal only if this witness serves no other cluster.
                     Err(failed) if directories(home).is_empty() => break Err(failed),
                     Err(failed) => { say(&failed.message); is_joining = false; }
                     Ok(()) => is_joining = false,
@@ -181,7 +181,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Runs what is there, and nothing else.
+    /// Starts a node for each new directory, and stops those that were deleted or removed from their cluster.
     fn compare(&mut self, there: &[PathBuf]) {
         for dir in there {
             if !self.running.contains_key(dir) {
@@ -198,7 +198,7 @@ impl Nodes {
         gone.for_each(|(_, ending)| ending.send_modify(|times| *times = 1));
     }
 
-    /// One has ended, because its directory has gone or its cluster has removed it.
+    /// Cleans up after a node that stopped because its directory is gone or its cluster removed it.
     fn forget(&mut self, ended: Option<PathBuf>) {
         let Some(dir) = ended else { return };
         self.running.remove(&dir);
@@ -209,7 +209,7 @@ impl Nodes {
         } else {
             say(&format!("stopped a witness whose directory is gone: {}", dir.display()));
         }
-        // What is left of it, logs as a rule, is in the way of a directory that comes back.
+        // Leftover files, usually logs, would get in the way of restoring the directory.
         if let Err(e) = fs::remove_dir_all(&dir)
             && e.kind() != ErrorKind::NotFound
         {
@@ -223,7 +223,7 @@ impl Nodes {
     }
 }
 
-/// Runs one node until it is told to end, and again after a failure, as the others go on.
+/// Runs one node until it is stopped, and restarts it after a failure without affecting the others.
 async fn keep_up(home: &Home, holder: &Path, mut told: Told) {
     let (mut pause, mut said) = (AGAIN_AFTER, String::new());
     while *told.borrow() == 0 {
@@ -246,13 +246,13 @@ async fn keep_up(home: &Home, holder: &Path, mut told: Told) {
     }
 }
 
-/// One node, whose port is held here.
+/// Runs one node on the shared port.
 async fn serve(home: &Home, holder: &Path, told: Told) -> Result<(), Failed> {
     let _serving =
         take(home)?.map_err(|pid| Failed::rejected(format!("the directory is already in use by process {pid}")))?;
     let (way, new) = (home.places.shared_port(), home.places.run_dir().join("shared-port.new"));
     let _ = fs::remove_file(&new);
-    // In one step: a keeper that still runs ends when the way is gone.
+    // Replace the link atomically, because a running keeper exits if it disappears.
     symlink(holder, &new)
         .and_then(|()| fs::rename(&new, &way))
         .map_err(|e| Failed::usage(format!("cannot create {}: {e}", way.display())))?;
@@ -266,10 +266,10 @@ async fn serve(home: &Home, holder: &Path, told: Told) -> Result<(), Failed> {
     supervise(home, &entering, Log::Own, told).await
 }
 
-/// Clusters to be joined, one after the other. Their nodes are run by whoever runs the directory.
+/// Joins clusters one at a time. The process that serves the directory runs their nodes.
 struct Joining<'h> {
     home: &'h Home,
-    /// What this machine is in them.
+    /// This machine's name and address in those clusters.
     node: Node,
     tokens: Vec<JoinToken>,
     as_json: bool,
@@ -287,7 +287,7 @@ impl Joining<'_> {
         let _one = self.turn().await?;
         let cluster = Home::at(&self.home.dir.join(CLUSTERS).join(short_name(&token.authority)));
         let state = cluster.places.state_dir();
-        // One that was removed a moment ago hears of it from the next member that it speaks to.
+        // A node that was just removed learns of it only when it next contacts a member.
         let removed = async {
             while state.join(CERTIFICATE).exists() && !was_removed(&cluster.dir) {
                 sleep(LOOK_EVERY).await;
@@ -295,7 +295,7 @@ impl Joining<'_> {
         };
         let is_member = timeout(HEARS_WITHIN, removed).await.is_err();
         while was_removed(&cluster.dir) {
-            // Whoever runs it is about to delete it.
+            // The serving process is about to delete the directory.
             sleep(LOOK_EVERY).await;
         }
         if is_member {
@@ -318,13 +318,13 @@ impl Joining<'_> {
             ))),
         };
         if joined.is_err() && !cluster.has_state() {
-            // What was made for it is of no use to the next attempt.
+            // Let the next attempt start from scratch.
             let _ = fs::remove_dir_all(&cluster.dir);
         }
         joined
     }
 
-    /// Waits until nobody else joins by this directory; nobody does as long as the answer is held.
+    /// Acquires the lock that serializes joins in this directory.
     async fn turn(&self) -> Result<Flock<File>, Failed> {
         let path = self.home.places.run_dir().join("join.lock");
         let mut file =

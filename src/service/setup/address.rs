@@ -1,4 +1,4 @@
-//! Which of this machine's addresses the other nodes reach it at.
+//! Chooses the address at which other nodes reach this machine.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
@@ -8,13 +8,13 @@ use crate::cli::exit::Failed;
 use crate::config::FILE_LIMIT;
 use crate::host::netlink::route::{Address, Route};
 
-/// Documentation's own networks (RFC 5737, RFC 3849): nobody is there, and nothing is sent.
+/// Documentation addresses (RFC 5737, RFC 3849), used only to look up the default route.
 const FAR: [(IpAddr, IpAddr); 2] = [
     (IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1))),
     (IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))),
 ];
 
-/// The address by which it speaks to the world, or the only one that it has.
+/// The source address of the default route, or else the machine's only address.
 pub fn own(port: u16) -> Result<SocketAddr, Failed> {
     let addresses = Route::open().and_then(|mut route| route.addresses());
     let mut addresses = addresses
@@ -36,7 +36,7 @@ pub fn own(port: u16) -> Result<SocketAddr, Failed> {
     })
 }
 
-/// The file by which another manager moves an address from machine to machine, if one does: it is no node's own.
+/// The configuration file of another cluster manager that uses this address as a floating IP, if any.
 pub fn floats(address: IpAddr) -> Option<&'static str> {
     let moves = |(path, names): &(&'static str, Names)| {
         let text = bounded::read_text(Path::new(path), FILE_LIMIT).ok()?;
@@ -45,10 +45,10 @@ pub fn floats(address: IpAddr) -> Option<&'static str> {
     MANAGERS.iter().find_map(moves)
 }
 
-/// Whether a configuration names an address as one that floats.
+/// Tests whether a configuration lists an address as a floating IP.
 type Names = fn(&str, IpAddr) -> bool;
 
-/// What names floating addresses, and how.
+/// The configuration files of other cluster managers, each with its test.
 const MANAGERS: [(&str, Names); 2] =
     [("/etc/keepalived/keepalived.conf", keepalived), ("/var/lib/pacemaker/cib/cib.xml", pacemaker)];
 

@@ -1,9 +1,9 @@
-//! How the port is opened in the firewall that is there. Nothing is opened unasked.
+//! Detects the firewall and suggests the commands that open the cluster port. It never runs them.
 
 use std::fs;
 use std::process::Command;
 
-/// A firewall that closes what nobody has opened.
+/// A firewall that blocks ports by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Firewall {
     Firewalld,
@@ -11,7 +11,7 @@ pub enum Firewall {
 }
 
 impl Firewall {
-    /// The one that runs.
+    /// Detects the active firewall.
     pub fn found() -> Option<Self> {
         let firewalld = Command::new("systemctl").args(["is-active", "--quiet", "firewalld"]).status();
         if firewalld.is_ok_and(|status| status.success()) {
@@ -21,7 +21,7 @@ impl Firewall {
         ufw.lines().any(|line| line.trim().eq_ignore_ascii_case("ENABLED=yes")).then_some(Firewall::Ufw)
     }
 
-    /// The commands that open it.
+    /// The commands that open the port.
     pub fn open(self, port: u16) -> Vec<String> {
         match self {
             Firewall::Firewalld => vec![

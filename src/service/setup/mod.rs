@@ -1,7 +1,7 @@
-//! `pkgctl setup`: makes this machine a node that waits to be in a cluster, from nothing but the program itself.
+//! `pkgctl setup`: installs a node from the binary alone, ready to create or join a cluster.
 //!
-//! - `address`: which of the machine's addresses the others reach it at. `firewall`: how the one that is there is opened.
-//!   `start`: the services, and why they do not start. `shared`: what is copied from. `remove`: the way back.
+//! - `address`: chooses the listen address. `firewall`: suggests how to open the port.
+//! - `start`: starts the services and explains failures. `shared`: templates and examples. `remove`: uninstalls.
 //! - `needrestart`: services that a library upgrade must not restart.
 //! - `kernel`: warnings about missing kernel features.
 
@@ -29,13 +29,13 @@ use crate::cli::exit::Failed;
 use crate::cli::report;
 use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
 
-/// Where the units look for it.
+/// The path of the binary in the unit files.
 const PROGRAM: &str = "/usr/bin/pkgctl";
-/// The program that runs now.
+/// The running binary.
 const OWN: &str = "/proc/self/exe";
 const CONFIG: &str = "/etc/pkgctl/agent.toml";
 const UNITS: &str = "/etc/systemd/system";
-/// Where distributions' packages have theirs.
+/// Where distribution packages install their units.
 const UNITS_OF_PACKAGES: [&str; 2] = ["/usr/lib/systemd/system", "/lib/systemd/system"];
 const CONFIG_TEMPLATE: &str = include_str!("../../../conf/agent.toml");
 const UNIT_FILES: [(&str, &str); 4] = [
@@ -45,14 +45,14 @@ const UNIT_FILES: [(&str, &str); 4] = [
     ("pkgctl-shutdown.service", include_str!("../../../systemd/pkgctl-shutdown.service")),
 ];
 
-/// What was done, for machines.
+/// The result, for `--json`.
 #[derive(Debug, Default, Serialize)]
 struct Done {
-    /// The address in the file.
+    /// The listen address in `agent.toml`.
     listen: String,
     /// Files that were written.
     written: Vec<PathBuf>,
-    /// What opens the port, one command each; nothing where no firewall was found.
+    /// The commands that open the port. Empty if no firewall was detected.
     open: Vec<String>,
     /// Whether agent and keeper were started.
     started: bool,
@@ -66,7 +66,7 @@ struct Done {
     warnings: Vec<kernel::Warning>,
 }
 
-/// Carries it out; every step is said.
+/// Runs `pkgctl setup`, printing each step.
 pub fn run(args: &Args, verb: &SetupArgs) -> ExitCode {
     let was_running = UnixStream::connect(Places::under(None).api_socket()).is_ok();
     match set_up(args, verb) {
@@ -132,7 +132,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     if verb.configure_only {
         return Ok(Done { listen: listen.to_string(), written, ..Done::default() });
     }
-    // Before the start, whose failure they may explain.
+    // Print the warnings first, since they may explain a failed start.
     let warnings = kernel::check();
     for warning in &warnings {
         told(&format!("warning: {warning}"));
@@ -169,11 +169,11 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
 }
 
 fn say(text: &str) {
-    // Whoever does not read it has asked for it all the same.
+    // Continue the setup even if standard output is closed.
     let _ = writeln!(anstream::stdout(), "{text}");
 }
 
-/// What the file says, if there is one.
+/// Reads `agent.toml`, if it exists.
 fn configured() -> Result<Option<Config>, Failed> {
     match bounded::read_text(Path::new(CONFIG), FILE_LIMIT) {
         Ok(text) => Config::parse(CONFIG, &text).map(Some).map_err(|problems| Failed::usage(problems.to_string())),
@@ -182,7 +182,7 @@ fn configured() -> Result<Option<Config>, Failed> {
     }
 }
 
-/// The program that runs now, where the units look for it; none if it is that one.
+/// Copies the running binary to [`PROGRAM`]. Returns `None` if it already runs from there.
 fn install_program() -> Result<Option<PathBuf>, Failed> {
     let failed =
         |e: io::Error| Failed::outcome(format!("cannot read the pkgctl executable: {e}; it was not installed"));
@@ -194,7 +194,7 @@ fn install_program() -> Result<Option<PathBuf>, Failed> {
     Ok(Some(PROGRAM.into()))
 }
 
-/// A unit that no package has brought; one that was changed by hand is kept beside it.
+/// Installs a unit unless a distribution package provides it. A differing file is saved as `.service.old`.
 fn install_unit(name: &str, text: &str) -> Result<Option<PathBuf>, Failed> {
     if UNITS_OF_PACKAGES.iter().any(|dir| Path::new(dir).join(name).exists()) {
         return Ok(None);
@@ -209,7 +209,7 @@ fn install_unit(name: &str, text: &str) -> Result<Option<PathBuf>, Failed> {
     Ok(Some(path))
 }
 
-/// The whole file or none of it, also where it runs.
+/// Replaces a file atomically, which also works for a running executable.
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failed> {
     let written = || {
         let dir = path.parent().unwrap_or(Path::new("/"));

@@ -1,4 +1,4 @@
-//! `pkgctl setup --remove`: takes away what `pkgctl setup` has brought. What the node has stored stays.
+//! `pkgctl setup --remove`: uninstalls what `pkgctl setup` installed, but keeps the node's data.
 
 use std::fs;
 use std::io;
@@ -12,10 +12,10 @@ use crate::config::Places;
 use crate::daemon::removal::Record;
 use crate::host::units::bond;
 
-/// What is left for whoever comes back, or looks why it went wrong.
+/// Kept for a reinstallation or for troubleshooting.
 const LEFT: &str = "/etc/pkgctl /var/lib/pkgctl /var/log/pkgctl";
 
-/// Stops the node and removes program, units and what is copied from; refused while it is a member.
+/// Stops the node and removes the binary, units and templates. Refuses while the node is a member.
 pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     let (first, _) = UNIT_FILES[0];
     if UNITS_OF_PACKAGES.iter().any(|dir| Path::new(dir).join(first).exists()) {
@@ -24,7 +24,7 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
         return Err(Failed::usage(what.to_owned()));
     }
     let state = Places::under(None).state_dir();
-    // One that was removed keeps its old store, and knows of it.
+    // A removed node still has its old store, along with a removal record.
     let was_removed = matches!(Record::read(&state), Ok(Some(_)));
     if state.join("node.json").exists() && !was_removed {
         let what = "this machine is still a cluster member; nothing was changed. Remove it gracefully with `pkgctl cluster \
@@ -53,7 +53,7 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     Ok(Done { removed, ..Done::default() })
 }
 
-/// Whether it was there.
+/// Removes a file, and returns whether it existed.
 fn gone(path: &Path) -> Result<bool, Failed> {
     match fs::remove_file(path) {
         Ok(()) => Ok(true),

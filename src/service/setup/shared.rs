@@ -1,4 +1,4 @@
-//! What is copied from, where the deb and the rpm have it too: package files, and what monitoring needs.
+//! Installs package templates and monitoring files at the same paths as the deb and rpm packages.
 
 use std::fs;
 use std::iter::repeat;
@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use super::write;
 use crate::cli::exit::Failed;
 
-/// Where it lies.
 pub(super) const DIR: &str = "/usr/share/pkgctl";
 
-/// Each by its name in the sources, which it has there too.
+/// Embeds files by their path in the repository, which is also their path below [`DIR`].
 macro_rules! files {
     ($($name:literal),+ $(,)?) => {
         &[$(($name, include_str!(concat!("../../../", $name)))),+]
@@ -48,7 +47,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("cloud/hetzner-floating-ip", include_str!("../../../conf/cloud/hetzner-floating-ip")),
 ];
 
-/// Writes what is not there, and answers what that was.
+/// Writes the missing files and returns their paths.
 pub(super) fn install(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
     let mut written = Vec::new();
     for ((name, text), mode) in FILES.iter().zip(repeat(0o644)).chain(SCRIPTS.iter().zip(repeat(0o755))) {
@@ -61,15 +60,14 @@ pub(super) fn install(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
     Ok(written)
 }
 
-/// The paths of all.
 pub(super) fn paths(dir: &Path) -> impl Iterator<Item = PathBuf> {
     FILES.iter().chain(SCRIPTS).map(|(name, _)| dir.join(name))
 }
 
-/// Takes the directories away that nothing is in any more.
+/// Removes the directories that are now empty.
 pub(super) fn remove_empty(dir: &Path) {
     for dir in [dir.join("cloud"), dir.join("conf"), dir.join("pkg-templates"), dir.to_owned()] {
-        // Somebody else's file keeps it.
+        // Fails harmlessly if the directory contains other files.
         let _ = fs::remove_dir(dir);
     }
 }

@@ -1,4 +1,4 @@
-//! Starts keeper and agent. Where they do not start, they have said why in the journal, and `systemctl` says little or nothing.
+//! Starts the keeper and agent. On failure it quotes the journal, because `systemctl` rarely gives the cause.
 
 use std::io;
 use std::process::{Command, Output};
@@ -8,10 +8,10 @@ use crate::engine::WallMillis;
 use crate::host::clock::wall_now;
 
 const UNITS: [&str; 2] = ["pkgctl-keeper.service", "pkgctl-agent.service"];
-/// Lines of a service's last words.
+/// How many journal lines to quote.
 const LINES: &str = "--lines=5";
 
-/// Now, and whenever the machine starts.
+/// Enables and starts the services.
 pub(super) fn start() -> Result<(), Failed> {
     let [keeper, agent] = UNITS;
     systemctl(&[&["daemon-reload"], &["enable", "--quiet", keeper, agent]])?;
@@ -22,7 +22,7 @@ pub(super) fn start() -> Result<(), Failed> {
     })
 }
 
-/// Types these one after the other, until one fails.
+/// Runs `systemctl` with each argument list, stopping at the first failure.
 pub(super) fn systemctl(each: &[&[&str]]) -> Result<(), Failed> {
     for words in each {
         if let Some(why) = why_not(Command::new("systemctl").args(*words).output()) {
@@ -37,7 +37,7 @@ pub(super) fn systemctl(each: &[&[&str]]) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Why a command did not succeed, also where it has not said so.
+/// Why a command failed: its standard error, or else its exit status.
 fn why_not(ended: io::Result<Output>) -> Option<String> {
     match ended {
         Ok(ended) if ended.status.success() => None,
@@ -49,7 +49,7 @@ fn why_not(ended: io::Result<Output>) -> Option<String> {
     }
 }
 
-/// What the first of the services that does not run has written since then.
+/// The journal messages since the given time of the first service that is not running.
 fn last_words(since: WallMillis) -> Option<String> {
     let runs = |unit: &str| Command::new("systemctl").args(["is-active", "--quiet", unit]).status();
     let written = |unit: &&str| {
@@ -61,7 +61,7 @@ fn last_words(since: WallMillis) -> Option<String> {
     UNITS.iter().filter(|unit| !runs(unit).is_ok_and(|ended| ended.success())).find_map(written)
 }
 
-/// A service is started again and again, and says the same each time.
+/// Formats journal lines without duplicates, since a restarting service repeats its messages.
 fn told(unit: &str, said: &str) -> Option<String> {
     let mut lines: Vec<&str> = Vec::new();
     for line in said.lines().filter(|line| !line.trim().is_empty()) {

@@ -1,4 +1,4 @@
-//! Whatever happens in between, one of the two stores is in force, whole, and the other is not.
+//! Tests that exactly one complete store is current, wherever the swap is interrupted.
 
 use std::fs;
 use std::io;
@@ -27,7 +27,7 @@ use crate::raft::{Consensus, Options, create_store};
 const OLD: Identity = Identity { cluster: ClusterId(7), node: NodeId(1), profile: Profile::Default };
 const NEW: ClusterId = ClusterId(0x0700);
 
-/// A disk that fails once, at the call of that number.
+/// A disk that fails once, at call number `at`.
 struct Failing {
     at: u32,
     calls: AtomicU32,
@@ -51,7 +51,7 @@ impl Disk for Failing {
     }
 }
 
-/// A node of the old cluster on a disk, and what it is to become.
+/// A state directory of the old cluster, with the CA and state of the new one.
 struct Node {
     dir: tempfile::TempDir,
     old: Credentials,
@@ -91,19 +91,19 @@ impl Node {
         IdentityDir::open(self.path().join(IDENTITY_DIR)).unwrap().load().unwrap().unwrap()
     }
 
-    /// The old store is in force, and nothing is left of what was begun.
+    /// Asserts that the old store is current and that no staged files remain.
     fn is_old(&self) {
         assert_eq!(finish(self.path()).unwrap(), None);
         assert_eq!((self.identity(), self.credentials().bearer().cluster), (OLD.cluster, OLD.cluster));
         assert!(!self.path().join(NEW_DIR).exists() && !self.path().join("removed").exists());
     }
 
-    /// The new one is, and the old one is kept.
+    /// Asserts that the new store is current and that the old one is archived.
     fn is_new(&self) {
         self.is_new_in(0);
     }
 
-    /// ... in that of its places.
+    /// The same, for the archive with the given number.
     fn is_new_in(&self, turn: u32) {
         assert_eq!((self.identity(), self.credentials().bearer().cluster), (NEW, NEW));
         let aside = place_aside(self.path(), OLD.cluster, OLD.node, turn);
@@ -133,7 +133,7 @@ fn a_disk_that_fails_anywhere_before_the_marker_leaves_the_old_store_in_force() 
         assert!(prepared.is_err(), "call {at} failed, and nobody noticed");
         node.is_old();
     }
-    // Ready, and never brought into force.
+    // The store is staged but was never committed.
     node.is_old();
 }
 
@@ -163,7 +163,7 @@ fn a_loss_of_power_between_any_two_steps_after_the_marker_brings_the_new_store_i
     assert_eq!(stop_after, 7, "two for each part, and the end");
 }
 
-/// How an operator may bring a kept store back.
+/// How an operator may restore an archived store.
 #[derive(Clone, Copy, Debug)]
 enum PutBack {
     Copied,
@@ -173,7 +173,7 @@ enum PutBack {
 }
 
 impl Node {
-    /// Throws the store away that is in force, and brings the one back that was kept first.
+    /// Deletes the current store and restores the first archive.
     fn put_back(&self, how: PutBack) {
         let run = |program: &str, words: &[&Path]| {
             assert!(std::process::Command::new(program).args(words).status().unwrap().success(), "{program} {words:?}");
@@ -249,7 +249,7 @@ async fn the_new_store_leads_itself_and_gives_indexes_that_the_old_cluster_never
     }
 }
 
-/// Puts entries into a log that nobody has said are committed.
+/// Appends entries that are not known to be committed.
 fn write_unconfirmed(dir: &Path, payloads: Vec<Payload>) {
     let store = crate::raft::store::load::open::<Chosen>(dir, Arc::new(RealDisk)).unwrap();
     store.writer.spawn_thread().unwrap();
@@ -304,7 +304,7 @@ fn neither_cluster_takes_a_datagram_or_a_certificate_of_the_other() {
         let sealed = seal(&Keys::new(&from.datagram_keys), from.id, NodeId(1), NodeId(2), &ping);
         let keys = Keys::new(&to.datagram_keys);
         assert_eq!(open(&keys, to.id, NodeId(2), &sealed), Err(Dropped::Cluster));
-        // Even if the ids were the same: the key is another one, under another number.
+        // Even with the same cluster ID, the key and its ID would differ.
         assert_eq!(open(&keys, from.id, NodeId(2), &sealed), Err(Dropped::Key));
     }
     node.prepare(Arc::new(RealDisk)).unwrap().commit(node.path()).unwrap();
