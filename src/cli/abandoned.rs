@@ -1,4 +1,5 @@
-//! Whether whoever typed a command that goes on is gone. A connection of ssh that has no terminal ends without a signal.
+//! Detects that the user of a long-running command has disconnected. An SSH connection without a terminal closes
+//! without a signal.
 
 use std::future::pending;
 use std::io::IsTerminal;
@@ -9,7 +10,8 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::sync::oneshot;
 
-/// Returns once nobody is at the other ends of a command's input and output. A terminal says so by a signal.
+/// Returns once the other ends of both `input` and `output` are closed. Never returns for a terminal, whose hangup
+/// sends a signal.
 pub async fn abandoned(input: BorrowedFd<'_>, output: BorrowedFd<'_>) {
     let is_terminal = input.is_terminal() || output.is_terminal();
     let ends = (input.try_clone_to_owned(), output.try_clone_to_owned());
@@ -17,17 +19,17 @@ pub async fn abandoned(input: BorrowedFd<'_>, output: BorrowedFd<'_>) {
     let (gone, told) = oneshot::channel();
     let watch = move || {
         if until_closed(&input) && until_closed(&output) {
-            // It may have ended otherwise.
+            // The command may already have finished.
             let _ = gone.send(());
         }
     };
-    // A thread that nobody waits for when the command ends.
+    // A detached thread, so that it does not delay the command's exit.
     if thread::Builder::new().name("pkgctl-ends".to_owned()).spawn(watch).is_err() || told.await.is_err() {
         pending().await
     }
 }
 
-/// Whether its other end is closed now. A file or `/dev/null` has none, and is waited for in vain.
+/// Blocks until the other end is closed, which for a file or `/dev/null` is never. Returns false if `poll` fails.
 fn until_closed(end: &OwnedFd) -> bool {
     loop {
         match poll(&mut [PollFd::new(end.as_fd(), PollFlags::empty())], PollTimeout::NONE) {

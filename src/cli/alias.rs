@@ -1,6 +1,6 @@
-//! The spellings of the programs that pkgctl grew out of: as verbs (`raft-status`, `kvget`), and by the name under which
-//! pkgctl is called (links `lite-raft`, `lite-raft-client`, `pkg`, `raftdb` and `raftd` to it).
-//! tests/cluster/raft_stores.md has them all.
+//! Compatibility with the command lines of pkgctl's predecessors: subcommand aliases (`raft-status`, `kvget`), and
+//! links to the binary named `lite-raft`, `lite-raft-client`, `pkg`, `raftdb` and `raftd`. tests/cluster/raft_stores.md
+//! lists them all.
 
 use std::cell::LazyCell;
 use std::ffi::OsString;
@@ -10,10 +10,10 @@ use clap::{Command, CommandFactory};
 
 use super::args::Args;
 
-/// A spelling, and the words that stand for it.
+/// An alias and its expansion.
 type Spelling = (&'static str, &'static [&'static str]);
 
-/// JSimpleDB's commands, and lite-raft's where they are no verbs of ours.
+/// JSimpleDB's commands, and those of lite-raft that do not clash with a pkgctl subcommand.
 const VERBS: &[Spelling] = &[
     ("raft-status", &["raft", "status"]),
     ("raft-step-down", &["raft", "step-down"]),
@@ -29,7 +29,7 @@ const VERBS: &[Spelling] = &[
     ("kvload", &["kv", "load"]),
 ];
 
-/// The verbs of `lite-raft-client`.
+/// The subcommands of `lite-raft-client`.
 const LITE_RAFT_CLIENT: &[Spelling] = &[
     ("set", &["kv", "set"]),
     ("get", &["kv", "get"]),
@@ -42,7 +42,7 @@ const LITE_RAFT_CLIENT: &[Spelling] = &[
     ("status", &["raft", "status"]),
 ];
 
-/// The verbs of `lite-raft`; `secret` is ours, in place of its ssh keys.
+/// The subcommands of `lite-raft`. pkgctl adds `secret`, which replaces lite-raft's SSH keys.
 const LITE_RAFT: &[Spelling] =
     &[("start", &["node", "start"]), ("stop", &["node", "stop"]), ("secret", &["cluster", "secret"])];
 
@@ -50,10 +50,10 @@ const LITE_RAFT: &[Spelling] =
 const RAFTDB: &[(&str, &str)] =
     &[("id", "--id"), ("haddr", "--http-addr"), ("raddr", "--raft-addr"), ("join", "--join")];
 
-/// The option by which JSimpleDB's `kvget` and `kvremove` are about all keys from one to another.
+/// The option that applies JSimpleDB's `kvget` and `kvremove` to a range of keys.
 const RANGE: &str = "-range";
 
-/// The command line with spellings put into our own words.
+/// Expands the aliases in a command line.
 pub fn spelled_out(argv: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut argv: Vec<OsString> = argv.into_iter().collect();
     let called = argv.first().map(PathBuf::from).unwrap_or_default();
@@ -69,7 +69,7 @@ pub fn spelled_out(argv: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
         root_beside(&called, &mut argv);
     }
     let Some(mut at) = verb(&argv) else { return argv };
-    // `help VERB` is about the verb as it is spelled too.
+    // Also expand the alias in `help ALIAS`.
     at += usize::from(argv[at] == "help");
     if let Some(words) = ranged(&argv, at) {
         argv.splice(at.., words);
@@ -84,7 +84,7 @@ pub fn spelled_out(argv: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     argv
 }
 
-/// The same words below a verb.
+/// Inserts `words` after the program name.
 fn under(mut argv: Vec<OsString>, words: &[&str]) -> Vec<OsString> {
     let after = argv.len().min(1);
     argv.splice(after..after, words.iter().map(OsString::from));
@@ -105,7 +105,7 @@ fn raftdb(argv: Vec<OsString>) -> Vec<OsString> {
     under(argv.into_iter().map(ours).collect(), &["serve", "--like", "raftdb"])
 }
 
-/// `kvget -range MIN [MAX [LIMIT]]` and `kvremove -range MIN [MAX]`, from the verb on.
+/// Translates `kvget -range MIN [MAX [LIMIT]]` and `kvremove -range MIN [MAX]`. The result replaces `argv[at..]`.
 fn ranged(argv: &[OsString], at: usize) -> Option<Vec<OsString>> {
     let (ours, options): (&[&str], &[&str]) = match argv.get(at)?.to_str()? {
         "kvget" => (&["kv", "list", "--values"], &["--from", "--to", "--limit"]),
@@ -124,8 +124,9 @@ fn ranged(argv: &[OsString], at: usize) -> Option<Vec<OsString>> {
     Some(out)
 }
 
-/// A link in the directory where a node lives, or in one below it, is about that node; and the secret is made where `conf/`
-/// is, to be copied with it. Where no node lives yet, `first-boot` decides who is to run it.
+/// Adds `--root` if the link is in a node's root directory or one level below it. For `secret`, a directory with
+/// `conf/` also counts, so that the secret is copied along with it. If there is no node yet, `first-boot` decides how
+/// the node is run.
 fn root_beside(called: &Path, argv: &mut Vec<OsString>) {
     let says = |word: &OsString| {
         let word = word.to_string_lossy();
@@ -143,9 +144,9 @@ fn root_beside(called: &Path, argv: &mut Vec<OsString>) {
     }
 }
 
-/// Where the verb is: the first word that is neither an option nor an option's value.
+/// The index of the subcommand: the first word that is neither an option nor an option's value.
 fn verb(argv: &[OsString]) -> Option<usize> {
-    // The description of every verb: made only where an option comes first, and once.
+    // Build the clap command only if an option precedes the subcommand.
     let of_all = LazyCell::new(Args::command);
     let mut at = 1;
     while let Some(word) = argv.get(at) {
@@ -158,7 +159,7 @@ fn verb(argv: &[OsString]) -> Option<usize> {
     None
 }
 
-/// Whether the word after this option of every verb is its value.
+/// Whether this global option takes the next word as its value.
 fn has_a_value(of_all: &Command, option: &str) -> bool {
     let Some(long) = option.strip_prefix("--") else { return false };
     of_all.get_arguments().any(|known| known.get_long() == Some(long) && known.get_action().takes_values())

@@ -303,7 +303,7 @@ mod tests {
         let examples: Vec<&str> = whole.lines().filter_map(|line| line.strip_prefix("  pkgctl ")).collect();
         assert!(examples.len() > 20, "{examples:?}");
         for example in examples {
-            // What it does stands two blanks further on.
+            // Two spaces separate the command from its description.
             let words = example.split("  ").next().unwrap().split_whitespace();
             let parsed = crate::cli::help::command().try_get_matches_from(std::iter::once("pkgctl").chain(words));
             assert!(parsed.is_ok(), "{example}: {parsed:?}");

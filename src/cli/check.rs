@@ -1,4 +1,5 @@
-//! `pkgctl check P`: whether every node of its list has what the package needs. `init` asks the same before it stores anything.
+//! `pkgctl check P`: checks that each of the package's nodes meets its requirements. `init` runs the same checks before
+//! storing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -25,7 +26,7 @@ pub struct CheckArgs {
     pub file: Option<PathBuf>,
 }
 
-/// Asks about a file, about the stored definition, or, where none is stored, about the file that `init` would store.
+/// Checks the given file, or else the stored definition, or else the file that `init` would read.
 pub async fn check(client: &Client, out: &Out, verb: &CheckArgs) -> Result<(), Failed> {
     let name = &verb.package;
     let loaded = match &verb.file {
@@ -95,45 +96,47 @@ async fn stored(client: &Client, name: &PackageName) -> Result<Option<Loaded>, F
     }))
 }
 
-/// About a definition, or the stored one, whose secrets not everybody sees who may ask.
+/// Runs the checks on `definition`. `None` selects the stored definition, whose secrets the client may not be allowed
+/// to read.
 async fn ask(client: &Client, name: &PackageName, definition: Option<&Package>) -> Result<Vec<Examined>, Failed> {
     let request = CheckRequest { definition: definition.cloned() };
     client.call("POST", &format!("/v1/packages/{name}/check"), &request).await
 }
 
-/// What came of asking before a definition is stored.
+/// The result of checking a definition on its nodes before storing it.
 #[derive(Default)]
 pub struct CheckOutcome {
-    /// Nodes that lack something which can yet be installed, or that have warnings.
+    /// Nodes with warnings, or with missing requirements that can still be installed.
     pub lacking: Vec<Examined>,
-    /// Why it cannot be stored: it is wrong whatever is installed.
+    /// Set if the definition is invalid regardless of what is installed.
     pub refused: Option<Failed>,
-    /// The same of nodes that the cluster does not have, by this node's copy of the state: the change itself decides.
+    /// The error for listed nodes that are not members. The agent's state may be stale, so this applies only if the
+    /// change is rejected.
     pub strangers: Option<Failed>,
 }
 
 impl CheckOutcome {
-    /// Nodes that cannot run it yet.
+    /// Returns the nodes that cannot run the package yet.
     ///
     /// # Errors
-    /// It cannot be stored.
+    /// The definition is invalid.
     pub fn allowed(&mut self) -> Result<Vec<Examined>, Failed> {
         self.refused.take().map_or_else(|| Ok(std::mem::take(&mut self.lacking)), Err)
     }
 
-    /// The cluster's refusal of the change; at its place in the file, where that is known.
+    /// Replaces the cluster's refusal with an error that gives the position in the file, if there is one.
     pub fn placed(self, refusal: Failed) -> Failed {
         self.strangers.filter(|_| refusal.is_any_of(&[INVALID])).unwrap_or(refusal)
     }
 }
 
-/// An agent's code for a definition that cannot be stored.
+/// The API error code for an invalid definition.
 const INVALID: &str = "invalid";
 
-/// Has every node say what it lacks, before a definition is stored. What can yet be installed is told. Times that the file does not
-/// name are taken as its agents and scripts advise.
+/// Checks a definition on its nodes before it is stored, and prints the missing requirements. Timeouts that the file
+/// omits are set to the values that its resource agents and scripts recommend.
 pub async fn ask_nodes(client: &Client, out: &Out, shown: &str, text: &str, definition: &mut Package) -> CheckOutcome {
-    // An agent of before cannot be asked, and whatever else is in the way is told by the change itself.
+    // Older agents lack this route. Any other error is reported when the change is submitted.
     let Ok(nodes) = ask(client, &definition.name, Some(definition)).await else { return CheckOutcome::default() };
     let advice: Vec<Advice> = nodes.iter().flat_map(|node| node.advice.clone()).collect();
     for taken in take_advice(text, definition, &advice) {
@@ -142,7 +145,7 @@ pub async fn ask_nodes(client: &Client, out: &Out, shown: &str, text: &str, defi
     judge(out, &definition.name, (shown, text), nodes)
 }
 
-/// What the answers of its nodes come to.
+/// Evaluates the nodes' responses and prints the non-fatal findings.
 fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<Examined>) -> CheckOutcome {
     for node in nodes.iter().filter(|node| !node.stranger) {
         if let Some(why) = &node.unasked {
@@ -169,10 +172,11 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
     CheckOutcome { lacking, refused: None, strangers }
 }
 
-/// How long nodes may keep somebody waiting whose file is wrong without them.
+/// How long to wait for the node checks of a file that is already known to be invalid.
 const SLIPS_WAIT: Duration = Duration::from_secs(2);
 
-/// The problems of a file, with what its nodes find amiss with the rest of it: all is to be mended at once.
+/// Formats a file's errors together with the nodes' findings for its valid part, so that the user can fix them all in
+/// one pass.
 pub async fn with_those_of_nodes(
     client: &Client,
     name: &PackageName,
@@ -191,7 +195,7 @@ pub async fn with_those_of_nodes(
     }
 }
 
-/// What nodes have found, as problems of the file.
+/// The nodes' findings, with their positions in the file.
 struct Told {
     problems: Option<Problems>,
     is_wrong: bool,

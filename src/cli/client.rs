@@ -1,7 +1,7 @@
-//! The way to an agent, and its answers as values or as what a verb says when it fails.
+//! The CLI's API client, which converts responses to values or `Failed` errors.
 //!
-//! Agents are tried in turn, beginning with the one that answered last. A request that can be repeated without harm (a
-//! question, or a change with a name of its own) is repeated when its answer was lost; any other is not.
+//! Agents are tried in turn, starting with the one that responded last. After a lost response, only idempotent requests
+//! are retried: GETs, and changes with an idempotency key.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,35 +21,35 @@ use crate::config::Places;
 use crate::net::http::{ANSWER_TIME_MAX, Call, Endpoint, HttpError, HttpResponse, Lines, Method};
 use crate::net::tls::Expect;
 
-/// The header by which a change has a name of its own.
+/// The header that carries a change's idempotency key.
 pub const REQUEST_NAME: &str = "idempotency-key";
-/// How long an answer to a question may take; no question asks to wait for more than a few seconds.
+/// Overall timeout of a GET. No GET asks the agent to wait for more than a few seconds.
 const GET_WITHIN: Duration = Duration::from_secs(20);
-/// How long one agent of several may take with a question; an agent itself looks for a leader for three seconds.
+/// Timeout of one GET attempt if there are several agents. An agent waits up to three seconds for a leader.
 const GET_TRY_WITHIN: Duration = Duration::from_secs(6);
-/// How long an agent may take with a change that can be repeated; it looks for a leader for ten seconds.
+/// Timeout of one attempt at an idempotent change. The agent waits up to ten seconds for a leader.
 pub const CHANGE_TRY_WITHIN: Duration = Duration::from_secs(12);
-/// How long connecting to one agent of several may take.
+/// Connection timeout if there are several agents.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-/// How long a change whose answer was lost is repeated.
+/// How long a change is retried after a lost response.
 const REPEAT_WITHIN: Duration = Duration::from_secs(30);
-/// How long nobody may have an answer about a change that was taken: an election, the restart of an agent.
+/// How long a query about an accepted change is retried, to outlast an election or an agent restart.
 const OUTLAST_WITHIN: Duration = Duration::from_secs(60);
 /// Pause between two rounds of the same request.
 const PAUSE: Duration = Duration::from_millis(200);
-/// After this a word is said.
+/// A progress message is printed after this delay.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Agents to talk to.
+/// An API client for one or more agents.
 #[derive(Clone, Debug)]
 pub struct Client {
     endpoints: Endpoints,
-    /// Which of them answered last.
+    /// Index of the agent that responded last.
     current: Arc<AtomicUsize>,
-    /// Whether it asks about a change that was taken.
+    /// See [`Client::after_change`].
     after_change: bool,
     out: Out,
-    /// Where this installation's files lie.
+    /// The paths of this installation.
     pub places: Places,
 }
 
@@ -61,7 +61,7 @@ impl Client {
         Ok(Self { endpoints, current: Arc::default(), after_change: false, out: Out::new(json), places })
     }
 
-    /// Refuses a verb that is about one agent where any of several would get it.
+    /// Fails unless the user selected a single agent. For subcommands that apply to one node.
     pub fn named_one(&self, verb: &str) -> Result<(), Failed> {
         if self.endpoints.one_named {
             return Ok(());
@@ -72,7 +72,7 @@ impl Client {
         )))
     }
 
-    /// Refuses a verb that is about this machine's own files where it would go elsewhere.
+    /// Fails unless the local agent is selected. For subcommands that use this machine's files.
     pub fn on_this_node(&self, verb: &str) -> Result<(), Failed> {
         if self.is_on_this_node() {
             return Ok(());
@@ -82,47 +82,47 @@ impl Client {
         )))
     }
 
-    /// Whether this machine's agent is the one asked, and no other.
+    /// Whether requests go only to the local agent.
     pub fn is_on_this_node(&self) -> bool {
         self.endpoints.ways.iter().all(|way| matches!(way, Way::Socket(_)))
     }
 
-    /// The same client for the one agent that answered last.
+    /// A client that is pinned to the agent that responded last.
     pub fn settled(&self) -> Self {
         let way = self.endpoints.ways.get(self.current.load(Ordering::Relaxed)).cloned();
         let ways = way.map_or_else(|| self.endpoints.ways.clone(), |way| vec![way]);
         Self { endpoints: Endpoints { ways, one_named: true }, current: Arc::default(), ..self.clone() }
     }
 
-    /// The same client, which says nothing while it waits.
+    /// A client that prints no progress messages.
     pub fn quiet(&self) -> Self {
         Self { out: Out::new(true), ..self.clone() }
     }
 
-    /// The same client for questions about a change that was taken. That nobody answers, or that there is no leader, says
-    /// nothing about it, so it is asked on; who gives up then says that it is still under way.
+    /// A client for following an accepted change. An unreachable agent or a missing leader does not mean that the
+    /// change failed, so queries are retried, and a timeout reports the change as still in progress.
     pub fn after_change(&self) -> Self {
         Self { after_change: true, ..self.clone() }
     }
 
-    /// GET.
+    /// Sends a GET and parses the JSON response.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failed> {
         value(self.send(question(path)).await?)
     }
 
-    /// GET of something that may not exist.
+    /// Like `get`, but returns `None` for a 404.
     pub async fn get_if_any<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failed> {
         let answer = self.send(question(path)).await?;
         if answer.status == 404 { Ok(None) } else { value(answer).map(Some) }
     }
 
-    /// GET of bytes, with the answer's headers.
+    /// Sends a GET and returns the unparsed response with its headers.
     pub async fn get_raw(&self, path: &str) -> Result<HttpResponse, Failed> {
         let answer = self.send(question(path)).await?;
         if answer.status == 200 { Ok(answer) } else { Err(refused(&answer)) }
     }
 
-    /// POST or PUT of JSON.
+    /// Sends a JSON request and parses the JSON response.
     pub async fn call<B: Serialize, T: DeserializeOwned>(
         &self,
         method: &str,
@@ -132,7 +132,7 @@ impl Client {
         self.call_within(ANSWER_TIME_MAX, method, path, body).await
     }
 
-    /// The same with an answer that may take so long.
+    /// Like `call`, with the response timeout `within`.
     pub async fn call_within<B: Serialize, T: DeserializeOwned>(
         &self,
         within: Duration,
@@ -145,7 +145,7 @@ impl Client {
         value(self.send(Call { body: Some(body), within, ..Call::new(method, path) }).await?)
     }
 
-    /// An answer that goes on, as lines, with its status.
+    /// Opens a streaming response, and returns its status and lines.
     pub async fn lines(&self, call: &Call) -> Result<(u16, Lines), Failed> {
         let mut missed = Vec::new();
         for at in self.order() {
@@ -160,7 +160,7 @@ impl Client {
         Err(Failed::unreachable(missed.join("; ")))
     }
 
-    /// Sends a request and answers what came of it, a refusal too.
+    /// Sends a request and returns the response, even if it has an error status.
     pub async fn send(&self, call: Call) -> Result<HttpResponse, Failed> {
         let asking = self.rounds(&call);
         tokio::pin!(asking);
@@ -201,12 +201,12 @@ impl Client {
         }
     }
 
-    /// How to see what became of this machine's agent, if that is the one asked.
+    /// A troubleshooting hint, if the client uses the local agent.
     fn look(&self) -> Option<String> {
         self.is_on_this_node().then(|| look(&self.places, self.places.config_file().exists()))
     }
 
-    /// Asks each agent once, until one has a word that stands.
+    /// Tries each agent once, until one gives a definitive response.
     async fn round(&self, call: &Call, repeats: bool, tried: &mut Tried) -> Option<HttpResponse> {
         tried.missed.clear();
         for at in self.order() {
@@ -280,22 +280,22 @@ impl Client {
     }
 }
 
-/// A question, answered in seconds or not at all.
+/// A GET request with the standard timeout.
 fn question(path: &str) -> Call {
     Call { within: GET_WITHIN, ..Call::new(Method::GET, path) }
 }
 
-/// Whether carrying it out twice is the same as once.
 fn repeats(call: &Call) -> bool {
     call.method == Method::GET || call.headers.iter().any(|(name, _)| *name == REQUEST_NAME)
 }
 
-/// Whether another agent may have a better word: this one cannot reach a leader, or does not know the client yet.
+/// Whether another agent might succeed: this one cannot reach a leader, or does not know the client yet.
 fn elsewhere(status: u16, repeats: bool) -> bool {
     matches!(status, 403 | 503) || (status == 504 && repeats)
 }
 
-/// systemd knows what lies below `/`; a node in a directory is served by a process of its own.
+/// A troubleshooting hint. systemd runs the agent only if the root is `/`; a node in another directory has its own
+/// process.
 fn look(places: &Places, is_set_up: bool) -> String {
     if places.root() == Path::new("/") {
         let remedy = if is_set_up {
@@ -310,19 +310,19 @@ fn look(places: &Places, is_set_up: bool) -> String {
     format!("Run `pkgctl --root {root} node start` to start the node if it is not running")
 }
 
-/// What a request has met so far.
+/// The results of a request's attempts so far.
 #[derive(Default)]
 struct Tried {
-    /// Who could not be asked, or did not answer.
+    /// The errors from agents that were unreachable or did not respond.
     missed: Vec<String>,
-    /// The newest answer that was no last word.
+    /// The latest error response that was not definitive.
     refusal: Option<HttpResponse>,
-    /// Whether it may have been carried out; so while an answer is waited for.
+    /// Whether the request may have been executed. Also true while an attempt is in flight.
     uncertain: bool,
 }
 
 impl Tried {
-    /// Whether an agent does not know the client, which asking on does not change.
+    /// Whether an agent does not know the client, which retrying does not fix.
     fn is_forbidden(&self) -> bool {
         self.refusal.as_ref().is_some_and(|answer| answer.status == 403)
     }
@@ -331,7 +331,7 @@ impl Tried {
         if self.missed.is_empty() { "no agent answered in time".to_owned() } else { self.missed.join("; ") }
     }
 
-    /// Nobody had an answer about a change that was taken.
+    /// The error when no agent reported the progress of an accepted change in time.
     fn outlasted(self) -> Failed {
         let why = self.refusal.as_ref().map_or_else(|| self.why(), |answer| refused(answer).message);
         Failed::waiting(format!(
@@ -340,7 +340,7 @@ impl Tried {
         ))
     }
 
-    /// `look` says how to see what the agent is about, where it is this machine's.
+    /// The result when no attempt succeeded. `look` is the troubleshooting hint for the local agent.
     fn failed(self, call: &Call, look: Option<&str>) -> Result<HttpResponse, Failed> {
         let missed = self.why();
         match (self.uncertain, call.method == Method::GET, self.refusal) {
@@ -369,7 +369,7 @@ fn nobody(way: &Way) -> HttpError {
     HttpError::Unreachable { why: format!("{at} has no address") }
 }
 
-/// A way's addresses; a host name may have several.
+/// Resolves an agent's addresses; a host name may have several.
 async fn endpoints(way: &Way, within: Duration) -> Result<Vec<Endpoint>, HttpError> {
     let (at, credentials) = match way {
         Way::Socket(path) => return Ok(vec![Endpoint::Unix(path.clone())]),
@@ -382,7 +382,7 @@ async fn endpoints(way: &Way, within: Duration) -> Result<Vec<Endpoint>, HttpErr
     Ok(found.map(|address| Endpoint::Tls { address, expect, credentials: credentials.clone() }).collect())
 }
 
-/// An answer as a value, or as what a verb says.
+/// Parses a successful response, or converts an error response to `Failed`.
 pub fn value<T: DeserializeOwned>(answer: HttpResponse) -> Result<T, Failed> {
     if answer.status != 200 {
         return Err(refused(&answer));
@@ -395,7 +395,7 @@ pub fn value<T: DeserializeOwned>(answer: HttpResponse) -> Result<T, Failed> {
     serde_json::from_slice(&answer.body).map_err(bad)
 }
 
-/// An answer that is no success, as what a verb says.
+/// Converts an error response to `Failed`.
 pub fn refused(answer: &HttpResponse) -> Failed {
     let text = || String::from_utf8_lossy(&answer.body).into_owned();
     let (code, message) = match serde_json::from_slice::<Failure>(&answer.body) {
@@ -420,7 +420,7 @@ mod tests {
 
     use super::*;
 
-    /// An agent that reads each request and answers what it was told to, or breaks off.
+    /// A mock agent that records each request and sends the next of `answers`. `None` closes the connection instead.
     fn agent(path: &Path, answers: Vec<Option<&'static str>>, heard: &Arc<Mutex<Vec<String>>>) {
         let (listener, heard) = (UnixListener::bind(path).unwrap(), heard.clone());
         tokio::spawn(async move {
@@ -510,7 +510,7 @@ mod tests {
         agent(&one, vec![Some(NO_LEADER), None, Some(NO_LEADER), Some(OK)], &heard);
         let asked = client(&[&one]).after_change().get::<serde_json::Value>("/x").await;
         assert_eq!(asked.unwrap(), serde_json::json!({}));
-        // Nobody listens while an agent is started again.
+        // The socket is absent while an agent restarts.
         let two = dir.path().join("2");
         let asking = client(&[&two]).after_change();
         let comes = async {

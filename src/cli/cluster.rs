@@ -25,13 +25,13 @@ use crate::engine::{NodeId, Reply};
 use crate::net::token::TOKEN_PREFIX;
 use crate::package::{ClusterName, NodeName, pasted};
 
-/// How long a join may take until the node votes, and a removal until it is forgotten.
+/// How long to wait for a joining node to become a voter, or for a removal to finish.
 const CHANGE_WITHIN: Duration = Duration::from_secs(60);
-/// How long the session of a silent node may take to expire.
+/// How long to wait for an unresponsive node's session to expire.
 const LAPSE_WITHIN: Duration = Duration::from_secs(15);
-/// How long a node that was stopped a moment ago may take to be missed.
+/// How long the cluster may take to detect that a node has just stopped.
 const SILENT_WITHIN: Duration = Duration::from_secs(4);
-/// How long one question for changes may wait.
+/// Timeout of one long poll of `/v1/changes`.
 const STEP_MS: u64 = 500;
 
 /// `pkgctl cluster …`.
@@ -116,7 +116,6 @@ pub struct ClusterJoin {
     pub no_wait: bool,
 }
 
-/// Dispatches.
 pub async fn cluster(client: &Client, out: &Out, verb: &ClusterArgs) -> Result<(), Failed> {
     match verb {
         ClusterArgs::Init(init) => found(client, out, init).await,
@@ -136,7 +135,7 @@ pub async fn cluster(client: &Client, out: &Out, verb: &ClusterArgs) -> Result<(
     }
 }
 
-/// Makes a cluster of this node alone.
+/// Creates a cluster with this node as its only member.
 pub(super) async fn found(client: &Client, out: &Out, verb: &ClusterInit) -> Result<(), Failed> {
     client.named_one("cluster init")?;
     let request = InitRequest { name: verb.name.clone(), profile: verb.profile.into() };
@@ -189,7 +188,7 @@ async fn enter(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<(), Fai
     Ok(())
 }
 
-/// For a word that may have been meant as one.
+/// A hint for an argument that may have been intended as a join token.
 fn no_token() -> String {
     format!("a join token begins with {TOKEN_PREFIX}; run `pkgctl cluster token` on a member to create one")
 }
@@ -212,7 +211,7 @@ async fn rotate_key(client: &Client, out: &Out) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Gives a node up.
+/// Removes a node, or cancels its removal.
 pub(super) async fn give_up(client: &Client, out: &Out, verb: &ClusterRemove) -> Result<(), Failed> {
     if verb.undo {
         return keep(client, out, &verb.node).await;
@@ -223,7 +222,7 @@ pub(super) async fn give_up(client: &Client, out: &Out, verb: &ClusterRemove) ->
         is_witness.set(node_named(status, name).is_some_and(|node| node.witness));
         lapsing(status, name)
     };
-    // A refusal would come a moment too early; when this takes too long, the answer says why.
+    // Removal is refused until an unresponsive node's session expires. After a timeout, the refusal explains the cause.
     let _ = timeout(LAPSE_WITHIN, watch(client, out, &shown, look)).await;
     let request = RemoveRequest { node: name.clone() };
     let removal = async || client.call::<_, Changed>("POST", "/v1/cluster/remove", &request).await;
@@ -266,17 +265,17 @@ pub(super) async fn give_up(client: &Client, out: &Out, verb: &ClusterRemove) ->
     Ok(())
 }
 
-/// Who was taken out knows the secret that the nodes share, where they do, and could come in again by it.
+/// Warns that the removed node could rejoin with the shared secret, if the cluster uses one.
 fn say_who_knows_the_secret(client: &Client, out: &Out, name: &NodeName, is_witness: bool) {
-    // Whether the nodes share one shows on a node alone; one that cannot be read is no matter of this removal.
+    // Only a node can tell whether there is a secret. An unreadable file must not fail the removal.
     let shared = client.is_on_this_node().then(|| matches!(introduction::read(&client.places), Ok(Some(_))));
     if shared != Some(false) {
-        // A witness joins by a token as a rule, and was given none then.
+        // A witness normally joins with a token, and so never had the secret.
         out.warn(&who_knows_the_secret(name, shared.is_some() && !is_witness));
     }
 }
 
-/// This may be said on the very machine that is to be shut out: a new secret is never made there.
+/// The warning may be printed on the removed machine, so it must not suggest creating the new secret there.
 fn who_knows_the_secret(name: &NodeName, is_certain: bool) -> String {
     let has = if is_certain {
         format!("{name} still has the shared secret")
@@ -289,7 +288,6 @@ fn who_knows_the_secret(name: &NodeName, is_certain: bool) -> String {
     )
 }
 
-/// Takes a removal back.
 async fn keep(client: &Client, out: &Out, name: &NodeName) -> Result<(), Failed> {
     let request = RemoveRequest { node: name.clone() };
     let changed: Changed = client.call("POST", "/v1/cluster/keep", &request).await?;
@@ -302,10 +300,10 @@ async fn keep(client: &Client, out: &Out, name: &NodeName) -> Result<(), Failed>
     Ok(())
 }
 
-/// What a look at the status says: the step to show, if any, and whether the wait is over.
+/// The progress line to show, if any, and whether the wait is over.
 type Look = (Option<String>, bool);
 
-/// Looks at the status after every change until the wait is over; each new step is shown, and left in `shown`.
+/// Evaluates the status after every change until the wait is over. Each new step is printed and stored in `shown`.
 async fn watch(
     client: &Client,
     out: &Out,
@@ -334,13 +332,13 @@ fn node_named<'a>(status: Option<&'a Status>, name: &NodeName) -> Option<&'a Nod
     status?.cluster.as_ref()?.nodes.iter().find(|n| n.name == *name)
 }
 
-/// A node that has just fallen silent has its session until that lapses.
+/// The progress of waiting for an unresponsive node's session to expire.
 fn lapsing(status: Option<&Status>, name: &NodeName) -> Look {
     let silent = node_named(status, name).is_some_and(|n| n.silent);
     (silent.then(|| format!("waiting for the lease of {name} to expire")), !silent)
 }
 
-/// Whether a member that seemed to be up falls silent within a moment.
+/// Whether a member that appeared to be up is reported as unresponsive or down within `SILENT_WITHIN`.
 async fn falls_silent(client: &Client, out: &Out, name: &NodeName) -> bool {
     let fell = Cell::new(false);
     let look = |status: Option<&Status>| {
@@ -352,9 +350,9 @@ async fn falls_silent(client: &Client, out: &Out, name: &NodeName) -> bool {
     fell.get()
 }
 
-/// What its removal is at. A node that was removed itself is in no cluster any more.
+/// The progress of a removal. If the queried node is the one being removed, it finally reports no cluster.
 fn removing(status: Option<&Status>, name: &NodeName) -> Look {
-    // Between two lives it says nothing at all.
+    // The agent has no status between two incarnations.
     let Some(status) = status else { return (None, false) };
     let Some(node) = node_named(Some(status), name).filter(|n| n.leaving) else { return (None, true) };
     let owns: Vec<&str> = node.owns.iter().map(String::as_str).collect();
@@ -367,13 +365,14 @@ fn removing(status: Option<&Status>, name: &NodeName) -> Look {
     (Some(format!("{step}{}", waits(status))), false)
 }
 
-/// What the change waits for, if it has waited for a while, to go on a step's line.
+/// A suffix for the progress line that explains why a slow membership change is waiting.
 fn waits(status: &Status) -> String {
     let waits = status.cluster.as_ref().and_then(|cluster| cluster.change_waits.as_ref());
     waits.map(|why| format!("; {why}")).unwrap_or_default()
 }
 
-/// Waits until that node, or the one that answers, votes, and the lease set before it is retired; shows each step.
+/// Waits until `node` (by default the responding node) is a voter and the previous lease set is retired. Prints each
+/// step.
 pub(super) async fn wait_for_vote_of(client: &Client, out: &Out, node: Option<NodeId>) -> Result<(), Failed> {
     let (client, shown) = (&client.after_change(), Cell::new(String::new()));
     match timeout(CHANGE_WITHIN, watch(client, out, &shown, |status| joining(status, node))).await {
@@ -386,15 +385,15 @@ pub(super) async fn wait_for_vote_of(client: &Client, out: &Out, node: Option<No
     }
 }
 
-/// Says that the cluster survives no failure, if it does not.
+/// Prints the cluster's warnings if it cannot tolerate a node failure.
 pub(super) async fn say_what_it_survives(client: &Client, out: &Out) {
-    // What was asked for has been done; that this cannot be told changes nothing about it.
+    // The command has already succeeded, so ignore an error here.
     let status = client.get::<Status>("/v1/status").await.ok();
     let cluster = status.and_then(|status| status.cluster).filter(|cluster| cluster.survives == 0);
     cluster.iter().for_each(|cluster| cluster.warnings.iter().for_each(|text| out.warn(text)));
 }
 
-/// A node that is in no cluster has no consensus to show, and says so; any other failure stands.
+/// Reports a node that is in no cluster as unconfigured. Any other failure is returned unchanged.
 pub(super) async fn unconfigured(client: &Client, out: &Out, failed: Failed) -> Result<(), Failed> {
     let status = client.get::<Status>("/v1/status").await.ok().filter(|status| status.cluster.is_none());
     let Some(status) = status.filter(|_| failed.is_refusal()) else { return Err(failed) };
@@ -467,7 +466,7 @@ fn formers(standalone: &Standalone) -> Vec<Vec<String>> {
     standalone.formers.iter().map(row).chain([others]).collect()
 }
 
-/// What is under way with the key of the datagrams, if anything.
+/// Describes a datagram key rotation that is in progress.
 fn rotation(keys: &DatagramKeys) -> Option<String> {
     let used = keys.used.map_or_else(|| "none".to_owned(), |id| id.to_string());
     let accepted: Vec<String> = keys.accepted.iter().map(u32::to_string).collect();

@@ -1,4 +1,4 @@
-//! `pkgctl drill`: a failover is rehearsed with a package that may be away for a moment, and measured by whoever asks for it.
+//! `pkgctl drill`: tests a switchover, which briefly interrupts the package, and measures the downtime from the client.
 
 use std::fs::File;
 use std::io::Write;
@@ -48,10 +48,10 @@ pub struct DrillArgs {
     pub typed: Typed,
 }
 
-/// How far back the incidents of the drill are looked for.
+/// How far back the history is searched for the drill's incidents.
 const LOOK_BACK_MS: u64 = 60 * 60 * 1000;
 
-/// Moves the package there and back, and reports.
+/// Moves the package to a standby and back, and reports the downtime.
 pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), Failed> {
     let name = &verb.package;
     let detail: PackageDetail = client.get(&format!("/v1/packages/{name}")).await?;
@@ -102,7 +102,7 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
     let past: Vec<Incident> = client.get(&format!("/v1/incidents?package={name}&last_ms={LOOK_BACK_MS}")).await?;
     let moves: Vec<Incident> =
         past.into_iter().filter(|one| one.kind == IncidentKind::Move && one.id >= there.index).collect();
-    // By two nodes' clocks, so that whoever asked from outside knows better.
+    // These times combine two nodes' clocks, so the probe's measurement takes precedence.
     let own: Option<Vec<Millis>> = moves.iter().map(|one| one.away).collect();
     let own = own.filter(|away| away.len() > 1).and_then(|away| away.into_iter().max());
     let longest = seen.or(own).ok_or_else(|| {
@@ -144,7 +144,7 @@ async fn check_way_back(client: &Client, detail: &PackageDetail, home: &NodeName
     )))
 }
 
-/// The first move. Whatever comes of it, and whoever ends this, the package goes home.
+/// Performs both moves and returns the first. The package is moved back even after a failure or a first signal.
 async fn there_and_back(client: &Client, out: &Out, verb: &DrillArgs, home: &NodeName) -> Result<Moving, Failed> {
     let name = &verb.package;
     let by_hand = format!(
@@ -178,7 +178,7 @@ async fn there_and_back(client: &Client, out: &Out, verb: &DrillArgs, home: &Nod
     }
 }
 
-/// A file that is there before anything is moved.
+/// The report file, which is created before the package is moved.
 struct ReportFile<'a> {
     path: &'a Path,
     file: File,
@@ -223,7 +223,8 @@ fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: 
     lines.join("\n")
 }
 
-/// What the package's own checks connect to; an address of each host itself leads to another program from here.
+/// The first address in the package's health checks. Loopback addresses are skipped, because here they would reach
+/// another program.
 fn asked_by_checks(detail: &PackageDetail) -> Option<SocketAddr> {
     let mut asked =
         detail.definition.resources.iter().filter_map(|resource| resource.check.as_ref()?.question.address());

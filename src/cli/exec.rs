@@ -83,9 +83,9 @@ fn run_inside(pid: i32, namespace: &Namespace, command: &[OsString]) -> io::Resu
             Some(CANNOT_RUN)
         }
     };
-    // Nobody may be left to read it.
+    // The reader may have exited.
     let _ = writer.write_all(code.as_slice());
-    // SAFETY: ends a child without running what belongs to the parent.
+    // SAFETY: exits the child without running the parent's exit handlers.
     unsafe { libc::_exit(0) }
 }
 

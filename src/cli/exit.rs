@@ -1,4 +1,4 @@
-//! Exit codes, and what a verb that did not succeed says.
+//! Exit codes and the error type of subcommands.
 //!
 //! | code | meaning |
 //! |---|---|
@@ -21,15 +21,15 @@ use serde_json::{Map, Value};
 
 use crate::net::introduction::SecretError;
 
-/// A verb that did not succeed.
+/// The failure of a subcommand.
 #[derive(Debug)]
 pub struct Failed {
     code: u8,
-    /// What happened, what still holds, what to do next.
+    /// States the failure, the resulting state and the remedy.
     pub message: String,
-    /// The code in an agent's refusal, if one refused it.
+    /// The API error code, if an agent refused the request.
     refused: Option<String>,
-    /// What it has found all the same, for machines.
+    /// Results obtained despite the failure, for `--json`.
     found: Value,
     /// Whether a mutating command changed anything before it failed.
     changed: Option<bool>,
@@ -46,32 +46,31 @@ impl Failed {
         Self { code, message, refused: None, found: Value::Null, changed: None }
     }
 
-    /// It came to another outcome.
+    /// The operation failed or had a different outcome than requested.
     pub fn outcome(message: String) -> Self {
         Self::new(1, message)
     }
 
-    /// The command line or a file is not usable.
+    /// The command line or a file is invalid.
     pub fn usage(message: String) -> Self {
         Self::new(2, message)
     }
 
-    /// Nobody answers.
+    /// No agent or no leader is reachable.
     pub fn unreachable(message: String) -> Self {
         Self::new(3, message)
     }
 
-    /// Whether nobody could be asked.
     pub fn is_unreachable(&self) -> bool {
         self.code == 3
     }
 
-    /// The cluster refused it.
+    /// The cluster refused the request.
     pub fn rejected(message: String) -> Self {
         Self::new(4, message)
     }
 
-    /// Still under way.
+    /// The operation is still in progress.
     pub fn waiting(message: String) -> Self {
         Self::new(5, message)
     }
@@ -81,12 +80,12 @@ impl Failed {
         Self::new(6, message)
     }
 
-    /// Somebody must do something by hand first, which the message says.
+    /// The manual step in the message is required first.
     pub fn by_hand(message: String) -> Self {
         Self::new(7, message)
     }
 
-    /// The same with what else is to be said.
+    /// Appends to the message.
     pub fn and(mut self, more: &str) -> Self {
         self.message = format!("{}; {more}", self.message);
         self
@@ -101,12 +100,11 @@ impl Failed {
         self
     }
 
-    /// A key has no value.
     pub fn no_such_key(message: String) -> Self {
         Self::new(10, message)
     }
 
-    /// A key that should be new has a value.
+    /// A key that must be new already exists.
     pub fn already_set(message: String) -> Self {
         Self::new(11, message)
     }
@@ -116,13 +114,13 @@ impl Failed {
         Self::new(12, message)
     }
 
-    /// The same with the code in an agent's refusal, if that has one.
+    /// Attaches an API error code.
     pub fn with_code(mut self, code: Option<String>) -> Self {
         self.refused = code;
         self
     }
 
-    /// The same with what was found: machines get one document, and it is all in there.
+    /// Attaches results, so that `--json` prints them in the same document as the error.
     pub fn with_found(mut self, found: &impl Serialize) -> Self {
         self.found = serde_json::to_value(found).unwrap_or_default();
         self
@@ -138,7 +136,8 @@ impl Failed {
         self.changed
     }
 
-    /// For machines: what an object says stands beside the failure itself, anything else under `found`.
+    /// The `--json` document. Attached results are merged into it if they are an object, and otherwise appear under
+    /// `found`.
     pub fn as_json(&self) -> Value {
         let mut told = match &self.found {
             Value::Null => Map::new(),
@@ -152,7 +151,7 @@ impl Failed {
         told.into()
     }
 
-    /// What kind of failure it is, in a word for machines: an agent's own where one refused it.
+    /// The machine-readable error code: the agent's if there is one, otherwise one derived from the exit code.
     pub fn word(&self) -> &str {
         match (self.refused.as_deref(), self.code) {
             (Some(word), _) => word,
@@ -169,12 +168,12 @@ impl Failed {
         }
     }
 
-    /// Whether an agent refused it with one of these codes.
+    /// Whether an agent refused the request with one of these codes.
     pub fn is_any_of(&self, codes: &[&str]) -> bool {
         self.refused.as_deref().is_some_and(|code| codes.contains(&code))
     }
 
-    /// Whether an agent answered, and refused it.
+    /// Whether the cluster refused the request.
     pub fn is_refusal(&self) -> bool {
         self.code == 4
     }
@@ -184,7 +183,7 @@ impl Failed {
         ExitCode::from(self.code)
     }
 
-    /// The same as a number, for `--json`.
+    /// The exit code as a number, for `--json`.
     pub fn number(&self) -> u8 {
         self.code
     }

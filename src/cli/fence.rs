@@ -25,9 +25,9 @@ use crate::engine::fence::{FenceAction, FenceDevice, Fencing, LeveledDevice};
 use crate::engine::{LogIndex, Reply};
 use crate::package::{Millis, NodeName};
 
-/// Beyond the agent's own time, how long an order is waited for.
+/// Added to the fence agents' timeouts when waiting for a fencing request.
 const MARGIN: Duration = Duration::from_secs(30);
-/// How long a wait for a change may take before the state is looked at again.
+/// Timeout of one long poll of `/v1/changes`.
 const STEP_MS: u64 = 1000;
 /// A power cycle can outlast the agent's `reboot`, so an "off" is rechecked this often, with this pause.
 const POWER_RECHECKS: u32 = 3;
@@ -180,7 +180,6 @@ pub struct FenceEnd {
     pub no_wait: bool,
 }
 
-/// Carries a verb out.
 pub async fn fence(client: &Client, out: &Out, verb: &FenceArgs) -> Result<(), Failed> {
     match verb {
         FenceArgs::Set(verb) => set(client, out, verb, None).await,
@@ -200,12 +199,11 @@ fn path(node: &NodeName, verb: &str) -> String {
     format!("/v1/fences/{node}{verb}")
 }
 
-/// The body of a request that needs none.
 fn nothing() -> serde_json::Value {
     serde_json::json!({})
 }
 
-/// With a level, adds the device.
+/// Sets the first device or, if `level` is given, adds a device.
 async fn set(client: &Client, out: &Out, verb: &FenceSetArgs, level: Option<u8>) -> Result<(), Failed> {
     let options = options(verb)?;
     let seen = verb.options.iter().filter_map(|given| given.split_once('=')).map(|(name, value)| (name.trim(), value));
@@ -239,7 +237,7 @@ async fn set(client: &Client, out: &Out, verb: &FenceSetArgs, level: Option<u8>)
     Ok(())
 }
 
-/// The options of command line and file; every problem at once.
+/// Merges the options from the command line and the option file, and reports all errors together.
 fn options(verb: &FenceSetArgs) -> Result<BTreeMap<String, String>, Failed> {
     let (mut options, mut problems) = (BTreeMap::new(), Vec::new());
     let mut lines: Vec<String> = verb.options.clone();
@@ -259,7 +257,7 @@ fn options(verb: &FenceSetArgs) -> Result<BTreeMap<String, String>, Failed> {
                     problems.push(format!("the option '{}' is given twice", name.trim()));
                 }
             }
-            // It may be a secret: only the name of one that has a name is shown.
+            // Do not quote the line, which may be a secret.
             None => problems.push("an option has no '='; write NAME=VALUE".to_owned()),
         }
     }
@@ -322,7 +320,7 @@ fn row(view: &FenceView, devices: &[LeveledDevice]) -> Vec<String> {
     vec![view.node.to_string(), agent, action, cell(last_line(&stands(view, devices))), waiting]
 }
 
-/// Agents warn of much before they say why they failed.
+/// The last non-blank line. Fence agents often print warnings before the actual error.
 fn last_line(said: &str) -> &str {
     said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or(said)
 }
@@ -499,7 +497,7 @@ async fn verify_power(client: &Client, out: &Out, node: &NodeName, devices: &[Le
     Err(Failed::outcome(format!("cannot reboot {node}: it was fenced, but is still off; run `pkgctl fence on {node}`")))
 }
 
-/// Waits until a fencing has succeeded since `before`, the last that had when the order was given, or the order failed.
+/// Waits until fencing succeeds or the request fails. `before` identifies the last success before the request.
 async fn ended(client: &Client, node: &NodeName, action: FenceAction, before: Option<LogIndex>) -> Result<(), Failed> {
     let mut seen = 0;
     loop {

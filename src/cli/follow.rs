@@ -1,4 +1,4 @@
-//! Waiting for an outcome, with progress: every change of the package's state is a line, as it happens.
+//! Waits for a package to reach a goal, and prints each state change.
 
 use std::time::Duration;
 
@@ -14,36 +14,34 @@ use crate::engine::event::Event;
 use crate::engine::view::PackageView;
 use crate::package::{Package, PackageName};
 
-/// Added to a package's own start and stop times when an outcome is waited for.
+/// Added to a package's start and stop timeouts when waiting for a goal.
 const SLACK: Duration = Duration::from_secs(30);
-/// How long one question for changes may wait.
+/// Timeout of one long poll of `/v1/changes`.
 const STEP_MS: u64 = 1000;
 /// How long a running package may be unavailable to clients, while a service settles or the leader finds a better node.
 const UNAVAILABLE_GRACE: Duration = Duration::from_secs(5);
 
-/// What a look at the package says about the outcome.
+/// Whether a package has reached a command's goal. The strings are the messages to print.
 pub enum GoalStatus {
-    /// Not yet.
     Wait,
-    /// Reached: the sentence for it.
     Reached(String),
-    /// It came to something else: the sentence for it.
+    /// The package ended up in another state.
     Missed(String),
-    /// It runs, but serves no clients. This is a failure only if it lasts.
+    /// The package runs, but serves no clients. This is a failure only if it lasts.
     Unavailable(String),
 }
 
-/// Whether the package was given to its owner by a later entry than this one.
+/// Whether the current owner was assigned after the log entry `index`.
 pub fn is_owned_since(view: &PackageView, index: LogIndex) -> bool {
     view.token.is_some_and(|token| token.is_issued_after(index))
 }
 
-/// The owner's name; nothing when there is none.
+/// The owner's name, or an empty string.
 pub fn owner_name(view: &PackageView) -> String {
     view.owner.as_ref().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Waits until `judge` has a verdict, as long as starts and stops may take.
+/// Waits until `judge` has a verdict. The timeout is derived from the package's start and stop timeouts.
 pub async fn follow(
     client: &Client,
     out: &Out,
@@ -121,7 +119,7 @@ fn reason(view: &PackageView) -> String {
     if view.reason.is_empty() { String::new() } else { format!(" ({})", view.reason) }
 }
 
-/// Starts and stops of every resource, twice (here and on a standby), and some slack.
+/// Enough time to start and stop every resource twice (on the owner and on a standby), plus `SLACK`.
 pub(super) fn patience(package: &Package) -> Duration {
     let each = package.resources.iter().map(|r| r.start_timeout.duration() + r.stop_timeout.duration());
     each.sum::<Duration>() * 2 + SLACK

@@ -1,4 +1,4 @@
-//! `pkgctl history`: what happened to packages, and where the time of a failover went.
+//! `pkgctl history`: lists incidents, or shows the timeline of one.
 
 use std::time::Duration;
 
@@ -11,14 +11,13 @@ use crate::engine::WallMillis;
 use crate::engine::incident::{Incident, IncidentKind, IncidentPhase};
 use crate::package::{Millis, PackageName};
 
-/// How wide a line may be where that is not known.
+/// The line width if the terminal's is unknown.
 const WIDTH_DEFAULT: usize = 80;
-/// Causes of failures that are told below the bars.
+/// The maximum number of failure causes printed below the bars.
 const CAUSES_MAX: usize = 10;
-/// The narrowest bar that says something.
+/// The minimum width of the bar area.
 const BAR_MIN: usize = 10;
 
-/// In its help.
 pub const EXAMPLES: &str = "\
 Examples:
   pkgctl history                  list the incidents of the last week
@@ -36,12 +35,9 @@ pub struct HistoryArgs {
     pub since: Duration,
 }
 
-/// What a history is of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistorySubject {
-    /// A package.
     Package(PackageName),
-    /// An incident, by its number.
     Incident(u64),
 }
 
@@ -56,7 +52,7 @@ fn subject(text: &str) -> Result<HistorySubject, String> {
     }
 }
 
-/// One line for each, or where the time of one went.
+/// Prints a table of incidents, or the timeline of one.
 pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(), Failed> {
     let last = u64::try_from(verb.since.as_millis()).unwrap_or(u64::MAX);
     let path = match &verb.of {
@@ -116,7 +112,7 @@ fn what(incident: &Incident) -> String {
     }
 }
 
-/// For how long nobody served it.
+/// The downtime or, for an unfinished incident, its outcome so far.
 fn away(incident: &Incident) -> String {
     match (incident.away, incident.until) {
         (Some(away), _) => time(away),
@@ -132,7 +128,7 @@ fn time(time: Millis) -> String {
     }
 }
 
-/// What happened in words, and a bar for each of its phases that fits into the width.
+/// A summary of the incident, and a bar for each phase, scaled to `width`.
 fn whole(incident: &Incident, width: usize) -> Vec<String> {
     let total = incident.phases.iter().map(|phase| phase.began.0 + phase.took.0).max().unwrap_or(0).max(1);
     let mut lines = vec![format!("{} of package '{}'", what(incident), incident.package)];
@@ -186,7 +182,6 @@ fn phase(phase: &IncidentPhase) -> String {
     format!("{:>8}  {text}", time(phase.took))
 }
 
-/// How wide the terminal is.
 fn width() -> usize {
     terminal_size::terminal_size().map_or(WIDTH_DEFAULT, |(width, _)| width.0.into())
 }

@@ -1,4 +1,5 @@
-//! `pkgctl import FILE…`: package files of what another failover manager was told. It reads, and starts nothing.
+//! `pkgctl import FILE…`: converts another failover manager's configuration to package files. The cluster is not
+//! changed.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -16,7 +17,7 @@ use crate::package::NodeName;
 /// A CIB of some thousand resources has a few megabytes.
 const SOURCE_LIMIT: Limit = Limit { of: "the file to import", bytes: 64 << 20 };
 
-/// In its help.
+/// Examples for `--help`.
 pub const EXAMPLES: &str = "\
 Examples:
   pkgctl import lb1.conf lb2.conf --nodes lb1,lb2    keepalived, one file each
@@ -40,7 +41,7 @@ pub struct ImportArgs {
     pub to: PathBuf,
 }
 
-/// Reads the files, writes what came of them, and says what did not.
+/// Converts the input files, writes the results, and reports the settings that could not be converted exactly.
 pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
     let mut sources = Vec::new();
     for path in &verb.files {
@@ -84,13 +85,13 @@ fn fence_file(fences: &[FenceDraft], index: usize) -> String {
     }
 }
 
-/// Writes every file, or none where one of them is there already.
+/// Writes all files, or none if any of them already exists.
 fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
     let packages = imported.packages.iter().map(|package| {
         let mode = if package.has_secret() { new_file::PRIVATE } else { 0o644 };
         (to.join(format!("{}.toml", package.name)), package.text.clone(), mode)
     });
-    // Passwords of power switches.
+    // Fence options can contain passwords.
     let fences = imported.fences.iter().enumerate().map(|(index, fence)| {
         (to.join(fence_file(&imported.fences, index)), fence.options.join("\n") + "\n", new_file::PRIVATE)
     });
@@ -145,7 +146,7 @@ fn say_what_is_next(out: &Out, imported: &Imported, files: &[PathBuf]) {
     }
 }
 
-/// What stands in others' files is no text for a terminal.
+/// Formats a note. Control characters from the input files are replaced to protect the terminal.
 fn line(note: &Note) -> String {
     let shown = |text: &str| text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect::<String>();
     format!("  {}:{}: {}: {}", shown(&note.file), note.line, shown(&note.what), shown(&note.why))

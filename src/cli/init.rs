@@ -1,5 +1,5 @@
-//! `pkgctl init P`: stores the definition of P's file. Nothing changes until every problem of the file is solved.
-//! `pkgctl delete P` forgets it.
+//! `pkgctl init P` stores the definition in a package file, provided that the whole file is valid. `pkgctl delete P`
+//! deletes it.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -63,7 +63,7 @@ pub struct Delete {
     pub package: PackageName,
 }
 
-/// Stores a definition, shows a difference, or finds that there is none.
+/// Stores a new definition, or shows how it differs from the stored one and, with `--update`, replaces that.
 pub async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed> {
     init_with(client, out, verb, false).await
 }
@@ -153,7 +153,7 @@ async fn enable_new_nodes(
 struct Defined {
     #[serde(flatten)]
     changed: Changed,
-    /// Nodes that cannot run it yet, and why.
+    /// Nodes that cannot run the package yet, with their findings.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lacking: Vec<Examined>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -171,13 +171,15 @@ impl Defined {
     }
 }
 
-/// Whether it runs by its new definition, or cannot. Until its owner has taken that up, the old one is still said to run.
+/// Whether the package runs with its new definition. Until the owner applies the update, the status still describes the
+/// old run.
 fn runs_again(view: &PackageView, before: &PackageView) -> GoalStatus {
     let is_old = (view.state, view.since, view.token) == (StateWord::Running, before.since, before.token);
     if is_old { GoalStatus::Wait } else { running(view) }
 }
 
-/// What programs are given that was hardly meant so: it came along from a web page, and looks right.
+/// Warnings about invisible or look-alike characters, typically pasted from a web page, in values that are passed to
+/// programs.
 pub(super) fn pasted_words(definition: &Package) -> Vec<String> {
     let mut found = Vec::new();
     for resource in &definition.resources {
@@ -189,7 +191,7 @@ pub(super) fn pasted_words(definition: &Package) -> Vec<String> {
     found
 }
 
-/// Forgets a stored definition; its file, if there is one, stays.
+/// Deletes a stored definition. The package file is kept.
 pub async fn delete(client: &Client, out: &Out, verb: &Delete) -> Result<(), Failed> {
     let name = &verb.package;
     let stored: PackageDetail = client.get(&format!("/v1/packages/{name}")).await?;
@@ -212,7 +214,7 @@ async fn define(
     client.call("PUT", &format!("/v1/packages/{}{query}", definition.name), &request).await
 }
 
-/// Whether what runs will be restarted by it.
+/// Checks that the flags permit the update, and returns whether it restarts running resources.
 fn check_update(
     verb: &Init,
     stored: &PackageDetail,
@@ -241,19 +243,17 @@ fn check_update(
     Ok(will_restart)
 }
 
-/// A package file as it was read.
+/// A package file's text and parsed definition.
 pub(super) struct Loaded {
-    /// What the operator calls it.
+    /// The file name for messages.
     pub(super) shown: String,
-    /// As it stands there.
     pub(super) text: String,
-    /// What it says.
     pub(super) definition: Package,
-    /// It is not what the cluster has stored.
+    /// The definition came from a file rather than from the cluster.
     pub(super) is_new: bool,
 }
 
-/// Reads a package's file: that one, or where it is by custom.
+/// Reads `file`, or the package's file in one of the default locations.
 pub(super) async fn load(client: &Client, package: &PackageName, file: Option<&Path>) -> Result<Loaded, Failed> {
     let (package, path) = find(client, package, file)?;
     let shown = path.display().to_string();
@@ -275,7 +275,7 @@ pub(super) async fn load(client: &Client, package: &PackageName, file: Option<&P
     Ok(Loaded { shown, text, definition, is_new: true })
 }
 
-/// A file's text, if it is a file.
+/// Reads a regular file as text.
 pub(super) fn read(path: &Path, limit: Limit) -> io::Result<String> {
     // Opening a fifo without a writer would wait for one.
     let mut options = OpenOptions::new();

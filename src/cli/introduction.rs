@@ -1,5 +1,5 @@
-//! The shared secret on the command line: made by `cluster secret`, and used to come by a join token where only a member's
-//! address is known.
+//! The shared secret: `cluster secret` creates it, and a joining node uses it to obtain a join token from a member's
+//! address.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,9 +20,9 @@ use crate::net::introduction::{IntroductionError, Knock, SharedSecret, ask_for_t
 use crate::net::only_here::reachable;
 use crate::net::token::JoinToken;
 
-/// How long a name may take to be resolved.
+/// Timeout of a host name lookup.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(5);
-/// How long plain HTTP may take to say where the members are.
+/// Timeout of the plain HTTP request for the members' addresses.
 const ASK_WITHIN: Duration = Duration::from_secs(5);
 
 /// `pkgctl cluster secret`.
@@ -33,7 +33,7 @@ pub struct ClusterSecret {
     pub renew: bool,
 }
 
-/// `pkgctl cluster secret`: makes it, or shows which one there is.
+/// `pkgctl cluster secret`: creates the secret, or shows the existing one's fingerprint.
 pub fn secret(client: &Client, out: &Out, verb: &ClusterSecret) -> Result<(), Failed> {
     client.on_this_node("cluster secret")?;
     let places = &client.places;
@@ -60,7 +60,7 @@ pub fn secret(client: &Client, out: &Out, verb: &ClusterSecret) -> Result<(), Fa
     Ok(())
 }
 
-/// What the agent keeps of a removal, as far as it matters here.
+/// The relevant fields of the agent's removal record.
 #[derive(Deserialize)]
 struct Removal {
     cluster: ClusterId,
@@ -70,11 +70,11 @@ struct Removal {
     how: Option<String>,
 }
 
-/// A node that was removed from its cluster makes no secret: it is the one machine that should not have the next one. One
-/// that has left by itself may, and so may one that has another life since.
+/// Refuses to create a secret on a node that was removed from its cluster, because that machine must not know the next
+/// secret. A node that left voluntarily, or has since acquired a new identity, may create one.
 fn may_make_one(places: &Places) -> Result<(), Failed> {
     let path = places.state_dir().join(REMOVAL_FILE);
-    // Whoever may not read it cannot write the secret either, which is said then.
+    // A user who cannot read this file cannot write the secret either, and gets that error later.
     let Ok(text) = std::fs::read(&path) else { return Ok(()) };
     let unclear = |e: String| {
         Failed::usage(format!(
@@ -97,53 +97,53 @@ fn may_make_one(places: &Places) -> Result<(), Failed> {
     )))
 }
 
-/// The secret of this machine; none where there is none.
+/// Reads this machine's shared secret, if it has one.
 pub fn read(places: &Places) -> Result<Option<SharedSecret>, Failed> {
     Ok(SharedSecret::read(&places.secret_file())?)
 }
 
-/// A host name or an address, with a port or the default one, as addresses to try in turn: those at which another machine
-/// answers, unless this one is meant.
+/// Resolves `HOST[:PORT]` to the addresses to try. Unless the name refers to this machine, only addresses that can
+/// reach another machine are returned.
 pub async fn resolve(given: &str) -> Result<Vec<SocketAddr>, Failed> {
     let found = addresses(given).await?;
     reachable(given, found).map_err(|e| Failed::usage(format!("{e}; nothing was changed")))
 }
 
-/// The same with all its addresses.
+/// Resolves `HOST[:PORT]` to all of its addresses.
 pub async fn addresses(given: &str) -> Result<Vec<SocketAddr>, Failed> {
     let at = endpoint(given).map_err(Failed::usage)?;
     let bad = |why: String| Failed::usage(format!("cannot resolve '{given}': {why}; nothing was changed"));
     let found = timeout(RESOLVE_WITHIN, tokio::net::lookup_host(&at)).await;
     let found = found.map_err(|_| bad(format!("no answer within {RESOLVE_WITHIN:?}")))?;
     let mut all: Vec<SocketAddr> = found.map_err(|e| bad(e.to_string()))?.collect();
-    // A name that is in both families is listened on in the older one more often.
+    // A dual-stack host is more likely to listen on IPv4.
     all.sort_by_key(SocketAddr::is_ipv6);
     all.dedup();
     if all.is_empty() { Err(bad("no address found".to_owned())) } else { Ok(all) }
 }
 
-/// What is known of a cluster where somebody was asked.
+/// The result of asking a host for a join token.
 #[derive(Debug)]
 pub enum There {
-    /// There is one that shares the secret, and this lets a node in.
+    /// The host is in a cluster that shares the secret.
     Token(JoinToken),
-    /// There is none: a node said that it is in none, or every address refused the connection. Which it was.
+    /// The node reported that it is in no cluster, or all of its addresses refused the connection.
     NoCluster(Failed),
-    /// There may be one. Silence, a broken connection or a refusal says nothing about that.
+    /// There may be a cluster: a timeout, a broken connection or a rejected request is inconclusive.
     Unclear(Failed),
 }
 
-/// What one address said.
+/// The result for one address.
 enum Heard {
     Token(JoinToken),
-    /// The node there is in no cluster, by its own word.
+    /// The node reported that it is in no cluster.
     InNone(Failed),
     NobodyListens(Failed),
     Unclear(Failed),
 }
 
-/// Asks the node at that address for a join token: at its cluster port, or where it serves plain HTTP, which says where
-/// the members' cluster ports are. Whoever gives one must prove the secret.
+/// Requests a join token from the node at `given`. The port is either its cluster port, or its plain HTTP port, which
+/// lists the members' cluster ports. The issuer must prove that it knows the secret.
 pub async fn there(places: &Places, given: &str) -> There {
     match prepared(places, given).await {
         Ok((secret, addresses)) => heard(&addresses, &secret).await,
@@ -151,7 +151,7 @@ pub async fn there(places: &Places, given: &str) -> There {
     }
 }
 
-/// The same for who wants the token and nothing else.
+/// Like [`there`], but any result other than a token is an error.
 pub async fn token_from(places: &Places, given: &str) -> Result<JoinToken, Failed> {
     match there(places, given).await {
         There::Token(token) => Ok(token),
@@ -164,7 +164,7 @@ async fn prepared(places: &Places, given: &str) -> Result<(SharedSecret, Vec<Soc
     Ok((secret, resolve(given).await?))
 }
 
-/// All addresses of one node, in turn. Its own word counts at whichever of them it is heard.
+/// Tries one node's addresses in turn. A definite response from any of them decides the result.
 async fn heard(addresses: &[SocketAddr], secret: &SharedSecret) -> There {
     let (mut refused, mut unclear) = (None, None);
     for address in addresses {
@@ -214,7 +214,7 @@ async fn first(members: &[SocketAddr], secret: &SharedSecret) -> Result<JoinToke
     Err(missed.unwrap_or_else(|| Failed::unreachable("no member was found at that address".to_owned())))
 }
 
-/// What an introduction that failed makes of a verb.
+/// Converts an introduction error to a failure with the matching exit code.
 pub fn explained(error: &IntroductionError) -> Failed {
     let text = format!("{error}; nothing was changed");
     match error {
@@ -240,8 +240,8 @@ fn no_secret(places: &Places) -> Failed {
     ))
 }
 
-/// The cluster ports of the members, the leader's first, by the word of a plain HTTP port: only where to ask. None where
-/// that says that its node is in no cluster.
+/// Fetches the voters' cluster addresses, the leader's first, from a plain HTTP port. The response is unauthenticated
+/// and only determines which addresses are tried. Returns `None` if the node is in no cluster.
 async fn members_behind(http: SocketAddr) -> Result<Option<Vec<SocketAddr>>, String> {
     let call = Call { within: ASK_WITHIN, ..Call::new(Method::GET, "/v1/status") };
     let answer = Endpoint::Plain(http).call(&call).await.map_err(|e| e.to_string())?;
@@ -270,7 +270,7 @@ mod tests {
         heard(addresses, &SharedSecret::of([9; 32])).await
     }
 
-    /// Answers every connection with the same bytes, once it has been spoken to.
+    /// Reads a request from each connection and responds with `bytes`.
     async fn answers(listener: TcpListener, bytes: String) {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -284,7 +284,7 @@ mod tests {
         let (listener, closed) = port().await;
         drop(listener);
         assert!(matches!(of(&[closed]).await, There::NoCluster(_)));
-        // As with a frozen agent: the kernel takes the connection, and nobody speaks.
+        // As with a frozen agent, the kernel accepts the connection but there is no response.
         let (_frozen, silent) = port().await;
         assert!(matches!(of(&[silent]).await, There::Unclear(_)));
         assert!(matches!(of(&[closed, silent]).await, There::Unclear(_)));

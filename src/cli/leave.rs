@@ -1,4 +1,4 @@
-//! `pkgctl cluster leave`: this node leaves its cluster; what it knows is written down first, or discarded.
+//! `pkgctl cluster leave`: takes this node out of its cluster, optionally exporting its keys and packages first.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -21,7 +21,7 @@ use crate::api::types::raft::{LeavePlan, LeaveRequest, Left};
 use crate::engine::LogIndex;
 use crate::package::to_toml;
 
-/// How long the agent may take to come up in no cluster: everything that runs is stopped first.
+/// How long the agent may take to stop all packages and restart outside the cluster.
 const OUT_WITHIN: Duration = Duration::from_secs(60);
 /// All keys, for `pkgctl kv load`.
 const KEYS_FILE: &str = "kv.jsonl";
@@ -53,7 +53,7 @@ pub struct ClusterLeave {
     pub typed: Typed,
 }
 
-/// Writes down what is wanted, has the node leave, and waits until it is in no cluster.
+/// Exports the data if requested, leaves the cluster, and waits for the result.
 pub async fn leave(client: &Client, out: &Out, verb: &ClusterLeave) -> Result<(), Failed> {
     client.on_this_node("cluster leave")?;
     let plan: LeavePlan = client.get("/v1/cluster/leave").await?;
@@ -89,19 +89,18 @@ fn is_out(status: Status) -> Option<()> {
     status.cluster.is_none().then_some(())
 }
 
-/// What was written down.
 struct Exported {
-    /// Up to which entry.
+    /// The last log entry that the export covers.
     upto: LogIndex,
-    /// Where the log of a node that went on alone begins.
+    /// The index at which the node was forced standalone, if it was.
     alone_after: Option<LogIndex>,
-    /// What takes only what was written since into the old cluster.
+    /// The command that loads only the keys written after `alone_after` into the old cluster.
     load: Option<String>,
 }
 
-/// Everything that the node knows, in a new directory, durably.
+/// Durably writes all keys and package files to a new or empty directory.
 async fn export(client: &Client, out: &Out, dir: &Path) -> Result<Exported, Failed> {
-    // Once more: typing the name may have taken its time.
+    // Fetch the plan again, because the state may have changed during the confirmation prompt.
     let plan: LeavePlan = client.get("/v1/cluster/leave").await?;
     let failed = |e: io::Error| Failed::usage(format!("cannot write to {}: {e}; nothing was changed", dir.display()));
     let packages = dir.join(PACKAGES_DIR);

@@ -1,4 +1,4 @@
-//! `pkgctl logs P [-f]`: what the package's programs wrote on this node, and what pkgctl says about it.
+//! `pkgctl logs P [-f]`: prints a package's program output and pkgctl's messages from one node.
 
 use std::io::{IsTerminal, Write};
 
@@ -10,7 +10,7 @@ use super::print::Out;
 use crate::api::types::Status;
 use crate::package::{NodeName, PackageName};
 
-/// How long one question for more may wait.
+/// Timeout of one long poll for more output.
 const WITHIN_MS: u64 = 2_000;
 
 /// `pkgctl logs`.
@@ -29,7 +29,7 @@ pub struct Logs {
     pub tail: u64,
 }
 
-/// Prints the end of the log, and goes on with `-f`.
+/// Prints the end of the log and, with `-f`, follows it.
 pub async fn logs(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed> {
     let node = verb.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
     let path = format!("/v1/packages/{}/log", verb.package);
@@ -39,7 +39,7 @@ pub async fn logs(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed>
         out.progress(&nothing_yet(client, &verb.package).await);
     }
     if !verb.follow {
-        // One answer holds a part of a long end.
+        // A long tail spans several responses.
         let mut printed = bytes;
         while bytes > 0 && printed < verb.tail {
             (next, bytes) = printer.print(client, &format!("{path}?offset={next}{node}")).await?;
@@ -53,7 +53,7 @@ pub async fn logs(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed>
     }
 }
 
-/// Why there is nothing to read here: each node has the log of what ran on it.
+/// The message for an empty log. Each node has only the output that was written on it.
 async fn nothing_yet(client: &Client, package: &PackageName) -> String {
     let never = format!("package '{package}' has not run on this node, or has written nothing here");
     let Ok(status) = client.get::<Status>("/v1/status").await else { return never };
@@ -66,12 +66,12 @@ async fn nothing_yet(client: &Client, package: &PackageName) -> String {
 
 struct Printer {
     json: bool,
-    /// A line that has not ended yet; for machines only.
+    /// The incomplete last line, which is buffered only for `--json`.
     open: Vec<u8>,
 }
 
 impl Printer {
-    /// Prints one piece; answers where the next one begins, and how long this one was.
+    /// Fetches and prints one chunk. Returns the next offset and the chunk's length.
     async fn print(&mut self, client: &Client, path: &str) -> Result<(u64, u64), Failed> {
         let answer = client.get_raw(path).await?;
         if self.json {
@@ -101,7 +101,7 @@ impl Printer {
     }
 }
 
-/// What a program wrote must not lead the terminal of whoever reads it: control characters are shown as `^[` and the like.
+/// Shows control characters in caret notation, such as `^[`, so that program output cannot control the terminal.
 fn without_controls(bytes: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(bytes.len());
     for (at, byte) in bytes.iter().enumerate() {
@@ -109,7 +109,7 @@ fn without_controls(bytes: &[u8]) -> Vec<u8> {
             b'\n' | b'\t' | b' '..=b'~' => plain.push(*byte),
             0..b' ' => plain.extend([b'^', byte + b'@']),
             0x7f => plain.extend(*b"^?"),
-            // The second half of a control character of eight bits.
+            // The second UTF-8 byte of a C1 control character.
             0x80..0xa0 if at > 0 && bytes[at - 1] == 0xc2 => plain.push(b'\xa0'),
             _ => plain.push(*byte),
         }

@@ -1,4 +1,4 @@
-//! `pkgctl maintenance`: keeps pkgctl's hands off what somebody works on.
+//! `pkgctl maintenance`: suspends the management of a package, a node or the cluster.
 
 use std::pin::pin;
 
@@ -18,7 +18,6 @@ use crate::engine::LogIndex;
 use crate::engine::maintenance::Scope;
 use crate::package::{Millis, NodeName, PackageName};
 
-/// In its help.
 pub const EXAMPLES: &str = "\
 Examples:
   pkgctl maintenance                     list what is in maintenance
@@ -34,7 +33,7 @@ owner has not confirmed yet, so its packages may still be killed if quorum is
 lost.";
 
 const KEEP_RUNNING: &str = "/v1/maintenance/keep-running";
-/// The longest single request for a change of the state.
+/// Timeout of one long poll of `/v1/changes`.
 const POLL_MS: u64 = 1000;
 /// Packages that are queried for a deferred update at the same time.
 const CONCURRENT_QUERIES: usize = 8;
@@ -123,7 +122,6 @@ fn path(scope: &Scope) -> String {
     }
 }
 
-/// Asks and prints.
 pub async fn maintenance(client: &Client, out: &Out, verb: &MaintenanceArgs) -> Result<(), Failed> {
     match &verb.verb {
         None => {

@@ -1,4 +1,4 @@
-//! What shells and `man` are told of the command line: both follow from its definition.
+//! Shell completions and man pages, generated from the clap definitions.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -28,7 +28,7 @@ pub fn completions(verb: &Completions) -> Result<(), Failed> {
     io::stdout().write_all(&script).map_err(|e| Failed::outcome(format!("cannot print: {e}")))
 }
 
-/// Writes a man page for each command, and the completions of each shell, into a directory: for those who make packages.
+/// `pkgctl manual DIR`: writes all man pages and completion scripts to a directory, for distribution packagers.
 pub fn run(words: &[OsString]) -> ExitCode {
     let [dir] = words else {
         anstream::eprintln!("pkgctl manual DIR");

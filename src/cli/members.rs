@@ -1,4 +1,4 @@
-//! `pkgctl raft add`: the first node makes a cluster of itself, and then adds the others.
+//! `pkgctl raft add`: the first node adds itself to create a cluster, and then adds the others.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::net::introduction::{IntroductionError, Invitation, Knock, Newcomer, S
 use crate::net::only_here::is_own;
 use crate::package::{ClusterName, NodeName};
 
-/// How often somebody is called who does not listen yet, with [`PAUSE`] in between: a node that has just been started, or
-/// whose secret has just been copied.
+/// Attempts to invite a node, [`PAUSE`] apart. A node that has just started or just received the secret may not be
+/// listening yet.
 const CALLS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -62,7 +62,7 @@ pub async fn add(client: &Client, out: &Out, verb: &RaftAdd) -> Result<(), Faile
     }
 }
 
-/// Why a member cannot be added again: an address was given, and it answers at another one.
+/// The error message if an existing member is added with a different address.
 fn elsewhere(name: &NodeName, (id, address): (NodeId, SocketAddr), given: Option<&[SocketAddr]>) -> Option<String> {
     let given = given.filter(|given| !given.contains(&address))?.first()?;
     Some(format!(
@@ -72,7 +72,7 @@ fn elsewhere(name: &NodeName, (id, address): (NodeId, SocketAddr), given: Option
     ))
 }
 
-/// In no cluster: under its own name and at its own address this node makes one.
+/// Creates a cluster if this unconfigured node is adding itself, with its own name and address.
 async fn found(
     client: &Client,
     out: &Out,
@@ -124,7 +124,7 @@ async fn admit(
     Ok(())
 }
 
-/// Calls until somebody answers; who answers is invited.
+/// Invites the node, and retries while it is unreachable or not ready.
 async fn called(
     client: &Client,
     out: &Out,

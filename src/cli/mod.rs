@@ -78,8 +78,8 @@ use self::print::Out;
 use crate::api::types::Status;
 pub use crate::table::print_table;
 
-/// Reads the command line. What cannot be read is told, in the form that was asked for, and help is printed; the exit code
-/// then.
+/// Parses the command line. On an error, prints it (as JSON with `--json`) and returns the exit code. For help and for
+/// syntax errors without `--json`, clap exits the process.
 pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Args, ExitCode> {
     let words: Vec<OsString> = words.into_iter().collect();
     parse_with(&words, |_| {
@@ -126,18 +126,18 @@ fn read(words: &[OsString]) -> Result<Parsed, clap::Error> {
     }
 }
 
-/// Whether JSON is asked for, on a command line that may not be readable otherwise.
+/// Whether `--json` is present, even if the command line is invalid.
 fn wants_json(words: &[OsString]) -> bool {
     words.iter().take_while(|word| *word != "--").any(|word| word == "--json")
 }
 
-/// A command line that cannot be used, with all that is said to people.
+/// Converts a clap error to a usage failure with the full text.
 fn unusable(error: &clap::Error) -> Failed {
     let text = error.render().to_string();
     Failed::usage(text.strip_prefix("error: ").unwrap_or(&text).trim_end().to_owned())
 }
 
-/// Refuses to do something on this machine that was meant for another one.
+/// Refuses `--endpoint` and `--client` for subcommands that act only on the local machine.
 fn of_this_machine(args: &Args) -> Result<(), Failed> {
     let verb = match &args.verb {
         VerbArgs::Agent(_) => "agent",
@@ -198,7 +198,7 @@ fn of_this_machine(args: &Args) -> Result<(), Failed> {
     )))
 }
 
-/// Runs a verb that talks to an agent; prints what went wrong and answers the exit code.
+/// Runs a subcommand that calls an agent, prints any failure, and returns the exit code.
 pub fn run_verb(args: &Args) -> ExitCode {
     block_on(Out::new(args.json), perform(args))
 }
@@ -225,13 +225,13 @@ pub fn run_alone(args: &Args, run: impl FnOnce(&Out) -> Result<(), Failed>) -> E
     run(&Out::new(args.json)).map_or_else(|failed| report(args, &failed), |()| ExitCode::SUCCESS)
 }
 
-/// Prints what went wrong and answers the exit code.
+/// Prints a failure and returns its exit code.
 pub fn report(args: &Args, failed: &Failed) -> ExitCode {
     Out::new(args.json).failed(failed);
     failed.code()
 }
 
-/// Runs a verb that talks to an agent, for another one.
+/// Runs a subcommand that calls an agent, and returns any failure without printing it.
 pub async fn perform(args: &Args) -> Result<(), Failed> {
     boxed_dispatch(args).await
 }
@@ -242,10 +242,10 @@ fn boxed_dispatch(args: &Args) -> futures::future::LocalBoxFuture<'_, Result<(),
     Box::pin(changed::track(async move { dispatch(args, &Out::new(args.json)).await }))
 }
 
-/// How often an agent that is about to start is asked.
+/// Polling interval while an agent starts.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// Waits until the agent is there and has started.
+/// Waits until the agent responds to status requests.
 pub async fn until_it_answers(args: &Args) -> Result<(), Failed> {
     let client = args.api_client()?;
     while client.get::<Status>("/v1/status").await.is_err() {
@@ -254,7 +254,7 @@ pub async fn until_it_answers(args: &Args) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Waits until the node that answers votes; shows each step.
+/// Waits until the selected node is a voter, and prints each step.
 pub async fn until_it_votes(args: &Args) -> Result<(), Failed> {
     cluster::wait_for_vote_of(&args.api_client()?, &Out::new(args.json), None).await
 }

@@ -1,19 +1,19 @@
-//! Files that a verb makes for its user, and that must not be there yet.
+//! Creates output files without overwriting existing ones.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Only its owner may read it.
+/// The mode of a file that only its owner may access.
 pub const PRIVATE: u32 = 0o600;
 
-/// Makes a file that was not there before.
+/// Creates a file, and fails if it already exists.
 pub fn create(path: &Path, mode: u32) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
 }
 
-/// The same with this text.
+/// Like [`create`], and also writes and syncs `text`.
 pub fn write(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let mut file = create(path, mode)?;
     // A partial file would block the next attempt.

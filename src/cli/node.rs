@@ -1,5 +1,5 @@
-//! `pkgctl node leave`: planned moves of everything here, before this node goes down. `node drain`, `undrain` and `set` say what a
-//! node is for.
+//! `pkgctl node leave` moves all packages off this node before it goes down. `node drain`, `undrain` and `set` control
+//! which packages a node accepts.
 //!
 //! Nodes that shut down together wait for each other, because graceful stops need quorum.
 
@@ -22,13 +22,14 @@ use crate::engine::view::{PackageView, StateWord};
 use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{Millis, NodeName};
 
-/// What systemd says of the whole system when it is going down.
+/// The output of `systemctl is-system-running` during shutdown.
 const STOPPING: &str = "stopping";
-/// How long a node that is about to end waits for others that are, too, beyond the time that their packages may take to stop.
+/// How long a node waits for others that are also shutting down, in addition to their packages' stop timeouts.
 const OTHERS_END_WITHIN: Duration = Duration::from_secs(60);
-/// How often it says meanwhile that it is about to end: without another word it would be given packages again.
+/// How often a waiting node repeats its leave request. Otherwise the request would expire, and the node would receive
+/// packages again.
 const SAYS_SO_EVERY: Duration = Duration::from_secs(60);
-/// Time between two looks at the cluster meanwhile, in milliseconds.
+/// Polling interval for the cluster's status.
 const LOOK_EVERY_MS: u64 = 500;
 
 const QUORUM_LOST: &str = "the cluster has lost quorum, so no more packages can move; those still running here will be \
@@ -118,7 +119,7 @@ pub struct Evacuate {
     force: bool,
 }
 
-/// Moves everything away and waits until it runs elsewhere.
+/// Runs the `node` subcommands that call an agent.
 pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Failed> {
     let (leave, force) = match verb {
         NodeArgs::Evacuate(Evacuate { leave, force }) => (leave, *force),
@@ -220,7 +221,7 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
     effects::conclude(out, result, &forced.added_to(started))
 }
 
-/// Empties a node, and waits until what can go has gone.
+/// Drains a node, and waits for the packages that can move.
 async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
     let (node, query) = (&verb.node, if verb.force { "?force=true" } else { "" });
     let request = TermRequest { for_ms: verb.time.map(|time| time.0) };
@@ -275,8 +276,8 @@ async fn advise_on_shutdown(client: &Client, out: &Out, node: &NodeName) -> Opti
     Some(warning)
 }
 
-/// Waits until nothing runs on any node that is about to end: who goes earlier takes a vote along that the others need to
-/// stop in good order.
+/// Waits until no node that is shutting down still runs a package. Exiting earlier would remove a vote that the others
+/// need to stop gracefully.
 async fn all_ended(client: &Client) {
     let runs = |node: &NodeStatus| node.ending && !node.silent && !node.owns.is_empty();
     let longest = match client.get::<Status>("/v1/status").await {
@@ -294,11 +295,11 @@ async fn all_ended(client: &Client) {
             }
         }
     };
-    // Whoever is late by then ends with its own keeper.
+    // After the timeout, any remaining packages are stopped by their own keepers.
     let _ = timeout(OTHERS_END_WITHIN + longest, ended).await;
 }
 
-/// How long the packages of such nodes may take to stop in good order.
+/// The longest total stop timeout of any package on the nodes that match `runs`.
 fn longest_stop(status: &Status, runs: impl Fn(&NodeStatus) -> bool) -> Duration {
     let owners: Vec<&NodeName> = status
         .cluster
@@ -316,15 +317,15 @@ fn longest_stop(status: &Status, runs: impl Fn(&NodeStatus) -> bool) -> Duration
 async fn say_again(client: &Client, path: &str) {
     loop {
         sleep(SAYS_SO_EVERY).await;
-        // Who cannot be told now is told in a minute.
+        // A failed request is retried in the next round.
         let _ = client.call::<_, Leaving>("POST", path, &serde_json::json!({})).await;
     }
 }
 
-/// Ends when no leader can be asked any more, for longer than an election takes.
+/// Returns once no leader has been reachable for longer than an election takes.
 async fn no_majority(client: &Client) {
     loop {
-        // Asking for a leader takes the agent some seconds where there is none.
+        // The agent waits several seconds for a leader before it reports a stale status.
         match client.get::<Status>("/v1/status").await {
             Ok(status) if !status.stale => sleep(Duration::from_millis(LOOK_EVERY_MS)).await,
             Ok(_) | Err(_) => return,
@@ -342,7 +343,7 @@ fn gone(view: &PackageView, from: &NodeName) -> GoalStatus {
             let owner = view.owner.as_ref().map(ToString::to_string).unwrap_or_default();
             GoalStatus::Reached(format!("package '{}' runs on {owner}", view.name))
         }
-        // Nobody else takes it: the others are about to end too, or it has failed there.
+        // No other node can take the package: they are shutting down too, or it has failed there.
         StateWord::FailingOver if view.nodes.iter().all(|node| !node.eligible) => {
             GoalStatus::Reached(format!("package '{}' is not running on any node: {}", view.name, view.headline()))
         }

@@ -1,4 +1,4 @@
-//! `pkgctl notify test`: whether those arrive whom this node would tell of what happens.
+//! `pkgctl notify test`: checks that this node's notifications are delivered.
 
 use clap::Subcommand;
 
@@ -14,7 +14,6 @@ pub enum NotifyArgs {
     Test,
 }
 
-/// Runs the verb.
 pub async fn notify(client: &Client, out: &Out, verb: &NotifyArgs) -> Result<(), Failed> {
     match verb {
         NotifyArgs::Test => test(client, out).await,

@@ -1,4 +1,4 @@
-//! `pkgctl cluster client|clients|revoke`: certificates for operators on machines that are no members.
+//! `pkgctl cluster client|role|clients|revoke`: certificates and roles for remote users.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
@@ -54,12 +54,12 @@ pub struct ClusterRevoke {
     pub name: ClientName,
 }
 
-/// `pkgctl cluster client NAME`: the key is made here and goes nowhere but into its file.
+/// `pkgctl cluster client NAME`. The private key is generated locally and never sent.
 pub async fn issue(client: &Client, out: &Out, verb: &ClusterClient) -> Result<(), Failed> {
     let name = &verb.name;
     let dir = verb.out.clone().unwrap_or_else(|| PathBuf::from(format!("pkgctl-{name}")));
     let fail = |what: &str, e: std::io::Error| Failed::usage(format!("cannot {what} {}: {e}", dir.display()));
-    // Made first: a certificate that cannot be written down would be one nobody knows of.
+    // Create the directory first, to avoid issuing a certificate that cannot be saved.
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(|e| fail("create", e))?;
     if let Some(taken) = FILES.iter().map(|file| dir.join(file)).find(|file| file.exists()) {
         let text = format!("{} exists; choose another directory with --out; nothing was changed", taken.display());
@@ -92,7 +92,7 @@ pub async fn issue(client: &Client, out: &Out, verb: &ClusterClient) -> Result<(
     Ok(())
 }
 
-/// What a role comes to.
+/// Validates the combination of a role and `--packages`.
 fn granted(role: Role, packages: &[PackageName]) -> Result<Grant, Failed> {
     if role != Role::Operator && !packages.is_empty() {
         let text = "--packages applies only to the operator role; the viewer and admin roles always cover all packages; \

@@ -1,4 +1,5 @@
-//! `pkgctl plan`: what would happen, package by package; nothing is changed. `pkgctl why P`: why it is where it is.
+//! `pkgctl plan` previews the effect of a failure, drain or update on each package. `pkgctl why P` explains a package's
+//! placement.
 
 use std::path::PathBuf;
 
@@ -13,7 +14,6 @@ use crate::api::types::{PlanRequest, Status, Verdict};
 use crate::engine::forecast::{Forecast, PackageForecast};
 use crate::package::{NodeName, PackageName};
 
-/// In its help.
 pub const EXAMPLES: &str = "\
 Examples:
   pkgctl plan --lose n1        preview a failure of n1
@@ -42,7 +42,6 @@ pub struct PlanArgs {
     pub file: Option<PathBuf>,
 }
 
-/// Asks and prints.
 pub async fn plan(client: &Client, out: &Out, verb: &PlanArgs) -> Result<(), Failed> {
     if verb.worst {
         return worst(client, out).await;
@@ -113,7 +112,7 @@ fn row(one: &PackageForecast) -> Vec<String> {
     vec![one.package.to_string(), name(one.from.as_ref(), "-"), name(one.to.as_ref(), "nowhere"), one.why.clone()]
 }
 
-/// The loss of each node, and only what would be without a home.
+/// Previews the loss of each node, and lists only the packages that could not fail over.
 async fn worst(client: &Client, out: &Out) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
     let Some(cluster) = &status.cluster else { return Err(Failed::rejected(outside(&status))) };
@@ -152,7 +151,7 @@ pub struct WhyArgs {
     pub package: PackageName,
 }
 
-/// Prints what speaks for and against each node of its list.
+/// Prints why each of the package's nodes is or is not eligible.
 pub async fn why(client: &Client, out: &Out, verb: &WhyArgs) -> Result<(), Failed> {
     let verdict: Verdict = client.get(&format!("/v1/packages/{}/why", verb.package)).await?;
     out.value(&verdict);

@@ -12,10 +12,10 @@ use crate::engine::view::StateWord;
 use crate::table::print_table;
 pub use crate::table::readable;
 
-/// The widest cell in which an agent's own words stand: what is longer is cut there, and shown whole below or elsewhere.
+/// The maximum width of a table cell with free text. Longer text is truncated, and shown in full elsewhere.
 const CELL_MAX_CHARS: usize = 48;
 
-/// Where answers go.
+/// A command's output, as text or JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Out {
     json: bool,
@@ -25,7 +25,6 @@ pub struct Out {
 }
 
 impl Out {
-    /// For people, or for machines.
     pub fn new(json: bool) -> Self {
         Self { json, colour: !json && std::io::stdout().is_terminal(), nested: false }
     }
@@ -35,34 +34,34 @@ impl Out {
         Self { nested: true, ..self }
     }
 
-    /// Whether machines read.
     pub fn is_json(self) -> bool {
         self.json
     }
 
-    /// A sentence for people; machines get their value at the end.
+    /// Prints a line of text output. Does nothing with `--json`.
     pub fn say(self, text: &str) {
         if !self.json {
             put(&readable(text));
         }
     }
 
-    /// A line of an answer that goes on: whoever no longer reads it, or has no room for it, ends it.
+    /// Prints a line of streamed output. Unlike `say`, it fails if the output is closed or full, so that the stream
+    /// ends.
     ///
     /// # Errors
-    /// It cannot be printed.
+    /// Writing to standard output failed.
     pub fn line(self, text: &str) -> Result<(), Failed> {
         printed(text).map_err(|e| Failed::outcome(format!("cannot print: {e}")))
     }
 
-    /// What is going on meanwhile; not part of the answer.
+    /// Prints a progress message to standard error. Does nothing with `--json`.
     pub fn progress(self, text: &str) {
         if !self.json {
             put_aside(&readable(text));
         }
     }
 
-    /// The answer for machines.
+    /// Prints the command's JSON result. Does nothing without `--json`.
     pub fn value<T: Serialize>(self, value: &T) {
         if self.json && !self.nested {
             // Our own types always serialize; a failure would be a defect worth seeing.
@@ -71,7 +70,7 @@ impl Out {
         }
     }
 
-    /// A verb did not succeed.
+    /// Prints a failure.
     pub fn failed(self, failed: &Failed) {
         if self.json {
             put(&changed::annotate(failed.as_json().to_string(), failed.changed()));
@@ -98,8 +97,8 @@ impl Out {
     }
 }
 
-/// Writes a line. What was asked for has been done by then, and the exit code says so: an output that is full or closed
-/// must not hide it.
+/// Prints a line and ignores errors. The operation is already done, so a full or closed output must not change the exit
+/// code.
 fn put(text: &str) {
     let _ = printed(text);
 }
@@ -109,7 +108,7 @@ fn printed(text: &str) -> std::io::Result<()> {
     writeln!(stdout, "{text}").and_then(|()| stdout.flush())
 }
 
-/// The same beside the answer.
+/// Like [`put`], for standard error.
 fn put_aside(text: &str) {
     let _ = writeln!(anstream::stderr(), "{text}");
 }
@@ -136,7 +135,7 @@ pub fn when(wall: Option<WallMillis>) -> String {
     humantime::format_rfc3339_seconds(at).to_string().replace('T', " ")
 }
 
-/// A state's word.
+/// The display name of a state.
 pub fn word(state: StateWord) -> String {
     state.word().to_owned()
 }

@@ -1,4 +1,4 @@
-//! Asks an address for connections, as clients do, and knows for how long it got none.
+//! Measures downtime as clients see it, by repeatedly opening TCP connections to an address.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,22 +11,21 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 const PROBE_EVERY: Duration = Duration::from_millis(10);
 const PROBE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Connects again and again, as clients do.
 pub struct Prober {
-    /// When each attempt began that was answered.
+    /// The start times of the successful attempts.
     answers: UnboundedReceiver<Instant>,
     first: Instant,
     task: JoinHandle<()>,
 }
 
 impl Prober {
-    /// None if nothing answers there.
+    /// Starts probing. Returns `None` if no connection succeeds within `PROBE_WITHIN`.
     pub async fn begin(address: SocketAddr) -> Option<Self> {
         let (tell, mut answers) = unbounded_channel();
         let task = tokio::spawn(async move {
             let mut pace = interval(PROBE_EVERY);
             pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            // One that gets no answer holds up none of the next.
+            // Attempts run concurrently, so one that hangs does not delay the next.
             let mut asked = JoinSet::new();
             loop {
                 let began = pace.tick().await;
@@ -34,7 +33,7 @@ impl Prober {
                 let tell = tell.clone();
                 asked.spawn(async move {
                     if matches!(timeout(PROBE_WITHIN, TcpStream::connect(address)).await, Ok(Ok(_))) {
-                        // Whoever does not listen any more has measured.
+                        // The receiver is dropped when the measurement is over.
                         let _ = tell.send(began);
                     }
                 });
@@ -49,7 +48,7 @@ impl Prober {
         }
     }
 
-    /// The longest time without an answer, also if it is not over yet.
+    /// Stops probing and returns the longest outage, including one that is still in progress.
     pub async fn end(mut self) -> Duration {
         let end = now().await;
         let mut answered = vec![self.first];
@@ -66,7 +65,7 @@ impl Prober {
     }
 }
 
-/// The present, by what paces the attempts: its first tick comes at once.
+/// The current time on the clock that paces the attempts. An interval's first tick is immediate.
 async fn now() -> Instant {
     interval(PROBE_EVERY).tick().await
 }

@@ -63,7 +63,6 @@ pub struct StepDown {
     pub to: Option<NodeName>,
 }
 
-/// Dispatches.
 pub async fn raft(client: &Client, out: &Out, verb: &Raft) -> Result<(), Failed> {
     match verb {
         Raft::Status => status(client, out).await,
@@ -141,7 +140,7 @@ async fn status(client: &Client, out: &Out) -> Result<(), Failed> {
     Ok(())
 }
 
-/// What is to be said of a leader that has no majority behind it.
+/// A warning if the leader has had no response from a quorum for longer than the election timeout.
 fn unfollowed(view: &RaftView) -> Option<String> {
     let (leader, profile) = (view.leader.as_ref()?, view.profile?);
     let ago = view.majority_heard.filter(|ago| ago.duration() > profile.election().1)?;

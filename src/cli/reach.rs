@@ -1,7 +1,7 @@
-//! Where agents are looked for: a socket on this machine, or members elsewhere with an operator's certificate.
+//! Selects the agents to connect to: the local socket, or remote members with a client certificate.
 //!
-//! The first of these that is named or there: `--endpoint`, `--socket`, `--client`, PKGCTL_SOCKET, PKGCTL_CLIENT, the
-//! socket of this machine, `~/.config/pkgctl/client.toml`. Below another root only that root's socket counts.
+//! The order of precedence is `--endpoint`, `--socket`, `--client`, PKGCTL_SOCKET, PKGCTL_CLIENT, the local socket, and
+//! `~/.config/pkgctl/client.toml`. With `--root`, there is no fallback from that root's socket to the last of these.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
@@ -29,31 +29,31 @@ pub(super) struct Selection<'a> {
     pub root: Option<&'a Path>,
 }
 
-/// A way to an agent.
+/// How to connect to one agent.
 #[derive(Clone, Debug)]
 pub enum Way {
     /// This machine's agent.
     Socket(PathBuf),
-    /// A member, wherever it is.
+    /// Any member, over TLS.
     Member {
         /// Its address or host name, with the port.
         at: String,
-        /// Who asks.
+        /// The client's certificate and key.
         credentials: Arc<Credentials>,
     },
 }
 
-/// The ways to agents of one cluster, in the order in which they are tried.
+/// The agents of one cluster, in the order in which they are tried.
 #[derive(Clone, Debug)]
 pub struct Endpoints {
     /// At least one.
     pub ways: Vec<Way>,
-    /// Whether somebody named this very agent, or it is this machine's.
+    /// Whether one specific agent was selected, through its socket or a single `--endpoint`.
     pub one_named: bool,
 }
 
 impl Endpoints {
-    /// Looks where the arguments, the environment and the files say.
+    /// Selects the agents in the order of precedence that the module documentation gives.
     pub(super) fn select(args: &Selection<'_>, places: &Places) -> Result<Self, Failed> {
         let from_env = |name| std::env::var_os(name).map(PathBuf::from);
         if !args.endpoint.is_empty() {
@@ -97,7 +97,7 @@ impl Endpoints {
     }
 }
 
-/// With which certificate members named by hand are called: a client's, or on a member its own.
+/// The credentials for `--endpoint`: those of the client configuration, or else this node's own.
 fn identity(named: Option<PathBuf>, places: &Places) -> Result<Arc<Credentials>, Failed> {
     let usual = || client_file().filter(|file| file.exists());
     if let Some(file) = named.or_else(usual) {
@@ -118,19 +118,19 @@ fn identity(named: Option<PathBuf>, places: &Places) -> Result<Arc<Credentials>,
     own.map_err(|e| Failed::usage(e.to_string()))?.map(Arc::new).ok_or_else(none)
 }
 
-/// `$XDG_CONFIG_HOME/pkgctl`, or below `~/.config`: what is this user's of pkgctl.
+/// The user's configuration directory: `$XDG_CONFIG_HOME/pkgctl` or `~/.config/pkgctl`.
 pub fn config_dir() -> Option<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let config = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
     Some(config.join("pkgctl"))
 }
 
-/// The client's configuration in it.
+/// The default path of the client configuration.
 fn client_file() -> Option<PathBuf> {
     config_dir().map(|dir| dir.join("client.toml"))
 }
 
-/// `client.toml`: where members answer, and with what a client proves itself. Names of files count from its directory.
+/// `client.toml`: the members' addresses and the client's credentials. Paths in the file are relative to its directory.
 #[derive(Debug, PartialEq, Eq)]
 struct ClientFile {
     endpoints: Vec<String>,
@@ -198,10 +198,10 @@ impl ClientFile {
     }
 }
 
-/// An address or a host name, with a port or the default one, as it is connected to.
+/// Normalizes `HOST[:PORT]` to `HOST:PORT`, adding the default port if necessary.
 ///
 /// # Errors
-/// The sentence that says what to write instead.
+/// A message with the expected format.
 pub fn endpoint(given: &str) -> Result<String, String> {
     if let Ok(address) = given.parse::<SocketAddr>() {
         return Ok(address.to_string());

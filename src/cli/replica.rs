@@ -135,7 +135,7 @@ fn table(out: &Out, copies: &[ReplicaView]) {
     }
 }
 
-/// Waits without a limit, because a clone takes as long as the data is large.
+/// Waits without a timeout, because a clone's duration depends on the size of the data.
 async fn until_in_sync(client: &Client, out: &Out, package: &PackageName, node: &NodeName) -> Result<(), Failed> {
     let (mut shown, mut seen, mut grace) = (String::new(), LogIndex(0), None);
     loop {

@@ -50,7 +50,8 @@ pub async fn run(client: &Client, out: &Out, verb: &RunArgs) -> Result<(), Faile
     Ok(())
 }
 
-/// The same for one that was just told to run: its failures are those since then, though a pause may be over by now.
+/// Like [`running`], but also fails once the package has failed on every node since `run`, even if a retry delay has
+/// already ended.
 pub(super) fn started(view: &PackageView) -> GoalStatus {
     match running(view) {
         GoalStatus::Wait if view.was_failed_by_all() => {
@@ -69,12 +70,12 @@ pub(super) fn started(view: &PackageView) -> GoalStatus {
     }
 }
 
-/// Whether it runs, or cannot.
+/// The goal that the package is running.
 pub fn running(view: &PackageView) -> GoalStatus {
     let owner = view.owner.as_ref().map(ToString::to_string).unwrap_or_default();
     let token = view.token.map(|t| t.to_string()).unwrap_or_default();
     match view.state {
-        // What of it runs on every node may be ill on all of them.
+        // An every-node resource can be unhealthy on all nodes.
         StateWord::Running if view.unreached => GoalStatus::Unavailable(format!(
             "package '{}' runs on {owner} (token {token}), but {}; see `pkgctl status {}`",
             view.name, view.reason, view.name

@@ -1,5 +1,5 @@
-//! `pkgctl raft force-standalone|whole`, and `fence confirm` in between: an operator's word that a node goes on alone, that
-//! nobody else acts for the old cluster, and that this is over.
+//! Recovery from lost quorum: `pkgctl raft force-standalone` makes a node a new cluster, `fence confirm` asserts that
+//! the old cluster's nodes are off, and `raft whole` ends standalone mode.
 
 use std::io::{BufRead, IsTerminal, stdin};
 use std::time::Duration;
@@ -18,13 +18,12 @@ use crate::engine::ClusterId;
 use crate::engine::standalone::Standalone;
 use crate::package::NodeName;
 
-/// How long the agent may take to come up as the new cluster: its keeper ends first.
+/// How long the agent may take to stop its keeper and restart as the new cluster.
 const UP_WITHIN: Duration = Duration::from_secs(60);
-/// How long its next keeper may take to be there.
+/// How long the restarted keeper may take to get a session.
 const KEEPER_WITHIN: Duration = Duration::from_secs(15);
-/// An agent's code for finding no leader.
+/// The API error code when there is no leader.
 const UNAVAILABLE: &str = "unavailable";
-/// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) const EXAMPLES: &str = "\
@@ -55,11 +54,11 @@ pub struct ForceStandalone {
     pub dry_run: bool,
 }
 
-/// Shows what is given up, asks for the cluster's name, and waits until the node is a cluster of one.
+/// Shows the consequences, prompts for the cluster's name, and waits until the node is a single-node cluster.
 pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -> Result<(), Failed> {
     client.on_this_node("raft force-standalone")?;
     let plan: StandalonePlan = client.get("/v1/raft/force-standalone").await?;
-    // First: the plan of a node that may not has holes, as where there is nobody else.
+    // Check this first, because a refused plan is incomplete; for example, it may list no other nodes.
     if let Some(why) = &plan.refused {
         return Err(Failed::rejected(why.clone()));
     }
@@ -82,7 +81,7 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
             begun.cluster
         ))
     })?;
-    // Without its keeper it is one all the same; its warnings then say so.
+    // The new cluster exists even if the keeper is late; its warnings then report that.
     let has_session = |cluster: &ClusterStatus| cluster.nodes.iter().any(|node| node.session.is_some());
     let up = timeout(KEEPER_WITHIN, comes_up(client, begun.cluster, has_session)).await.unwrap_or(up);
     out.say(&format!("{} is now the single-node cluster {} ({})", plan.node, up.name, up.id));
@@ -94,15 +93,15 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
     Ok(())
 }
 
-/// Waits until the agent answers as that cluster, and it is so far.
+/// Waits until the agent reports the cluster `id` and `is_up` holds.
 async fn comes_up(client: &Client, id: ClusterId, is_up: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
     status_that(client, |status| status.cluster.filter(|cluster| cluster.id == id && is_up(cluster))).await
 }
 
-/// Looks at the agent's status until it is what is wanted of it.
+/// Polls the agent's status until `wanted` returns a value.
 pub async fn status_that<T>(client: &Client, wanted: impl Fn(Status) -> Option<T>) -> T {
     loop {
-        // Whatever else it says, or that it says nothing, is on the way there.
+        // Errors are expected while the agent restarts.
         if let Ok(Some(status)) = client.get_if_any("/v1/status").await
             && let Some(found) = wanted(status)
         {
@@ -136,11 +135,12 @@ fn show(out: &Out, plan: &StandalonePlan) {
     plan.gives_up.iter().for_each(|text| out.say(&format!("  - {text}")));
 }
 
-/// What [`typed`] asks for the name of.
+/// Values for the `of` argument of [`typed`].
 pub const CLUSTER: &str = "cluster";
 const NODE: &str = "node";
 
-/// The name of such a thing as the operator gives it: on the command line, or at the terminal. Another name is refused.
+/// Requires the user to confirm by entering `name`, with `--yes-i-know` or at a prompt. `of` is the kind of object that
+/// it names.
 pub fn typed(out: &Out, given: &Typed, of: &str, name: &str, ask: &str) -> Result<String, Failed> {
     if let Some(given) = &given.name {
         let wrong = || Failed::rejected(format!("the {of} is called '{name}', not '{given}'; nothing was changed"));
@@ -161,8 +161,8 @@ pub fn typed(out: &Out, given: &Typed, of: &str, name: &str, ask: &str) -> Resul
     }
 }
 
-/// Before a word about the old cluster is given that lets packages start here: says what is claimed, and asks for it to be
-/// typed. Where nothing of that kind waits, nothing is asked.
+/// In standalone mode, explains what `fence confirm` asserts and prompts for confirmation, because it lets packages
+/// start here. Does nothing unless this confirmation is outstanding.
 pub async fn answer_for(client: &Client, out: &Out, node: Option<&NodeName>, given: &Typed) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
     let Some(cluster) = &status.cluster else { return Ok(()) };
@@ -174,8 +174,8 @@ pub async fn answer_for(client: &Client, out: &Out, node: Option<&NodeName>, giv
     typed(out, given, of, name, "To confirm this and accept the risk").map(drop)
 }
 
-/// What an operator claims of a former member, or of whoever is not known here, and what follows if it is false; none when
-/// no word of that kind is missing.
+/// The user's assertion about a former member (or, without `node`, about unlisted nodes), and the consequence if it is
+/// false. Returns `None` unless that confirmation is outstanding.
 fn claims(standalone: &Standalone, node: Option<&NodeName>) -> Option<[String; 2]> {
     let from = standalone.from;
     let (claim, who) = match node {
@@ -206,7 +206,7 @@ fn claims(standalone: &Standalone, node: Option<&NodeName>) -> Option<[String; 2
     Some([claim, false_then])
 }
 
-/// What a word about a node being off has come to.
+/// Describes the effect of a `fence confirm` on waiting packages.
 pub async fn what_follows(client: &Client) -> String {
     match client.after_change().get::<Status>("/v1/status").await {
         Ok(status) => follows(status.cluster.and_then(|cluster| cluster.standalone).as_ref()),
@@ -214,7 +214,7 @@ pub async fn what_follows(client: &Client) -> String {
     }
 }
 
-/// One word is not enough where others of the old cluster may act.
+/// Packages keep waiting until every outstanding confirmation has been given.
 fn follows(standalone: Option<&Standalone>) -> String {
     match standalone.and_then(Standalone::wait) {
         Some(wait) => format!("no package starts yet: {wait}"),
@@ -222,16 +222,16 @@ fn follows(standalone: Option<&Standalone>) -> String {
     }
 }
 
-/// What comes first where a word about the old cluster meets no majority.
+/// The remedy when a confirmation fails for lack of quorum.
 const ALONE_FIRST: &str = "if quorum cannot be restored in time, first run `pkgctl raft force-standalone` on a surviving node, then repeat \
      this command there (docs/guides/standalone.md)";
 
-/// That nobody took a word about the old cluster; with what comes first, where no leader is why.
+/// Adds [`ALONE_FIRST`] to a failure that was caused by a missing leader.
 pub fn not_taken(failed: Failed) -> Failed {
     if failed.is_any_of(&[UNAVAILABLE]) { failed.and(ALONE_FIRST) } else { failed }
 }
 
-/// What `raft whole` says in a cluster that did not go on from another one.
+/// The error of `raft whole` outside standalone mode.
 fn nothing_to_declare(has_leader: bool) -> String {
     let nothing = "this cluster was not forced standalone, or has already been declared whole: there is nothing to declare, \
          and nothing was changed";

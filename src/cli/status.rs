@@ -50,13 +50,13 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
     Ok(())
 }
 
-/// The table of packages; one that may be old does not say how they are, but how they were.
+/// Prints the table of packages. For a stale status, the state column is headed WAS.
 fn packages(out: &Out, views: &[PackageView], stale: bool) {
     let rows: Vec<Vec<String>> = views.iter().map(row).collect();
     out.table(&["PACKAGE", if stale { "WAS" } else { "STATE" }, "OWNER", "TOKEN", "SINCE", "REASON"], &rows);
 }
 
-/// What a node says that is in no cluster.
+/// The message for a node that is in no cluster.
 pub fn outside(status: &Status) -> String {
     let never = || {
         "this node is not in a cluster yet; create one with `pkgctl cluster init`, or join one with `pkgctl cluster \
@@ -92,7 +92,7 @@ fn headline(cluster: &ClusterStatus, status: &Status) -> String {
     )
 }
 
-/// What is not right.
+/// Prints the cluster's warnings, including a stale status and unresponsive nodes.
 pub fn warnings(out: &Out, cluster: &ClusterStatus, stale: bool) {
     if stale {
         out.warn("cannot reach a leader: showing this node's last known state");
@@ -151,7 +151,7 @@ async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Fa
     Ok(())
 }
 
-/// How a package was when this node last heard of it; nothing where no agent answers either.
+/// Prints this node's last known state of a package, or nothing if the agent is unreachable.
 async fn last_known(client: &Client, out: &Out, package: &PackageName) {
     let Ok(status) = client.get::<Status>("/v1/status").await else { return };
     if let Some(cluster) = &status.cluster {
@@ -162,7 +162,8 @@ async fn last_known(client: &Client, out: &Out, package: &PackageName) {
     }
 }
 
-/// A row, or one for each node where it runs on every node: there it ends with no lease.
+/// A resource's table rows. Every-node and replicated resources have one per node, without a guarantee because no lease
+/// covers them.
 fn rows(detail: &PackageDetail, view: &ResourceView) -> Vec<Vec<String>> {
     let (name, kind) = (&view.resource.name, view.resource.kind.word());
     let row = |name: String, up: ResourceState, guarantee: &str, detail: &str| {

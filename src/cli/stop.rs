@@ -1,4 +1,4 @@
-//! `pkgctl stop` and `pkgctl halt`. The output always says which happened: it respawned elsewhere, or it is down.
+//! `pkgctl stop` and `pkgctl halt`. The output always states whether a standby took over or the package is down.
 
 use clap::Parser;
 
@@ -92,7 +92,7 @@ fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped) -> Goal
     }
 }
 
-/// It runs: elsewhere, as it should, or on the node that was to stay out of it.
+/// The result for a package that is running: success on another node, and failure on the node where it was stopped.
 fn elsewhere(view: &PackageView, node: &NodeName, stopped: LogIndex) -> GoalStatus {
     let (name, owner) = (&view.name, owner_name(view));
     let stays_out = format!("{node} is disabled for this package until `pkgctl run {name}`");

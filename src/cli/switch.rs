@@ -1,4 +1,4 @@
-//! `pkgctl move`: a planned switchover, one act.
+//! `pkgctl move`: a planned switchover.
 
 use clap::Parser;
 
@@ -55,7 +55,7 @@ pub async fn switch(client: &Client, out: &Out, verb: &Move, force: bool) -> Res
     Ok(())
 }
 
-/// The same for another verb, which prints the outcome itself.
+/// Moves a package and waits, as a step of another subcommand that prints its own result.
 pub async fn moved(
     client: &Client,
     out: &Out,

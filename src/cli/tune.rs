@@ -1,4 +1,4 @@
-//! `pkgctl tune`: which profile the machines bear, and the way there while everything runs on.
+//! `pkgctl tune`: measures which timing profiles are safe for the nodes, and applies one without interrupting packages.
 
 use std::time::Duration;
 
@@ -25,12 +25,12 @@ pub struct TuneArgs {
     pub apply: Option<String>,
 }
 
-/// How much longer than the measurement its answer may take.
+/// Added to the measurement's duration for the response timeout.
 const ANSWERS_LATE: Duration = Duration::from_secs(20);
-/// How long every node may take to go by other leases.
+/// How long the nodes may take to adopt the new lease duration.
 const TAKEN_UP_WITHIN: Duration = Duration::from_secs(60);
 
-/// Measures, says what came of it, and changes the profile if told to.
+/// Measures the nodes, prints the results and, with `--apply`, changes the profile.
 pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Failed> {
     let wanted = match verb.apply.as_deref() {
         None => None,
@@ -65,7 +65,7 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     let present = cluster.map(|cluster| cluster.profile);
     let against = against(profile);
     if !against.is_empty() {
-        // Longer leases only help machines that stand still.
+        // Allow an unsafe profile if it lengthens the lease, which can only help machines that stall.
         if present.is_none_or(|present| profile.ttl() <= present.ttl()) {
             return Err(Failed::rejected(format!(
                 "cannot apply profile {}: {against}; nothing was changed",
@@ -92,7 +92,7 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     Ok(())
 }
 
-/// A watchdog whose timeout somebody has chosen may be too short for longer leases.
+/// Reports unusable watchdogs. An explicitly configured timeout may be too short for a longer lease.
 async fn without_watchdog(client: &Client, out: &Out) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
     for node in status.cluster.into_iter().flat_map(|cluster| cluster.nodes) {
@@ -127,7 +127,7 @@ fn show(out: &Out, nodes: &[MeasuredNode], advice: &[ProfileAdvice]) {
     out.table(&["PROFILE", "LEASE", "FAILOVER", "VERDICT"], &advice.iter().map(row).collect::<Vec<_>>());
 }
 
-/// Waits until every member with a session has leases of that length.
+/// Waits until every member with a session uses the profile's lease duration.
 async fn until_taken_up(client: &Client, out: &Out, profile: Profile) -> Result<(), Failed> {
     let (client, mut shown) = (client.after_change(), String::new());
     loop {

@@ -1,10 +1,9 @@
-//! `pkgctl ui`: the page in a browser, for whoever typed it. It is served at a loopback address by this very command, and each of
-//! its requests goes the way that a verb would go.
+//! `pkgctl ui`: serves the web UI on a loopback address, and forwards its API requests through the CLI's client.
 //!
-//! Other users of the machine reach a loopback address too, and so do pages of other sites that a browser shows. So the
-//! address that is printed holds a token, good for one opening; the page exchanges it for a secret, and an API request counts
-//! only with that secret in a header, under this host's own name, and from this page. A cookie would not do: browsers send it to
-//! every port of the host.
+//! Other local users can reach a loopback address, and so can other sites' pages in a browser. The printed URL
+//! therefore contains a one-time token, which the web UI exchanges for a secret. An API request is accepted only with
+//! that secret in a header, and with this server's own `Host` and `Origin`. A cookie would be unsafe, because browsers
+//! send it to every port of the host.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -48,19 +47,19 @@ pub struct UiArgs {
     pub no_browser: bool,
 }
 
-/// Longest body that is passed on: the agent's own limit is smaller.
+/// The largest request body that is forwarded. The agent's own limit is smaller.
 const BODY_MAX_BYTES: usize = 4 << 20;
-/// Requests that wait for their turn; a browser has six connections.
+/// Capacity of the request queue. A browser opens six connections.
 const REQUESTS_MAX: usize = 64;
 /// Carries the one-time token to `POST /session`, and the secret with every API request.
 const SECRET: HeaderName = HeaderName::from_static("x-pkgctl-secret");
-/// Headers of an answer that the page needs.
+/// The response headers that are forwarded to the browser.
 const PASSED_BACK: [HeaderName; 3] = [CONTENT_TYPE, DATE, ETAG];
 
-/// A request on its way to the agent, and where its answer is waited for.
+/// A request for the agent, and the channel for its response.
 type PendingRequest = (Call, oneshot::Sender<Result<HttpResponse, Failed>>);
 
-/// What requests are judged by, and the way on for those that are let through.
+/// The state for authenticating requests, and the queue for forwarding them.
 #[derive(Clone)]
 struct Backend {
     requests: mpsc::Sender<PendingRequest>,
@@ -70,9 +69,9 @@ struct Backend {
     secret: Arc<str>,
 }
 
-/// Serves the page until the command is ended, or nobody is left who could end it.
+/// Serves the web UI until the command is interrupted or its user disconnects.
 pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed> {
-    // Before anybody is sent to a page that could show nothing.
+    // Check that the agent responds before opening a browser.
     client.get::<serde_json::Value>("/v1/overview").await?;
     let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, verb.port));
     let taken =
@@ -124,8 +123,8 @@ fn secret() -> String {
     hex::encode(random::bytes::<16>())
 }
 
-/// Starts a browser, by a file that only this user reads and that leads to the address: others see the arguments of programs.
-/// None where nobody looks at this machine's screen.
+/// Opens the URL in a browser through a private redirect file, because other users can see command-line arguments.
+/// Returns `None` if there is no display or the browser cannot be started.
 fn open(url: &str) -> Option<NamedTempFile> {
     let has_screen = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
     let mut file =
@@ -136,13 +135,13 @@ fn open(url: &str) -> Option<NamedTempFile> {
     browser.spawn().ok().map(|_| file)
 }
 
-/// Lets the requests of the page through that was opened with the token, and no others.
+/// Admits API requests only from the browser session that redeemed the token.
 async fn admit(State(backend): State<Backend>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (address, port) = (backend.address.to_string(), backend.address.port());
     let host = text(HOST);
-    // A name that leads here, but is another site's, is refused: its pages would read what this one may.
+    // Refuse other host names that resolve to this address (DNS rebinding): their pages could read the responses.
     if host != address && host != format!("localhost:{port}") {
         return refused(
             StatusCode::MISDIRECTED_REQUEST,
@@ -165,7 +164,7 @@ async fn admit(State(backend): State<Backend>, request: Request, next: Next) -> 
     if path == "/" && has_token && backend.opened.load(Ordering::Relaxed) {
         return used();
     }
-    // The page's own files are the same for everybody, and a browser cannot add a header when it loads them.
+    // The static files contain no secrets, and a browser cannot add a header when it loads them.
     let is_public = path == "/" || path.starts_with("/page/");
     if !is_public && !presents(&backend.secret) {
         return refused(
@@ -180,7 +179,7 @@ fn refused(status: StatusCode, why: &str) -> Response {
     (status, [(CONTENT_TYPE, "text/plain; charset=utf-8")], format!("{why}\n")).into_response()
 }
 
-/// Asks the agent what the page asks, and brings its answer back.
+/// Forwards a request to the agent and returns the response.
 async fn pass_on(State(backend): State<Backend>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let path = head.uri.path_and_query().map_or_else(String::new, ToString::to_string);
@@ -194,7 +193,7 @@ async fn pass_on(State(backend): State<Backend>, request: Request) -> Response {
     let headers = known.map(|tag| ("if-none-match", tag.to_owned())).into_iter().collect();
     let call = Call { headers, body: (!body.is_empty()).then(|| body.to_vec()), ..Call::new(head.method, path) };
     let (answer, answered) = oneshot::channel();
-    // Both ends live as long as the command.
+    // These channels close only when the command exits.
     let Ok(()) = backend.requests.send((call, answer)).await else { return ended() };
     let Ok(answer) = answered.await else { return ended() };
     match answer {

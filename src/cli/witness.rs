@@ -1,4 +1,4 @@
-//! `pkgctl witness`: its options, and which clusters a machine is the witness of.
+//! The arguments of `pkgctl witness`, and the output of `--list`.
 
 use std::path::PathBuf;
 
@@ -45,22 +45,22 @@ pub struct WitnessArgs {
     pub list: bool,
 }
 
-/// One of the clusters, as its node here knows it.
+/// A cluster as seen by its witness node on this machine.
 #[derive(Debug, Serialize)]
 struct Witnessed {
     /// The node's directory.
     directory: PathBuf,
-    /// Which cluster; none before it has joined.
+    /// `None` until the node has joined.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<ClusterId>,
     /// None where the node does not answer, or is in no cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<ClusterStatus>,
-    /// In words.
+    /// The witness's state, for display.
     state: String,
 }
 
-/// Shows the cluster of each of these nodes, given as one asks them for their status.
+/// Prints the cluster of each witness node. Each element of `nodes` has the options that select one node's agent.
 pub async fn list(nodes: Vec<Args>, as_json: bool) {
     let (out, mut all) = (Out::new(as_json), Vec::new());
     for node in nodes {

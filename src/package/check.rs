@@ -1,4 +1,4 @@
-//! How a resource's health is asked: `check` in a package file. The answers are judged by its supervisor.
+//! Health check settings: the `check` table of a resource. The supervisor evaluates the results.
 
 mod http;
 mod read_http;
@@ -18,7 +18,7 @@ use super::kind::{Field, Schema, mask_arguments, program};
 use super::problem::quoted;
 use super::{Millis, foreign};
 
-/// Its keys.
+/// The keys of a `check` table.
 pub static FIELDS: &[Field] = &[
     Field::new("tcp", "string `ADDRESS:PORT`", "none", "passes if the address accepts a connection"),
     Field::new(
@@ -75,30 +75,29 @@ pub const TIMEOUT_MAX: Millis = Millis::from_secs(3600);
 const FAILURES_DEFAULT: u32 = 3;
 const FAILURES_MAX: u32 = 100;
 
-/// How a resource's health is asked.
+/// A resource's health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    /// What is asked.
     pub question: Question,
     /// From the end of one check to the next.
     pub every: Millis,
     /// A check that takes longer has failed.
     pub timeout: Millis,
-    /// Checks that fail in a row before the resource counts as ill.
+    /// Consecutive failures after which the resource is unhealthy.
     pub failures: u32,
 }
 
-/// What is asked.
+/// The method of a health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Question {
-    /// Is a connection taken there?
+    /// The address must accept a TCP connection.
     Tcp(SocketAddr),
-    /// Is this answered as it should be?
+    /// A plain HTTP GET must return the expected status.
     Http(Page),
-    /// Does this end with exit code 0?
+    /// The command must exit with 0.
     Command(Vec<String>),
-    /// What does it say itself?
+    /// The resource kind's built-in check, such as an OCF agent's `monitor`.
     Own,
     /// An HTTP check with TLS, headers, authentication, status ranges or body matching.
     Request(Box<HttpCheck>),
@@ -126,14 +125,13 @@ impl Question {
     }
 }
 
-/// What is asked for by HTTP, and the answer that means well.
+/// The URL and expected status of a plain HTTP check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// Who is asked.
     pub address: SocketAddr,
     /// From the first `/` on, with the query.
     pub path: String,
-    /// The answer's status.
+    /// The expected status code.
     pub status: u16,
 }
 
@@ -144,7 +142,7 @@ impl fmt::Display for Page {
 }
 
 impl Check {
-    /// As a file has it.
+    /// The check as a TOML table.
     pub fn value(&self) -> Value {
         let mut table = toml::Table::new();
         match &self.question {
@@ -166,8 +164,7 @@ impl Check {
     }
 }
 
-/// Reads the `check` of a resource. None where there is none, or something was reported; what says itself how it is has one
-/// in any case.
+/// Parses a resource's `check`. Returns `None` if it is invalid, or if it is absent and the kind has no built-in check.
 pub fn read(resource: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Option<Check> {
     // A table under a foreign name is reported as an unknown key. Reading it shows its other problems in the same run.
     let is_alias = |key: &str| foreign::key(foreign::RESOURCE, &["check"], key).is_some() && !schema.has(key);
@@ -243,7 +240,8 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
     }
 }
 
-/// An address with its port; names would have to be looked up each time, and fail for reasons of their own.
+/// Parses `ADDRESS:PORT`. Host names are refused: each check would need a lookup, which can fail independently of the
+/// resource.
 fn address(given: &At<&str>, report: &mut Diagnostics) -> Option<SocketAddr> {
     let found = socket_address(given.get_ref());
     if found.is_none() {

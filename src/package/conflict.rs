@@ -1,4 +1,5 @@
-//! What two packages cannot both have: the same floating address or device, the same mount point or one below the other's.
+//! Detects conflicts between packages, such as the same floating address or device, or identical or nested mount
+//! points.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,7 +11,7 @@ use super::kind::volume_group::has_volume;
 use super::storage::overlap;
 use super::{Finding, Package, PackageName, Resource, ResourceName};
 
-/// Something that one package alone can have.
+/// An object that only one package may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// A floating address.
@@ -21,7 +22,7 @@ pub enum Claim {
     Volumes(String),
     /// A mount point.
     Mount(String),
-    /// A service of systemd's.
+    /// A systemd service.
     Unit(String),
     /// A TCP port on all addresses.
     Port(u16),
@@ -53,7 +54,7 @@ impl Claim {
         }
     }
 
-    /// The key of a file that makes it.
+    /// The package file key that makes this claim.
     pub(super) fn key(&self) -> &'static str {
         match self {
             Claim::Address(_) => "address",
@@ -78,28 +79,26 @@ impl fmt::Display for Claim {
     }
 }
 
-/// What two packages both claim. They run on different nodes, so both would be right: clients would be lost between two
-/// answers, and a filesystem mounted twice.
+/// Overlapping claims of two packages. The packages could run on different nodes, so two hosts would answer for one
+/// address, or mount one filesystem.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{claim} of resource '{resource}' {} '{other_resource}' in package '{other}': give one of them a different {}, \
      or delete the other package", self.relation(), self.remedy()
 )]
 pub struct Conflict {
-    /// What is claimed twice.
     pub claim: Claim,
-    /// The resource of the package asked about.
+    /// The resource of the package being checked.
     pub resource: ResourceName,
-    /// The package that has it already.
+    /// The package with the existing claim.
     pub other: PackageName,
-    /// Its resource.
     pub other_resource: ResourceName,
-    /// What that claims; for most claims the same.
+    /// The existing claim, which usually equals `claim`.
     pub taken: Claim,
 }
 
 impl Conflict {
-    /// The same as a problem of the file that claims what is taken.
+    /// The conflict as a finding about the package being checked.
     pub fn finding(&self) -> Finding {
         let Self { claim, resource, other, other_resource, taken: _ } = self;
         Finding {
@@ -134,7 +133,7 @@ impl Conflict {
     }
 }
 
-/// Whether two mount points are one, or one of them lies below the other.
+/// Whether two mount points are equal or nested.
 fn nest(one: &str, other: &str) -> bool {
     is_below(one, other) || is_below(other, one)
 }
@@ -146,7 +145,7 @@ pub fn conflicts<'p>(package: &Package, others: impl IntoIterator<Item = &'p Pac
     let mut found = Vec::new();
     for (resource, claim) in claims(package) {
         for other in &others {
-            // A device may be claimed by a lun and its filesystem there; one of them says it all.
+            // Both a lun and its filesystem can claim a device; report only the first.
             let clash = claims(other).into_iter().find(|(_, taken)| claim.clashes(taken));
             found.extend(clash.map(|(other_resource, taken)| Conflict {
                 claim: claim.clone(),
@@ -165,7 +164,7 @@ fn claims(package: &Package) -> Vec<(&ResourceName, Claim)> {
     all.flat_map(|(resource, claims)| claims.into_iter().map(|claim| (&resource.name, claim))).collect()
 }
 
-/// Its floating addresses, each with its resource.
+/// A package's floating addresses, each with its resource.
 pub fn addresses(package: &Package) -> impl Iterator<Item = (&ResourceName, IpAddr)> {
     let address = |resource: &Resource| Some(resource.kind.hold().address()?.address);
     package.resources.iter().filter_map(move |resource| Some((&resource.name, address(resource)?)))

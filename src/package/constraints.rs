@@ -14,7 +14,7 @@ use super::kind::Field;
 use super::problem::quoted;
 use super::{Millis, PackageName};
 
-/// Its keys.
+/// The package file keys for constraints.
 pub static FIELDS: &[Field] = &[
     Field::new(
         "placement",
@@ -76,7 +76,7 @@ pub static FIELDS: &[Field] = &[
     ),
 ];
 
-/// Most names in `needs`, `after`, `with` and `apart_from`.
+/// The maximum number of names in each of `needs`, `after`, `with` and `apart_from`.
 const LISTED_MAX: usize = 64;
 pub(crate) const PRIORITY_MAX: i32 = 1000;
 const DAY_MIN: u16 = 24 * 60;
@@ -86,34 +86,32 @@ const FAILBACK_AFTER: Millis = Millis::from_secs(300);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Constraints {
-    /// Which node of the list gets it.
     #[serde(skip_serializing_if = "is_default")]
     pub placement: Preference,
-    /// Whether it goes back to a better node.
     #[serde(skip_serializing_if = "is_default")]
     pub failback: Failback,
-    /// How long that one has to be well before.
+    /// How long the preferred node must be healthy before failback.
     #[serde(skip_serializing_if = "is_usual")]
     pub failback_after: Millis,
-    /// Who comes first where not all fit.
+    /// Higher priorities are placed first when capacity is short.
     #[serde(skip_serializing_if = "is_default")]
     pub priority: i32,
-    /// What it takes of its node, by name.
+    /// The amount of each named node capacity that the package uses.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub needs: BTreeMap<String, u32>,
-    /// Packages that have to run, anywhere, for it to run.
+    /// Packages that must be running, on any node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<PackageName>,
-    /// Packages that have to run on its node for it to run.
+    /// Packages that must be running on the same node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub with: Vec<PackageName>,
-    /// Packages with which it never shares a node.
+    /// Packages that never share a node with this one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub apart_from: Vec<PackageName>,
-    /// Its list of nodes is every member that may own packages, whoever joins or leaves.
+    /// `nodes = ["*"]`: the list includes every member that may own packages, and follows membership changes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_nodes: bool,
-    /// Whether it starts by itself when its node was lost with all that could take it over.
+    /// Whether the package starts automatically after its owner and all standbys were lost.
     #[serde(skip_serializing_if = "Clone::clone")]
     pub autostart: bool,
 }
@@ -139,28 +137,28 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde asks")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_usual(after: &Millis) -> bool {
     *after == FAILBACK_AFTER
 }
 
-/// Which node of the list gets a package.
+/// The policy for choosing among a package's eligible nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Preference {
-    /// The first that can.
+    /// The first in the list.
     #[default]
     Listed,
     /// The one with the fewest packages.
     Fewest,
-    /// The one with most room for what it needs.
+    /// The one with the most free capacity for `needs`.
     Free,
 }
 
 impl Preference {
     const ALL: [(Self, &'static str); 3] = [(Self::Listed, "listed"), (Self::Fewest, "fewest"), (Self::Free, "free")];
 
-    /// As a file has it.
+    /// The value in a package file.
     pub fn word(self) -> &'static str {
         match self {
             Self::Listed => "listed",
@@ -170,21 +168,20 @@ impl Preference {
     }
 }
 
-/// Whether a package goes back to a node that stands before its own in the list.
+/// When a package returns to a node that precedes its owner in the list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Failback {
-    /// By an operator's word alone.
+    /// Only on an operator's request.
     #[default]
     Manual,
-    /// By itself.
     Automatic,
-    /// By itself between these minutes of each day, in UTC; past midnight where the second is the smaller.
+    /// Automatically, between these minutes of the day (UTC). The window spans midnight if the second is smaller.
     Within(u16, u16),
 }
 
 impl Failback {
-    /// Whether it may go back at that minute of the day.
+    /// Whether automatic failback is allowed at this minute of the day.
     pub fn is_open(self, minute: u16) -> bool {
         match self {
             Self::Manual => false,
@@ -244,7 +241,7 @@ impl FromStr for Failback {
 }
 
 impl Constraints {
-    /// Keys and values as a file has them; what is left out means its default.
+    /// The keys and values for a package file, omitting defaults.
     pub fn values(&self) -> Vec<(&'static str, Value)> {
         let usual = Self::default();
         let mut all: Vec<(&'static str, Value)> = Vec::new();
@@ -263,18 +260,19 @@ impl Constraints {
         all
     }
 
-    /// Packages that have to run for it to run.
+    /// The packages that this one depends on: `after` and `with`.
     pub fn bases(&self) -> impl Iterator<Item = &PackageName> {
         self.after.iter().chain(&self.with)
     }
 
-    /// Whether every member of the first level can read it.
+    /// Whether all constraints have their defaults. Members at level 1 support no other values.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// Reads them; a default stands in the place of what is reported. `all_nodes` is what the list of nodes says.
+/// Parses the constraints. Invalid values are reported and replaced by defaults. `all_nodes` is true for `nodes =
+/// ["*"]`.
 pub fn read(keys: &Keys<'_>, all_nodes: bool, report: &mut Diagnostics) -> Constraints {
     let usual = Constraints::default();
     let placement = keys.text("placement", "placement = \"fewest\"", report).map_or(usual.placement, |given| {
@@ -356,16 +354,16 @@ fn needs(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, u32> {
     found
 }
 
-/// What a capacity may be called.
+/// The rule for capacity names, for error messages.
 pub const CAPACITY_RULE: &str = "use 1 to 32 characters from a-z 0-9 _ and begin with a letter";
 
-/// Whether a capacity may be called that.
+/// Whether `word` is a valid capacity name.
 pub fn is_capacity(word: &str) -> bool {
     let is_part = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     (1..=32).contains(&word.len()) && word.starts_with(|c: char| c.is_ascii_lowercase()) && word.chars().all(is_part)
 }
 
-/// What a package shares its node with, it cannot stay apart from.
+/// Parses `apart_from`, which must not overlap with `with`.
 fn apart_from(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<PackageName> {
     let apart = others(keys, "apart_from", report);
     let Some((with, away)) = keys.get("with").zip(keys.get("apart_from")) else { return apart };

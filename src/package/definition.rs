@@ -16,10 +16,10 @@ const PROVIDER_CHECK: Check =
 pub struct Package {
     /// Unique in the cluster.
     pub name: PackageName,
-    /// What it is for, in the operator's words; may be empty.
+    /// Free text; may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Nodes that may own it, the preferred one first.
+    /// Nodes that may own the package, in order of preference.
     pub nodes: Vec<NodeName>,
     /// The placement constraints. The field keeps this name because it is part of the released API.
     #[serde(flatten)]
@@ -35,12 +35,12 @@ pub enum On {
     /// On the node that owns the package, and nowhere else.
     #[default]
     Owner,
-    /// On every node of the package's list, whoever owns it, under no lease.
+    /// On every listed node, independently of ownership and without a lease.
     EveryNode,
 }
 
 impl On {
-    /// As a file has it.
+    /// The value in a package file.
     pub fn word(self) -> &'static str {
         match self {
             On::Owner => "owner",
@@ -48,7 +48,7 @@ impl On {
         }
     }
 
-    /// Whether it is what holds where a file says nothing.
+    /// Whether this is `Owner`, the default.
     pub fn is_owner(&self) -> bool {
         *self == On::Owner
     }
@@ -59,23 +59,22 @@ impl On {
 pub struct Resource {
     /// Unique in the package; `ip`, `program`, `ip-2` … when the file names none.
     pub name: ResourceName,
-    /// Where it runs.
     #[serde(default, skip_serializing_if = "On::is_owner")]
     pub on: On,
     /// How long a start may take before it counts as failed.
     pub start_timeout: Millis,
-    /// How long an orderly stop may take before it is ended by force.
+    /// How long a graceful stop may take before the stop is forced.
     pub stop_timeout: Millis,
-    /// How its health is asked; a resource without one is well as long as it is there.
+    /// Without a health check, a resource is healthy for as long as it is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<Check>,
-    /// What it is.
+    /// The kind and its settings.
     #[serde(flatten)]
     pub kind: Kind,
 }
 
 impl Resource {
-    /// The same for whoever only looks: what programs are given may be a secret.
+    /// Masks the values that may be secrets, for users who are not admins.
     #[must_use]
     pub fn masked(mut self) -> Self {
         self.kind.mask();
@@ -136,14 +135,14 @@ impl Resource {
 }
 
 impl Package {
-    /// The same for whoever only looks.
+    /// Masks the values that may be secrets in all resources.
     #[must_use]
     pub fn masked(mut self) -> Self {
         self.resources = self.resources.into_iter().map(Resource::masked).collect();
         self
     }
 
-    /// As its file has it: who all nodes are the cluster alone says.
+    /// The definition as in its file: with `nodes = ["*"]`, the node list that the cluster filled in is removed.
     #[must_use]
     pub fn as_written(mut self) -> Self {
         if self.wishes.all_nodes {
@@ -152,7 +151,7 @@ impl Package {
         self
     }
 
-    /// What enforces the end of the lease for one of its resources.
+    /// The mechanism that stops a former owner from using `resource`.
     pub fn guarantee(&self, resource: &Resource) -> Guarantee {
         if uuid::search(&self.resources, resource).is_some_and(|search| !search.devices.is_empty()) {
             return Guarantee::Storage;
@@ -163,12 +162,12 @@ impl Package {
         resource.kind.spec().guarantee(below.map(|below| self.guarantee(below)))
     }
 
-    /// The first resource whose end with the lease nothing enforces: only the end of its machine is certain.
+    /// The first resource that lease expiry does not stop. Only fencing the node is certain to stop it.
     pub fn unenforced(&self) -> Option<&Resource> {
         self.on(On::Owner).find(|resource| self.guarantee(resource) == Guarantee::Nothing)
     }
 
-    /// Those that run there. A replicated resource is in both sets.
+    /// The resources with this `on` setting. A replicated resource is in both sets.
     pub fn on(&self, on: On) -> impl Iterator<Item = &Resource> {
         self.resources.iter().filter(move |resource| resource.on == on || resource.is_replicated())
     }
@@ -178,7 +177,7 @@ impl Package {
         self.resources.iter().find_map(|resource| Some((resource, resource.kind.hold().replicated()?)))
     }
 
-    /// The same package with only those that run there, in start order.
+    /// The package as the supervisor for `on` sees it: only its resources, in start order.
     pub fn part(&self, on: On) -> Self {
         let mut resources: Vec<Resource> = self.on(on).map(|resource| resource.seen_from(on)).collect();
         resources.extend(self.on(on).filter_map(Resource::route_holder));

@@ -1,4 +1,4 @@
-//! Names people give: packages, resources, nodes, clusters. One rule for all of them.
+//! Validated names of packages, resources, nodes and clusters. All follow the same rule.
 
 use std::fmt;
 
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 /// Longest name accepted, in bytes: a name is part of file, chain and namespace names.
 pub const NAME_MAX_BYTES: usize = 63;
 
-/// Why a name was refused; the text says what to write instead.
+/// An invalid name. The message states the rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{given}' is not a valid name: {}", BadName::RULE)]
 pub struct BadName {
-    /// What was written, cut where it gets long.
+    /// The input, truncated to 80 characters.
     pub given: String,
 }
 
 impl BadName {
-    /// What a name may be.
+    /// The rule for names, for error messages.
     pub const RULE: &str = "use 1 to 63 characters from a-z A-Z 0-9 . _ - and begin with a letter or digit";
 }
 
@@ -37,7 +37,7 @@ macro_rules! name {
         pub struct $name(String);
 
         impl $name {
-            /// Checks and takes a name.
+            /// Validates a name.
             ///
             /// # Errors
             /// [`BadName`] says which characters are allowed.
@@ -47,7 +47,6 @@ macro_rules! name {
                 Ok(Self(given))
             }
 
-            /// The name as text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -90,15 +89,15 @@ name!(
     ResourceName
 );
 name!(
-    /// A node's name, for people; the log gives it its [`crate::engine::NodeId`].
+    /// A node's display name. Its [`crate::engine::NodeId`] is assigned through the log.
     NodeName
 );
 name!(
-    /// A cluster's name, for people, who type it where they must mean it; its id is what counts.
+    /// A cluster's display name, which users also type to confirm dangerous operations. The cluster is identified by
+    /// its ID.
     ClusterName
 );
 
-/// The name of a cluster that nobody named.
 impl Default for ClusterName {
     fn default() -> Self {
         Self("cluster".to_owned())

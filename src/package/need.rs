@@ -1,4 +1,4 @@
-//! What a definition takes for granted on every node of its list. Whoever runs on a node looks whether it is there.
+//! A package's requirements on each of its nodes, and the results of checking them. Each node runs the checks locally.
 
 use std::net::IpAddr;
 
@@ -8,27 +8,25 @@ use super::kind::Hold;
 use super::kind::filesystem::is_below;
 use super::{Millis, OcfResource, Package, Question, ResourceName, uuid};
 
-/// Something that a node must have for a resource.
+/// One requirement of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
-    /// The resource.
     pub resource: ResourceName,
-    /// The key that names it.
+    /// The package file key that specifies the requirement.
     pub key: &'static str,
-    /// What it is.
     pub thing: Thing,
 }
 
-/// What a node has, or has not.
+/// An object or condition that a node must provide.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Thing {
     /// A network interface, by its name or by its subnet (`10.0.0.0/24`).
     Interface(String),
-    /// That nobody but this package's owner has put the address on the machine.
+    /// The address is not configured on the machine, unless by this package.
     FreeAddress(IpAddr),
-    /// A file that can be run.
+    /// An executable file.
     Executable(String),
-    /// The same, and it may name its own times.
+    /// An executable control script, which may recommend timeouts.
     Script(String),
     /// A user, by name or number.
     User(String),
@@ -40,20 +38,20 @@ pub enum Thing {
     Certificates(String),
     /// A block device.
     Device(String),
-    /// That nobody but this package's owner has mounted this device, or anything at this directory.
+    /// This device or mount point is not mounted, unless by this package.
     Unmounted(String),
-    /// A service of systemd's, free to be held.
+    /// A systemd service that pkgctl can take control of.
     Unit(String),
     /// A volume group.
     VolumeGroup(String),
-    /// A resource agent that takes these parameters. It looks at what they name only where all of that is there already.
+    /// An OCF agent that accepts the resource's parameters.
     Agent {
-        /// With its parameters.
         agent: Box<OcfResource>,
-        /// Whether nothing of the package has to be mounted first.
+        /// The package mounts nothing, so the files that the parameters name already exist and the agent can validate
+        /// them.
         is_complete: bool,
     },
-    /// That no other process listens on this TCP port.
+    /// No other process listens on this TCP port.
     FreePort(u16),
     /// The kernel's tun driver.
     Tun,
@@ -63,20 +61,18 @@ pub enum Thing {
     Path(String),
 }
 
-/// What a node has found amiss with a definition.
+/// A problem that a node found while checking a definition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Finding {
-    /// The resource.
     pub resource: ResourceName,
-    /// Its key.
+    /// The package file key that the problem concerns.
     pub key: String,
-    /// What is amiss.
+    /// A description of the problem.
     pub what: String,
-    /// What to do.
     pub remedy: String,
-    /// The definition is wrong, whatever is yet installed there.
+    /// The definition is invalid regardless of what is installed on the node.
     pub wrong: bool,
-    /// A start there would fail for it.
+    /// The problem would make a start on that node fail.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub prevents_start: bool,
 }
@@ -114,28 +110,26 @@ impl Finding {
     }
 }
 
-/// A time that a resource's own description advises, for a file that names none.
+/// A timeout that an agent or script recommends. It applies if the package file sets none.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Advice {
-    /// The resource.
     pub resource: ResourceName,
     /// `start_timeout`, `stop_timeout`, or `check` for its `timeout`.
     pub key: String,
-    /// At least that long.
+    /// The recommended minimum.
     pub time: Millis,
 }
 
-/// What a node says to a definition.
+/// The result of checking a definition on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Examination {
-    /// What it has found amiss, in the order of the file.
+    /// In the order of the file.
     pub findings: Vec<Finding>,
-    /// What resources advise.
     pub advice: Vec<Advice>,
 }
 
 impl Need {
-    /// Something that it lacks yet.
+    /// A non-fatal finding that this requirement is not met.
     pub fn lacks(&self, what: String, remedy: String) -> Finding {
         Finding {
             resource: self.resource.clone(),
@@ -147,13 +141,13 @@ impl Need {
         }
     }
 
-    /// What its resource advises for a key.
+    /// A recommended timeout for this requirement's resource.
     pub fn advises(&self, key: &str, time: Millis) -> Advice {
         Advice { resource: self.resource.clone(), key: key.to_owned(), time }
     }
 }
 
-/// Everything that a node must have before the package can run there; not what the package brings along itself.
+/// A package's requirements on each node, except for files and devices that its own resources provide.
 pub fn needs(package: &Package) -> Vec<Need> {
     let mounts: Vec<&str> = package.resources.iter().filter_map(|resource| mount(resource.kind.hold())).collect();
     let is_mounted = |path: &str| mounts.iter().any(|mount| is_below(path, mount));
@@ -204,7 +198,7 @@ fn mount(hold: Hold<'_>) -> Option<&str> {
     }
 }
 
-/// Whether a device is there only once this is held.
+/// Whether `device` exists only while this resource is active.
 fn brings(hold: Hold<'_>, device: &str) -> bool {
     matches!(hold, Hold::Volumes(group) if super::kind::Spec::provides(group, device))
         || matches!(hold, Hold::Replica(super::kind::Replicated::Drbd(drbd)) if drbd.device() == device)

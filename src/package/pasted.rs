@@ -1,15 +1,15 @@
-//! Text copied from a web page, a mail or a chat: with blanks that do not break, typographic quotes, code fences and letters
-//! that cannot be seen.
+//! Normalizes text pasted from a web page, email or chat: non-breaking spaces, typographic quotes, code fences and
+//! invisible characters.
 //!
-//! Outside of TOML's strings none of these means anything else than the plain character, so that a file with them is read as
-//! what it was. Inside of strings they may be meant: there they are only pointed at ([`odd`]).
+//! Outside TOML strings, these can only mean their plain equivalents, so they are replaced. Inside strings they may be
+//! intentional, and only cause a warning ([`odd`]).
 
 use std::borrow::Cow;
 
-/// What a chat puts around code.
+/// A Markdown code fence.
 const FENCE: &str = "```";
 
-/// A TOML file's text with plain characters outside of its strings. Lines stay lines.
+/// Normalizes a TOML file outside its strings and comments. Line numbers are preserved.
 pub fn plain(text: &str) -> Cow<'_, str> {
     if text.is_ascii() && !text.contains(FENCE) {
         return Cow::Borrowed(text);
@@ -47,7 +47,7 @@ pub fn plain(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// The character that stands for it outside of strings; none for one that cannot be seen.
+/// The plain equivalent of a character, or `None` if it is invisible.
 fn plain_char(c: char) -> Option<char> {
     match c {
         '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => None,
@@ -62,7 +62,7 @@ fn line_end(text: &str) -> usize {
     text.find('\n').unwrap_or(text.len())
 }
 
-/// Where a string of TOML ends that begins here; one that is not closed ends with its line.
+/// The end offset of the TOML string at the start of `text`. An unclosed single-line string ends with its line.
 fn string_end(text: &str, quote: char) -> usize {
     let triple: String = [quote; 3].iter().collect();
     let (open, close, limit) = match text.starts_with(&triple) {
@@ -81,8 +81,8 @@ fn string_end(text: &str, quote: char) -> usize {
     limit
 }
 
-/// A string in typographic quotes: what is in it, the plain quote, and where it ends. None if it is none, or if it holds
-/// that quote itself, so that it is not clear where it ends.
+/// Parses a string in typographic quotes, and returns its content, the equivalent plain quote and the end offset.
+/// Returns `None` if there is no such string, or if a plain quote inside it makes its end ambiguous.
 fn pasted_string(text: &str, opening: char) -> Option<(&str, char, usize)> {
     const DOUBLE: [char; 9] = ['“', '”', '„', '‟', '«', '»', '＂', '〝', '〞'];
     const SINGLE: [char; 5] = ['‘', '’', '‚', '‛', '＇'];
@@ -97,17 +97,18 @@ fn pasted_string(text: &str, opening: char) -> Option<(&str, char, usize)> {
     let line = &text[begin..line_end(text)];
     let end = line.find(|c: char| c == quote || closing.contains(&c))?;
     let closed_by = line[end..].chars().next()?;
-    // `“a"b”`: the plain one closes it only if nothing else does.
+    // In `“a"b”`, the plain quote closes the string only if no typographic quote follows.
     let is_clear = closed_by != quote || !line[end + 1..].contains(closing);
     is_clear.then(|| (&line[..end], quote, begin + end + closed_by.len_utf8()))
 }
 
-/// One word, such as a token, without what was pasted around it and into it.
+/// Cleans up a pasted word, such as a token: removes whitespace and surrounding quotes, and normalizes the other
+/// characters.
 pub fn word(text: &str) -> String {
     let mut plain = String::new();
     for c in text.chars().filter(|c| !c.is_whitespace()) {
         match c {
-            // What word processors make of two hyphens.
+            // Word processors turn two hyphens into an em dash.
             '—' => plain.push_str("--"),
             '‐' | '‑' | '‒' | '–' | '−' => plain.push('-'),
             c => plain.extend(plain_char(c)),
@@ -117,7 +118,7 @@ pub fn word(text: &str) -> String {
     plain.trim_matches(around).to_owned()
 }
 
-/// What in a text is hardly ever meant where a program reads it: in an argument, a path, a variable.
+/// Describes the first character that is probably a pasting accident in an argument, path or variable.
 pub fn odd(text: &str) -> Option<&'static str> {
     let begins_with_dash = text.starts_with(['‐', '‑', '‒', '–', '—', '−']);
     text.chars().find_map(|c| match c {
@@ -153,7 +154,7 @@ mod tests {
             "a = \"\"\"\n“\"\" \u{a0}\n```\n\\\"\"\"\" ",
             "a = '''\n’' \u{a0}\n''' ",
             "a = \"never closed “\nb = 1",
-            // Nobody knows where it ends.
+            // The end of this string is ambiguous.
             "a = “x\"y”",
         ] {
             assert_eq!(plain(kept), kept, "{kept}");

@@ -1,4 +1,5 @@
-//! The harmless tests that show whether a node could start a package. Unlike a [`Need`], a probe does something.
+//! Harmless tests of whether a node could start a package. A [`Need`] is only looked up, whereas a probe exercises
+//! something.
 
 use std::net::SocketAddr;
 
@@ -28,7 +29,7 @@ pub(crate) enum ProbeTest {
     Filesystem(String),
     /// The server of a network mount accepts connections at this host and port.
     Server(String, u16),
-    /// A requirement that takes a program to examine.
+    /// A requirement whose check runs a program.
     Examine(Need),
     /// No other process listens where the health check expects the service.
     Port(SocketAddr),
@@ -49,7 +50,7 @@ pub enum ProbeOutcome {
     Passed,
     /// The problem and its remedy.
     Failed(String, String),
-    /// Why the probe shows nothing.
+    /// Why the probe is inconclusive.
     Unknown(String),
 }
 
@@ -155,7 +156,7 @@ fn exclusive_name(resource: &Resource) -> Option<String> {
     }
 }
 
-/// It runs like the resource's program, or else as root.
+/// The `validate` command, which runs with the settings of the resource's program, or else as root.
 fn validate(resource: &Resource) -> Option<ProgramResource> {
     let command = Some(resource.kind.verification()?.validate.clone()).filter(|command| !command.is_empty())?;
     let settings =

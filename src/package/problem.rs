@@ -1,10 +1,10 @@
-//! What is wrong with a file, told so that it can be put right at 3 a.m.: all of it at once, each with its remedy.
+//! Errors in a file, each with its position and remedy, formatted like compiler diagnostics.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Problems listed one by one; of the rest only the number is told.
+/// The maximum number of problems to list. The rest are only counted.
 pub const PROBLEMS_MAX: usize = 50;
 
 /// One thing wrong with a file.
@@ -18,20 +18,20 @@ pub struct Problem {
     pub what: String,
     /// What to write instead.
     pub remedy: String,
-    /// The line as it stands in the file, safe to print.
+    /// The source line, sanitized for printing.
     pub excerpt: String,
-    /// How many characters of it, from the column on, the problem is about.
+    /// The number of characters to underline, starting at `column`.
     pub width: usize,
 }
 
 /// Everything wrong with one file, in the order of its lines; never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problems {
-    /// The file, as the operator named it.
+    /// The file name for messages.
     pub file: String,
     /// In the order of lines and columns; at most [`PROBLEMS_MAX`].
     pub problems: Vec<Problem>,
-    /// How many more there are.
+    /// The number of problems that were omitted.
     pub unlisted: usize,
 }
 
@@ -45,7 +45,7 @@ impl Problems {
 }
 
 impl fmt::Display for Problems {
-    /// One block per problem, as compilers print them, then the count. Nothing ends in a line feed.
+    /// One block per problem, then the count, without a trailing newline.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for problem in &self.problems {
             write_problem(f, &self.file, problem)?;
@@ -70,7 +70,7 @@ fn write_problem(f: &mut fmt::Formatter<'_>, file: &str, problem: &Problem) -> f
     writeln!(f, "{:>gutter$} = {remedy}\n", "")
 }
 
-/// Text of a file quoted in a message: control characters escaped, cut where it gets long.
+/// Quotes input for a message, escaping control characters and truncating long text.
 pub fn quoted(text: &str) -> String {
     const QUOTED_MAX_CHARS: usize = 60;
     let mut shown: String = text.chars().take(QUOTED_MAX_CHARS).flat_map(char::escape_debug).collect();

@@ -1,7 +1,7 @@
-//! Devices by their names: which lies on which.
+//! Relates partitions to their disks by device name.
 
-/// Whether a device is a LUN or a partition of it, by their names: `X`, `X-part1`, `/dev/sda1`, `/dev/nvme0n1p1`. What two packages
-/// may not both have hangs on it, and members of two releases must agree on that.
+/// Whether `device` is `lun` or one of its partitions, judging by name: `X`, `X-part1`, `/dev/sda1`, `/dev/nvme0n1p1`.
+/// Conflict detection depends on this, so members of different releases must get the same result.
 pub fn lies_on(device: &str, lun: &str) -> bool {
     let Some(rest) = device.strip_prefix(lun) else { return false };
     if rest.is_empty() {
@@ -12,12 +12,12 @@ pub fn lies_on(device: &str, lun: &str) -> bool {
     let is_kernels = !name.contains('/');
     match rest.strip_prefix("-part").or_else(|| rest.strip_prefix('p').filter(|_| is_kernels)) {
         Some(rest) => number(rest),
-        // Only where no digit can be the end of the disk's own name.
+        // A bare number is a partition only if it cannot be part of the disk's own name.
         None => is_kernels && name.ends_with(|c: char| c.is_ascii_lowercase()) && number(rest),
     }
 }
 
-/// Whether two names are of one device, or of a device and its partition.
+/// Whether two names refer to the same device, or to a device and its partition.
 pub fn overlap(one: &str, other: &str) -> bool {
     lies_on(one, other) || lies_on(other, one)
 }

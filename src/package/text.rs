@@ -1,4 +1,5 @@
-//! A definition written as a package file again: what `init` compares, what the API validates.
+//! Renders a definition as a package file, and compares definitions. `init` uses this for diffs, and the API for
+//! validation.
 
 use std::fmt::Write;
 
@@ -7,7 +8,7 @@ use toml::Value;
 use super::parse::{ALL_NODES, parse_definition};
 use super::{On, Package, Resource};
 
-/// Without it, a change to a secret would leave the difference empty.
+/// Without this comment, a change to only a secret would give an empty diff.
 const MASKED_CHANGE: &str = "  # a masked value has changed";
 
 /// The definition as a file, with every default written out. [`parse`] reads the same definition back.
@@ -40,7 +41,7 @@ fn render(package: &Package, is_marked: impl Fn(usize, &str) -> bool) -> String 
     out
 }
 
-/// Everything wrong with a definition that did not come from a file; empty when nothing is.
+/// Validates a definition that did not come from a file, and returns its problems.
 pub fn check(package: &Package) -> Vec<String> {
     match parse_definition(&to_toml(package)) {
         Ok(read) if read == package.clone().as_written() => Vec::new(),
@@ -78,7 +79,7 @@ fn is_masked_change(was: &Resource, is: &Resource, key: &str) -> bool {
     value(was) != value(is) && value(&was.clone().masked()) == value(&is.clone().masked())
 }
 
-/// What an update changes, as a unified difference of the two files. Values that may be secret are masked.
+/// A unified diff of two definitions. Values that may be secret are masked.
 pub fn diff(old: &Package, new: &Package) -> String {
     let is_marked = |at: usize, key: &str| {
         let is = &new.resources[at];

@@ -1,4 +1,4 @@
-//! Units that travel: durations are whole milliseconds, and the type says so.
+//! The serializable duration type, in whole milliseconds.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A duration in whole milliseconds, as it stands in definitions, in the log and on the wire.
+/// A duration in whole milliseconds, as stored in definitions and the log, and sent on the wire.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Millis(pub u64);
 
-/// Why a duration in a file was refused; the text says what to write instead.
+/// An invalid duration. The message shows the expected format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("write a number and a unit, like 500ms, 30s, 1m30s or 2h")]
 pub struct BadDuration;
@@ -22,7 +22,6 @@ impl Millis {
         Self(secs * 1000)
     }
 
-    /// The same length as the standard library's type.
     pub const fn duration(self) -> Duration {
         Duration::from_millis(self.0)
     }

@@ -1,11 +1,10 @@
-//! The format of `pkgctl kv save`: a line of JSON for the head, one for each key, one for the end (docs/guides/kv.md).
+//! The format of `pkgctl kv save`: JSON Lines with a header, one line per key, and a trailer (docs/guides/kv.md).
 //!
-//! The end names the number of keys and the SHA-256 of every line before it, so that a file that was cut, or that
-//! somebody edited by hand, is noticed before anything is changed.
+//! The trailer has the number of keys and the SHA-256 of all preceding lines, so a truncated or edited file is detected
+//! before anything is changed.
 //!
-//! It is ASCII alone, so that it bears whatever recodes text on its way, such as PowerShell's `>`. Lines may come back with
-//! other ends, in UTF-16, and with blank ones between them: no value has a line's end that is not written as an escape, so
-//! that the line is the same.
+//! The file is pure ASCII, so it survives tools that re-encode text, such as PowerShell's `>`. The reader accepts
+//! UTF-16, blank lines and other line endings. None of these alters a value, because line breaks in values are escaped.
 
 use std::io::{self, BufRead, BufReader, Write};
 
@@ -24,7 +23,7 @@ const FORMAT: &str = "pkgctl-kv";
 /// The same format with the cluster's settings in the head, written by `pkgctl cluster backup`.
 const CLUSTER_FORMAT: &str = "pkgctl-cluster";
 const VERSION: u32 = 1;
-/// A line: any byte is at most six as JSON, and beside key and value there are names and numbers.
+/// The longest line: a byte takes at most six bytes in JSON, and the field names and numbers need some more.
 const LINE_LIMIT: Limit = Limit { of: "the line", bytes: 6 * (KEY_MAX_BYTES + VALUE_MAX_BYTES) + (1 << 10) };
 
 /// The first line.
@@ -32,15 +31,13 @@ const LINE_LIMIT: Limit = Limit { of: "the line", bytes: 6 * (KEY_MAX_BYTES + VA
 pub struct Head {
     format: String,
     version: u32,
-    /// Whose keys.
     pub cluster: ClusterId,
-    /// The directory that was saved, with a `/` at its end; empty for everything.
+    /// The saved directory with a trailing `/`, or empty for all keys.
     pub dir: String,
-    /// All keys are as they were after this entry.
+    /// The log index at which all keys were read.
     pub revision: LogIndex,
-    /// How many there are.
     pub keys: u64,
-    /// Where the log of a node that went on alone begins: what has a greater revision the old cluster never had.
+    /// The index at which the node was forced standalone. The old cluster never had the keys with a higher revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alone_after: Option<LogIndex>,
     /// Only in a cluster backup.
@@ -49,7 +46,6 @@ pub struct Head {
 }
 
 impl Head {
-    /// The head of this version's files.
     pub fn new(cluster: ClusterId, dir: String, revision: LogIndex, keys: u64) -> Self {
         let format = FORMAT.to_owned();
         Self { format, version: VERSION, cluster, dir, revision, keys, alone_after: None, settings: None }
@@ -89,7 +85,7 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Begins with the head; answers its line.
+    /// Returns the writer and the header line.
     pub fn begin(head: &Head) -> (Self, Vec<u8>) {
         let mut writer = Self { sum: Context::new(&SHA256), keys: 0 };
         let line = writer.line(head);
@@ -118,7 +114,7 @@ impl BackupWriter {
     }
 }
 
-/// Compact JSON in which every other character is an escape.
+/// Compact JSON with all non-ASCII characters escaped.
 struct Ascii;
 
 impl serde_json::ser::Formatter for Ascii {
@@ -141,28 +137,26 @@ fn hex(sum: Context) -> String {
     hex::encode(sum.finish())
 }
 
-/// A file that was checked as a whole.
+/// A fully verified backup file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Backup {
-    /// Its first line.
     pub head: Head,
-    /// Keys with their values and the revisions of those, in the order of the keys.
+    /// Sorted by key.
     pub items: Vec<(Key, Filed)>,
 }
 
-/// What a file has of a key.
+/// A key's entry in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filed {
-    /// Its value.
     pub value: Value,
-    /// The entry that wrote it, in the cluster that was saved.
+    /// The log entry that wrote the value in the source cluster.
     pub revision: LogIndex,
 }
 
-/// Checks a whole file, line by line; what is kept of it is no more than a tree takes.
+/// Reads and verifies a whole file. Memory use is bounded by the store's size limit.
 ///
 /// # Errors
-/// The line and what is wrong with it.
+/// The line number and the problem.
 pub fn read(from: impl BufRead) -> Result<Backup, String> {
     read_within(from, TREE_MAX_BYTES)
 }
@@ -172,7 +166,7 @@ pub(crate) fn read_cluster(from: impl BufRead) -> Result<Backup, String> {
     read_format(from, CLUSTER_FORMAT, Limit { bytes: SETTINGS_MAX_BYTES, ..LINE_LIMIT }, TREE_MAX_BYTES)
 }
 
-/// Like [`read`], with another size of the tree, in bytes.
+/// Like [`read`], with another size limit for the store.
 fn read_within(from: impl BufRead, tree_max_bytes: u64) -> Result<Backup, String> {
     read_format(from, FORMAT, LINE_LIMIT, tree_max_bytes)
 }
@@ -186,7 +180,7 @@ fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_b
             let Some(line) = bounded::line(&mut from, line_limit).map_err(|e| format!("line {at}: {e}"))? else {
                 return Ok(None);
             };
-            // What an editor, a conversion or an old tool leaves between lines or behind the last.
+            // Skip the blank lines and Ctrl-Z markers that editors, conversions and old tools add.
             if line.trim_ascii().iter().all(|byte| *byte == CONTROL_Z) {
                 continue;
             }
@@ -252,7 +246,7 @@ impl Head {
     /// The range that was saved.
     ///
     /// # Errors
-    /// It names no directory.
+    /// `dir` is not a valid directory.
     pub fn range(&self) -> Result<Range, String> {
         match self.dir.strip_suffix('/') {
             None if self.dir.is_empty() => Ok(Range::All),
@@ -388,7 +382,7 @@ mod tests {
         assert!(read(&b"PNG"[..]).unwrap_err().starts_with("line 1"));
     }
 
-    /// A file of valid lines without an end.
+    /// An infinite stream of valid lines.
     struct Endless {
         line: Vec<u8>,
         at: usize,

@@ -1,7 +1,7 @@
-//! `pkgctl kv load`: checks the whole file, shows what it would change, asks, and changes just that.
+//! `pkgctl kv load`: verifies the whole file, previews the changes, asks for confirmation and applies them.
 //!
-//! Each change is made only if its key is still as it was shown, so nothing is overwritten that nobody was shown. What
-//! lies in one transaction is there at once; a whole load is many, and one that ends early is simply repeated.
+//! Each change is conditional on the revision in the preview, so concurrent writes are never overwritten. A load
+//! consists of several transactions and is not atomic; an interrupted load can be repeated.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,19 +17,19 @@ use crate::cli::print::count;
 use crate::engine::LogIndex;
 use crate::engine::kv::{Change, Compare, Condition, Key, Range, TXN_MAX_BYTES, TXN_STEPS_MAX, Test, Txn, Value};
 
-/// Keys shown of each kind.
+/// The maximum number of keys in each category of the preview.
 const SHOWN_MAX: usize = 20;
 /// Keys changed in one transaction: each is a condition and a change.
 const BATCH_KEYS: usize = TXN_STEPS_MAX / 2;
-/// A word after so many transactions.
+/// Progress is printed after this many transactions.
 const PROGRESS_EVERY: usize = 16;
 
-/// One change, and what the key must still be for it.
+/// One change, which applies only if the key still has the revision `was`.
 struct Step {
     key: Key,
     was: LogIndex,
     value: Option<Value>,
-    /// The revision that the file has of it.
+    /// The key's revision in the file.
     filed: Option<LogIndex>,
 }
 
@@ -43,14 +43,14 @@ impl Step {
     }
 }
 
-/// What a load comes to.
+/// The changes that a load would make.
 #[derive(Default)]
 pub(super) struct Plan {
     new: Vec<Step>,
     changed: Vec<Step>,
     deleted: Vec<Step>,
     same: usize,
-    /// Keys of the file that are not wanted, because they are too old.
+    /// The number of keys that `--newer-than` excludes.
     older: usize,
 }
 
@@ -110,8 +110,7 @@ pub async fn load(client: &Client, out: &Out, verb: &Load) -> Result<(), Failed>
     Ok(())
 }
 
-/// Of two directories with keys in both, the one that is in the other: what was not saved is not in the file either way, and
-/// `--replace` must not take it for deleted.
+/// The narrower of two nested directories. `--replace` must not treat keys outside the saved directory as deleted.
 fn inner(saved: Range, below: Range) -> Range {
     match &saved {
         Range::Below(dir) if below.contains(dir) => saved,
@@ -119,7 +118,7 @@ fn inner(saved: Range, below: Range) -> Range {
     }
 }
 
-/// A directory that nothing of the file is in is a mistake: nothing would be loaded, or with `--replace` all of it deleted.
+/// Refuses a `--below` directory that has no keys in the file: nothing would be loaded, and `--replace` would empty it.
 fn some_of(backup: &Backup, range: &Range, dir: &str) -> Result<(), String> {
     if backup.items.iter().any(|(key, _)| range.contains(key)) {
         return Ok(());
@@ -131,7 +130,7 @@ fn some_of(backup: &Backup, range: &Range, dir: &str) -> Result<(), String> {
     Err(format!("the backup has no key below '{dir}' ({first}; backups store keys with their full path)"))
 }
 
-/// Compares the file with what there is now, all of it at one moment.
+/// Compares the file with a consistent snapshot of the store.
 async fn plan(
     client: &Client,
     backup: Backup,
@@ -159,7 +158,7 @@ async fn plan(
     Ok(plan)
 }
 
-/// What of the file is wanted, and how many of its keys are too old.
+/// The keys to load, and the number that `newer_than` excludes.
 fn wanted(backup: Backup, range: &Range, newer_than: Option<LogIndex>) -> (BTreeMap<Key, Filed>, usize) {
     let within = backup.items.into_iter().filter(|(key, _)| range.contains(key));
     let (wanted, older): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -198,7 +197,7 @@ fn agreed(out: &Out) -> Result<(), Failed> {
     }
 }
 
-/// Carries the plan out, transaction by transaction; answers the last one's revision.
+/// Applies the plan in batches, and returns the last transaction's revision.
 pub(super) async fn carry(client: &Client, out: &Out, plan: Plan) -> Result<LogIndex, Failed> {
     let steps: Vec<Step> = plan.deleted.into_iter().chain(plan.changed).chain(plan.new).collect();
     let (all, mut done, mut revision) = (steps.len(), 0, LogIndex(0));
@@ -220,7 +219,7 @@ pub(super) async fn carry(client: &Client, out: &Out, plan: Plan) -> Result<LogI
     Ok(revision)
 }
 
-/// Transactions as large as they may be.
+/// Packs the steps into transactions of the maximum size.
 fn batches(steps: Vec<Step>) -> Vec<Txn> {
     let mut batches: Vec<Txn> = Vec::new();
     let mut bytes = 0;

@@ -1,10 +1,10 @@
 //! `pkgctl kv`: the key/value tree (docs/guides/kv.md).
 //!
-//! - `verbs`: the words and their options.
-//! - `read`: get, list. `write`: set, unset, if, txn.
-//! - `watch`: changes as they come. `backup`: the format of a file. `save` and `load`.
+//! - `verbs`: the subcommands and their options.
+//! - `read`: get, list. `write`: set, unset, if, txn. `watch`: streams changes.
+//! - `backup`: the file format of `save` and `load`.
 //! - `cluster_backup`: `pkgctl cluster backup` and `restore`, which use the same format.
-//! - `shown`: values on a terminal and in lines.
+//! - `shown`: escapes values for display.
 
 pub mod verbs;
 
@@ -29,7 +29,6 @@ use crate::net::http::{Call, HttpResponse, Method};
 use crate::net::random;
 use verbs::Kv;
 
-/// Dispatches.
 pub async fn kv(client: &Client, out: &Out, verb: &Kv) -> Result<(), Failed> {
     match verb {
         Kv::Get(get) => read::get(client, out, get).await,
@@ -45,18 +44,18 @@ pub async fn kv(client: &Client, out: &Out, verb: &Kv) -> Result<(), Failed> {
     }
 }
 
-/// A change with a name of its own, so that it may be repeated when its answer is lost.
+/// A request with a random idempotency key, so that it can be retried after a lost response.
 fn change(method: Method, path: String, body: Option<Vec<u8>>) -> Call {
     named(method, path, body, RequestId(u128::from_be_bytes(random::bytes())))
 }
 
-/// The same under a name that is given.
+/// A request with the given idempotency key.
 fn named(method: Method, path: String, body: Option<Vec<u8>>, name: RequestId) -> Call {
     let headers = vec![(REQUEST_NAME, name.to_string())];
     Call { headers, body, within: CHANGE_TRY_WITHIN, ..Call::new(method, path) }
 }
 
-/// An answer as a value; what a key had is told where a condition failed.
+/// Parses a response. The error for a failed condition includes the key's current value.
 fn outcome<T: serde::de::DeserializeOwned>(answer: HttpResponse) -> Result<T, Failed> {
     let failure = match answer.status {
         404 | 412 => serde_json::from_slice::<Failure>(&answer.body).ok(),
@@ -73,18 +72,18 @@ fn outcome<T: serde::de::DeserializeOwned>(answer: HttpResponse) -> Result<T, Fa
     }
 }
 
-/// What a key had whose condition did not hold.
+/// Describes the current value of a key whose condition failed.
 fn had(found: &KvFound) -> String {
     format!("the current value is {} (revision {})", shown::cut(found.value.0.bytes()), found.revision)
 }
 
-/// A key or directory as it stands in an address.
+/// Percent-encodes a key or directory for a URL.
 fn address(path: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
     utf8_percent_encode(path, RESERVED).to_string()
 }
 
-/// The directory that somebody means, with a `/` at its end or without; nothing and `/` are everything.
+/// Parses a directory argument, whose trailing `/` is optional. `None` and `/` mean all keys.
 fn directory(given: Option<&str>) -> Result<Range, Failed> {
     let given = given.unwrap_or("/");
     let path = if given.is_empty() || given.ends_with('/') { given.to_owned() } else { format!("{given}/") };
@@ -94,7 +93,8 @@ fn directory(given: Option<&str>) -> Result<Range, Failed> {
     }
 }
 
-/// What a path on the command line means. An empty one is a variable that nobody set, and does not mean everything.
+/// Parses a key or directory argument. An empty string is probably an unset shell variable, so it does not mean all
+/// keys.
 fn meant(given: &str) -> Result<Meant, Failed> {
     if given.is_empty() {
         return Err(Failed::usage("the directory name is empty; use / for all keys; nothing was changed".to_owned()));
@@ -102,16 +102,16 @@ fn meant(given: &str) -> Result<Meant, Failed> {
     Meant::read(given).map_err(Failed::usage)
 }
 
-/// A directory as it stands in an address.
+/// The URL path of a directory.
 fn below(range: &Range) -> String {
     match range {
         Range::Below(dir) => format!("{}/", address(dir.as_str())),
-        // Nobody can mean an interval with a path.
+        // A path cannot express an interval.
         Range::All | Range::Between { .. } => String::new(),
     }
 }
 
-/// A query: `?a=1&b=2`, or nothing.
+/// A query string such as `?a=1&b=2`, or an empty string.
 fn query(parts: &[(&str, Option<String>)]) -> String {
     let given = parts.iter().filter_map(|(name, value)| Some(format!("{name}={}", address(value.as_ref()?))));
     let all = given.collect::<Vec<_>>().join("&");

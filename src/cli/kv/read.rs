@@ -8,10 +8,10 @@ use crate::api::types::kv::{KvItem, KvList, KvOne};
 use crate::engine::kv::Key;
 use crate::net::http::{Call, Method};
 
-/// Items of one answer at most.
+/// The maximum number of items per response.
 const PAGE: usize = 1000;
 
-/// `pkgctl kv get K`: the bytes as they are; on a terminal with a line's end, and without what a terminal would obey.
+/// `pkgctl kv get K`: prints the raw value. On a terminal, it adds a newline and escapes control characters.
 pub async fn get(client: &Client, out: &Out, verb: &Get) -> Result<(), Failed> {
     let level = ("level", Some(verb.level.word().to_owned()));
     let path = format!("/v1/kv/{}{}", address(verb.key.as_str()), query(&[("json", Some("true".to_owned())), level]));
@@ -42,7 +42,7 @@ fn write(bytes: &[u8]) -> Result<(), Failed> {
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|e| Failed::outcome(format!("cannot print: {e}")))
 }
 
-/// `pkgctl kv list [DIR]`: page by page, so each thousand keys are of one moment and not all of them.
+/// `pkgctl kv list [DIR]`. Each page is a snapshot, but the whole listing is not.
 pub async fn list(client: &Client, out: &Out, verb: &List) -> Result<(), Failed> {
     let path = format!("/v1/kv/{}", below(&directory(verb.dir.as_deref())?));
     let mut all: Option<KvList> = None;
@@ -85,7 +85,7 @@ async fn page(client: &Client, verb: &List, path: &str, from: Option<&Key>, limi
     outcome(client.send(Call::new(Method::GET, format!("{path}{query}"))).await?)
 }
 
-/// Keys and directories in their order.
+/// One line per key or directory, sorted by name.
 fn lines(page: &KvList, values: bool) -> Vec<String> {
     let value = |item: &KvItem| item.value.as_ref().filter(|_| values).map(|value| shown::line(value.0.bytes()));
     let of = |item: &KvItem| match value(item) {

@@ -1,4 +1,4 @@
-//! `pkgctl kv save`: all keys of a range at one moment, into a file that is there whole or not at all.
+//! `pkgctl kv save`: writes a snapshot of a key range. The output file is replaced atomically.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -15,37 +15,36 @@ use crate::engine::LogIndex;
 use crate::engine::kv::Range;
 use crate::net::http::{Call, Lines, Method};
 
-/// Keys of a range as they were at one moment, as they come.
+/// A streamed snapshot of a key range.
 pub struct Saved {
-    /// The answer's first line.
+    /// The first line of the response.
     pub head: KvSaved,
     lines: Lines,
     left: u64,
 }
 
 impl Saved {
-    /// Asks for them.
+    /// Requests a snapshot of `range` at the consistency `level`.
     pub async fn ask(client: &Client, range: &Range, level: &str) -> Result<Self, Failed> {
         Self::of(client, format!("/v1/save/{}?level={level}", below(range))).await
     }
 
-    /// Asks for those behind a path.
+    /// Requests a snapshot from an API path.
     async fn of(client: &Client, path: String) -> Result<Self, Failed> {
         Self::from_lines(open(client, path).await?).await
     }
 
-    /// Reads them from the rest of a response.
+    /// Reads a snapshot from the rest of a response.
     pub(super) async fn from_lines(mut lines: Lines) -> Result<Self, Failed> {
         let head: KvSaved = next_value(&mut lines).await?;
         Ok(Self { left: head.keys, head, lines })
     }
 
-    /// The head of its file.
+    /// The header for a backup file of this snapshot.
     pub(super) fn file_head(&self, dir: String) -> Head {
         Head::new(self.head.cluster, dir, self.head.revision, self.head.keys)
     }
 
-    /// The next key; none after the last.
     pub async fn next(&mut self) -> Result<Option<KvItem>, Failed> {
         let line = self.lines.next().await.map_err(broke)?;
         match (line, self.left) {
@@ -153,7 +152,7 @@ fn output_hint(given: &str) -> String {
     format!("to save all keys to a file, use `pkgctl kv save -o {given}`")
 }
 
-/// Where the file goes: what a link points to. It takes the place of what is there, which must be a file therefore.
+/// Resolves symbolic links in the output path. The backup replaces the target, which must therefore be a regular file.
 fn place_of(path: &Path) -> Result<PathBuf, Failed> {
     let shown = path.display();
     match std::fs::canonicalize(path) {
@@ -170,7 +169,7 @@ fn place_of(path: &Path) -> Result<PathBuf, Failed> {
     }
 }
 
-/// That a backup has no key in it.
+/// The message for a backup without keys.
 fn empty(dir: &str) -> String {
     match dir.trim_end_matches('/') {
         "" => "there are no keys: the backup is empty".to_owned(),
@@ -181,8 +180,8 @@ fn empty(dir: &str) -> String {
     }
 }
 
-/// Writes every key that this node itself knows into a file; a member without a majority can be asked too.
-/// `alone_after` is where the node's own log begins, if it went on alone.
+/// Saves all keys of this node's local state, which works without quorum. `alone_after` is the index at which the node
+/// was forced standalone, if it was.
 pub async fn own_into_file(client: &Client, path: &Path, alone_after: Option<LogIndex>) -> Result<Head, Failed> {
     let saved = Saved::of(client, "/v1/cluster/leave/keys".to_owned()).await?;
     let mut head = saved.file_head(String::new());
@@ -190,7 +189,7 @@ pub async fn own_into_file(client: &Client, path: &Path, alone_after: Option<Log
     into_file(saved, head, path).await
 }
 
-/// The file is there whole and durable, or not at all.
+/// Writes the backup atomically and durably.
 pub(super) async fn into_file(saved: Saved, head: Head, path: &Path) -> Result<Head, Failed> {
     let failed = |e: std::io::Error| Failed::outcome(format!("cannot write {}: {e}", path.display()));
     let place = path.parent().filter(|place| !place.as_os_str().is_empty()).unwrap_or(Path::new("."));

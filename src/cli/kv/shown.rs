@@ -1,18 +1,18 @@
-//! Values where people read them: nothing that a terminal would obey, and one line where a line is meant.
+//! Escapes values for display, so that they cannot control the terminal or break line-oriented output.
 
 use crate::engine::output::is_display_control;
 
 /// Bytes of a value shown in a message.
 const CUT_BYTES: usize = 200;
 
-/// Whether a terminal shows it as it is: text with line breaks and tabs, and nothing else that controls.
+/// Whether the bytes are UTF-8 without control characters other than newline and tab.
 pub fn is_plain(bytes: &[u8]) -> bool {
     let harmless = |c: char| !c.is_control() || matches!(c, '\n' | '\t');
     std::str::from_utf8(bytes).is_ok_and(|text| text.chars().all(harmless))
 }
 
-/// On one line: text as it is, with `\n`, `\t`, `\\`, `\x1b` and `\u{85}` for what would not be one line or not be shown;
-/// bytes that are no text as `\xff`.
+/// Escapes a value to one line. Control characters and backslashes become `\n`, `\t`, `\\`, `\x1b` or `\u{85}`, and
+/// invalid UTF-8 becomes `\xff`.
 pub fn line(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for part in bytes.utf8_chunks() {
@@ -32,7 +32,7 @@ pub fn line(bytes: &[u8]) -> String {
     out
 }
 
-/// The same for a message: quoted, and cut where it gets long.
+/// Escapes, quotes and truncates a value for a message.
 pub fn cut(bytes: &[u8]) -> String {
     match bytes.get(..CUT_BYTES) {
         Some(head) if bytes.len() > CUT_BYTES => format!("'{}…' ({} bytes)", line(head), bytes.len()),

@@ -1,4 +1,4 @@
-//! The words of `pkgctl kv`, their options, and examples in their help.
+//! The subcommands, options and help examples of `pkgctl kv`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use crate::engine::kv::{Compare, Key};
 use crate::engine::{LogIndex, Token};
 use crate::package::PackageName;
 
-/// Below the help of `pkgctl kv`.
+/// Examples for `--help`.
 pub const EXAMPLES: &str = "\
 Examples:
   pkgctl kv set app/url http://10.0.0.100/
@@ -67,7 +67,7 @@ pub enum ConsistencyArg {
 }
 
 impl ConsistencyArg {
-    /// As the query says it.
+    /// The value of the `level` query parameter.
     pub fn word(self) -> &'static str {
         match self {
             ConsistencyArg::Stale => "stale",
@@ -257,7 +257,7 @@ pub struct TxnFile {
     pub file: Option<PathBuf>,
 }
 
-/// A sign, or lite-raft's word for it that no shell takes for something else.
+/// Parses a comparison operator, or lite-raft's name for it, which needs no shell quoting.
 fn sign(given: &str) -> Result<Compare, String> {
     let sign = match given {
         "eq" | "==" => "=",

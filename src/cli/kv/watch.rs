@@ -1,4 +1,4 @@
-//! `pkgctl kv watch`: changes as they come, a line each, across lost connections and agents that end.
+//! `pkgctl kv watch`: prints one line per change, and reconnects when the connection or the agent fails.
 
 use std::time::Duration;
 
@@ -14,27 +14,27 @@ use crate::engine::LogIndex;
 use crate::engine::kv::{Key, Range};
 use crate::net::http::{Call, Lines, Method};
 
-/// A member says every ten seconds that a watch is alive; one that says nothing for so long is lost.
+/// A watch without data for this long is considered lost. Members send a keep-alive every ten seconds.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 /// Pause before a lost watch is opened again.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What an event came to.
+/// The state of the watch after an event.
 enum Heard {
-    /// A change, or that the watch is alive.
+    /// No changes were missed.
     Going,
     /// Changes were missed.
     Behind,
 }
 
-/// One event as it comes in.
+/// A server-sent event.
 #[derive(Default)]
 struct Event {
     name: String,
     data: String,
 }
 
-/// `pkgctl kv watch [KEY|DIR/]`; ends only when it is told to, or refused.
+/// `pkgctl kv watch [KEY|DIR/]`. Runs until it is interrupted or refused.
 pub async fn watch(client: &Client, out: &Out, verb: &WatchArgs) -> Result<(), Failed> {
     let meant = super::meant(verb.path.as_deref().unwrap_or("/"))?;
     let mut after = verb.after.map(LogIndex);
@@ -52,7 +52,7 @@ pub async fn watch(client: &Client, out: &Out, verb: &WatchArgs) -> Result<(), F
     }
 }
 
-/// Why a watch does not go on by itself.
+/// Why a watch was interrupted.
 enum Lost {
     Behind,
     Broken(String),
@@ -100,7 +100,7 @@ fn refused(status: u16, body: String) -> Lost {
     let message = serde_json::from_str::<Failure>(&body).map_or(body, |failure| failure.message);
     match status {
         410 => Lost::Behind,
-        // No leader, too many watches, an agent that ends: another member may do.
+        // There is no leader, there are too many watches, or the agent is shutting down. Another member may succeed.
         503 => Lost::Broken(message),
         400 => Lost::Refused(Failed::usage(message)),
         _ => Lost::Refused(Failed::rejected(message)),
@@ -123,7 +123,7 @@ fn heard(out: &Out, event: &Event) -> Result<Heard, Failed> {
             }
             out.progress(&format!("({})", failure.message));
         }
-        // An empty event only says that the watch is alive.
+        // An empty event is a keep-alive.
         _ => {}
     }
     Ok(Heard::Going)
@@ -144,7 +144,7 @@ fn gone(out: &Out, gone: &KvGone) -> Result<(), Failed> {
     out.line(&format!("{} delete {}", gone.revision, gone.key))
 }
 
-/// Everything as it is now, and the entry from which to go on.
+/// Prints the current values, and returns the revision from which to resume.
 async fn all(client: &Client, out: &Out, meant: &Meant) -> Result<LogIndex, Failed> {
     match meant {
         Meant::Below(range) => below_now(client, out, range).await,

@@ -13,9 +13,8 @@ use crate::engine::kv::{
 use crate::engine::{LogIndex, Token};
 use crate::net::http::Method;
 
-/// A value.
 const VALUE_LIMIT: Limit = Limit { of: "the value", bytes: VALUE_MAX_BYTES };
-/// A transaction as it is written.
+/// The limit for a transaction's JSON text.
 const TXN_LIMIT: Limit = Limit { of: "the transaction's text", bytes: TXN_TEXT_MAX_BYTES };
 
 /// `pkgctl kv set K V`.
@@ -117,7 +116,7 @@ pub async fn txn(client: &Client, out: &Out, verb: &TxnFile) -> Result<(), Faile
     result.map_err(|unmet| unmet.with_found(&done))
 }
 
-/// Sends a transaction under a name; its own, if it has one.
+/// Sends a transaction. Its request ID is the idempotency key; a random one is used if it has none.
 pub async fn carry_out(client: &Client, mut txn: KvTxn) -> Result<KvOutcome, Failed> {
     let call = |body, name: Option<RequestId>| match name {
         Some(name) => named(Method::POST, "/v1/kv".to_owned(), Some(body), name),
@@ -128,7 +127,7 @@ pub async fn carry_out(client: &Client, mut txn: KvTxn) -> Result<KvOutcome, Fai
     outcome(client.send(call(body, name)).await?)
 }
 
-/// Which exit a transaction has.
+/// Converts an unmet condition to a failure with the matching exit code.
 fn judge(done: &KvOutcome, what: impl Fn() -> String) -> Result<(), Failed> {
     let Some(unmet) = &done.unmet else { return Ok(()) };
     let changed = if done.changed.is_empty() { "nothing was changed" } else { "the `else` branch was applied" };
@@ -140,7 +139,7 @@ fn judge(done: &KvOutcome, what: impl Fn() -> String) -> Result<(), Failed> {
     }
 }
 
-/// A value as it is written on the command line.
+/// Reads a value argument: `@FILE`, `-` for standard input, or the value itself.
 fn value(given: &str, literal: bool) -> Result<Vec<u8>, Failed> {
     match given.strip_prefix('@').filter(|_| !literal) {
         Some(file) => input(Some(Path::new(file)), VALUE_LIMIT),
@@ -172,7 +171,7 @@ fn terms(revision: Option<LogIndex>, owner: &OwnerArgs) -> Result<String, Failed
     ]))
 }
 
-/// In whose name: the token is given, or the environment has it.
+/// The ownership condition for `--package`, with the token from `--token` or the environment.
 fn guard(owner: &OwnerArgs) -> Result<Option<Guard>, Failed> {
     let Some(package) = owner.package.clone() else { return Ok(None) };
     let token = owner.token.map_or_else(|| own_token(std::env::var("PKG_TOKEN").ok().as_deref()), Ok)?;

@@ -1,4 +1,4 @@
-//! How the screen looks. State is a word, and colour beside it; where NO_COLOR is set there is none.
+//! Renders `pkgctl top`. States are always shown as text; colour is added unless NO_COLOR is set.
 
 use std::sync::LazyLock;
 
@@ -28,7 +28,7 @@ h                   halt the package on all nodes
 Esc q               go back or quit
 
 Every action shows a preview first; press y to confirm.";
-/// Most warnings, and most past incidents, that are shown.
+/// The maximum numbers of warnings and past incidents to show.
 const WARNINGS_MAX: usize = 3;
 const PAST_MAX: usize = 5;
 
@@ -46,7 +46,6 @@ fn dim() -> Style {
     Style::new().add_modifier(Modifier::DIM)
 }
 
-/// Draws everything.
 pub fn draw(frame: &mut Frame, screen: &Screen, now: WallMillis) {
     let warnings = warnings(screen);
     let [one, two, some] = [1, 2, lines(&warnings)].map(Constraint::Length);
@@ -152,7 +151,7 @@ fn packages(frame: &mut Frame, screen: &Screen, area: Rect, now: WallMillis) {
     frame.render_stateful_widget(table, area, &mut state);
 }
 
-/// The chosen package's reason, for which the list may have no room.
+/// The selected package's reason, which may be truncated in the list.
 fn reason(screen: &Screen) -> Line<'_> {
     let chosen = screen.listed().into_iter().find(|package| Some(&package.name) == screen.chosen.as_ref());
     chosen.map_or_else(Line::default, |package| Line::styled(format!("{}: {}", package.name, package.reason), dim()))
@@ -267,7 +266,7 @@ mod tests {
         }
         press(&mut screen, "?");
         assert!(shown(&screen).contains("press y to confirm"), "{}", shown(&screen));
-        // The chosen one is in sight, wherever it stands.
+        // The list scrolls to keep the selected package visible.
         press(&mut screen, "q");
         for _ in 0..30 {
             press(&mut screen, "v");

@@ -1,6 +1,7 @@
-//! `pkgctl top`: the first screen of the page in a terminal, with keys for the same acts.
+//! `pkgctl top`: the web UI's overview in a terminal, with keys for the same actions.
 //!
-//! - `screen`: what is shown and what a key does; pure. `draw`: how that looks. Here: the terminal and the agent.
+//! `screen` holds the state and handles keys without I/O, and `draw` renders it. This module drives the terminal and
+//! the requests.
 
 mod draw;
 mod screen;
@@ -28,26 +29,25 @@ use crate::engine::view::PackageView;
 use crate::net::http::{Call, Method};
 use crate::package::PackageName;
 
-/// How long an agent may take to say that nothing has changed.
+/// Timeout of one long poll of the overview.
 const QUIET_MS: u64 = 4_000;
-/// Pause after an agent that did not answer.
+/// Delay before a failed overview request is retried.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How often the times are brought up to date; only what differs is sent to the terminal.
+/// How often elapsed times are refreshed. Only changed cells are sent to the terminal.
 const TICK: Duration = Duration::from_secs(5);
 /// How far back the incidents of a package are shown.
 const PAST_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
-/// Something that was asked of the agent, and will be news.
 type PendingRequest<'a> = LocalBoxFuture<'a, News>;
 
-/// Shows the cluster until it is left.
+/// Shows the cluster until the user quits.
 pub async fn top(client: &Client, out: &Out) -> Result<(), Failed> {
     if out.is_json() || !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         let text = "`pkgctl top` needs a terminal; use `pkgctl status` instead, with --json for scripts";
         return Err(Failed::usage(text.to_owned()));
     }
     let client = client.quiet();
-    // Whoever cannot be asked at all is told so, and not in a screen of its own.
+    // Report an unreachable agent before switching to full-screen mode.
     let first: Overview = client.get("/v1/overview").await?;
     let Asker { now, .. } = client.get("/v1/whoami").await?;
     let mut terminal = ratatui::init();
@@ -66,7 +66,7 @@ async fn show(
     let mut keys = typed();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Times are the agent's, whose clock may differ from this machine's.
+    // Use the agent's clock, which may differ from this machine's.
     let (first_tick, mut now) = (tick.tick().await, began);
     let mut requests: FuturesUnordered<PendingRequest<'_>> = FuturesUnordered::new();
     requests.push(follow(client, String::new()).boxed_local());
@@ -102,7 +102,7 @@ async fn show(
     }
 }
 
-/// What is typed, and that the terminal has another size. The thread ends with the program.
+/// Reads key and resize events in a thread that lasts until the process exits.
 fn typed() -> mpsc::Receiver<Event> {
     let (to, from) = mpsc::channel(16);
     std::thread::spawn(move || {
@@ -115,7 +115,7 @@ fn typed() -> mpsc::Receiver<Event> {
     from
 }
 
-/// The overview, once it is another one than that.
+/// Long-polls for an overview whose ETag differs from `tag`.
 async fn follow(client: &Client, tag: String) -> News {
     let headers = if tag.is_empty() { Vec::new() } else { vec![("if-none-match", tag.clone())] };
     let path = format!("/v1/overview?within_ms={QUIET_MS}");
@@ -151,7 +151,7 @@ async fn perform(client: &Client, act: Act) -> News {
     News::Said(done.map_or_else(|failed| failed.message, |_| format!("{}: requested", act.title())))
 }
 
-/// Time since then in few letters.
+/// The elapsed time in short form, such as `5 min`.
 fn since(now: WallMillis, at: WallMillis) -> String {
     let seconds = now.0.saturating_sub(at.0) / 1000;
     match seconds {

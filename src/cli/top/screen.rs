@@ -1,4 +1,4 @@
-//! What is shown, and what a key does: values in, values out.
+//! The state and key handling of `pkgctl top`, without I/O.
 
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::{Value, json};
@@ -9,24 +9,23 @@ use crate::engine::incident::Incident;
 use crate::engine::view::PackageView;
 use crate::package::{NodeName, PackageName};
 
-/// A page of the list, in rows: as much as any terminal shows.
+/// Rows that PgUp and PgDn move by; small enough for any terminal.
 const PAGE: usize = 10;
 
-/// What an operator can do to a package here.
+/// An action on a package.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Run it.
     Run(PackageName),
-    /// Stop it on its owner: the standby takes over.
+    /// Stop the package on its owner, so that a standby takes over.
     Stop(PackageName),
-    /// Stop it everywhere.
+    /// Stop the package on all nodes.
     Halt(PackageName),
-    /// Move it, to this node or the next of its list.
+    /// Move the package to this node, or to the preferred standby.
     Move(PackageName, Option<NodeName>),
 }
 
 impl Act {
-    /// As a question without its mark.
+    /// The text of the confirmation prompt, without the question mark.
     pub fn title(&self) -> String {
         match self {
             Act::Run(name) => format!("run {name}"),
@@ -37,7 +36,7 @@ impl Act {
         }
     }
 
-    /// What `/v1/plan` is asked.
+    /// The query string for a preview from `/v1/plan`.
     pub fn query(&self) -> String {
         match self {
             Act::Run(name) => format!("run={name}"),
@@ -48,7 +47,7 @@ impl Act {
         }
     }
 
-    /// Where it is sent.
+    /// The request path.
     pub fn path(&self) -> String {
         let (name, verb) = match self {
             Act::Run(name) => (name, "run"),
@@ -58,7 +57,7 @@ impl Act {
         format!("/v1/packages/{name}/{verb}")
     }
 
-    /// With what.
+    /// The request body.
     pub fn body(&self) -> Value {
         match self {
             Act::Run(_) => json!({}),
@@ -69,96 +68,79 @@ impl Act {
     }
 }
 
-/// A package looked at closely.
+/// The content of a package's detail view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Detail {
-    /// How it is.
     pub view: PackageView,
-    /// What happened to it, the oldest first.
+    /// Oldest first.
     pub past: Vec<Incident>,
 }
 
-/// What came from the agent.
+/// The result of a request to the agent.
 #[derive(Debug)]
 pub enum News {
-    /// Something has changed.
     Overview {
-        /// Its name for the next question.
+        /// The ETag for the next long poll.
         tag: String,
-        /// How everything stands.
         overview: Box<Overview>,
     },
-    /// Nothing has.
+    /// The overview is unchanged.
     Same {
-        /// As before.
         tag: String,
     },
-    /// The agent does not answer.
+    /// The overview request failed.
     Lost(String),
-    /// A package.
     Package(Detail),
-    /// What an act would do, or why it cannot be done.
+    /// An action's preview, or the reason why the action is refused.
     Previewed {
-        /// Which one.
         act: Act,
-        /// What would come of it.
         forecast: Result<Forecast, String>,
     },
     /// A line for the bottom of the screen.
     Said(String),
 }
 
-/// What is to be done next.
+/// Work for the event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing.
     Nothing,
-    /// End.
     Leave,
-    /// Ask for a package.
+    /// Fetch a package's details.
     Look(PackageName),
-    /// Ask what an act would do.
     Preview(Act),
-    /// Do it.
     Perform(Act),
 }
 
-/// What lies over the list.
+/// The panel that covers the package list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cover {
-    /// Nothing.
     None,
-    /// The keys.
     Help,
-    /// A package.
     Package(Box<Detail>),
-    /// What an act would do.
+    /// The confirmation prompt for an action, with its preview.
     Question(Act, Result<Forecast, String>),
 }
 
-/// Everything that is shown.
+/// The state of the display.
 #[derive(Debug)]
 pub struct Screen {
-    /// How everything stands.
     pub overview: Overview,
-    /// Why the agent does not answer, if it does not.
+    /// The error of the last overview request, if it failed.
     pub lost: Option<String>,
-    /// Which package is chosen.
     pub chosen: Option<PackageName>,
     /// Only packages with these words are listed.
     pub filter: String,
     /// The filter is being typed.
     pub types: bool,
-    /// What lies over the list.
     pub cover: Cover,
-    /// The newest word of the agent.
+    /// A message for the bottom line.
     pub said: Option<String>,
-    /// The act of which it was asked last what it would do.
+    /// The action whose preview was requested last.
     asked: Option<Act>,
 }
 
 impl Screen {
-    /// The list, with the first package chosen.
+    /// Starts with the first package selected.
     pub fn new(overview: Overview) -> Self {
         let (filter, cover) = (String::new(), Cover::None);
         let mut screen =
@@ -167,7 +149,7 @@ impl Screen {
         screen
     }
 
-    /// The packages that are listed: those that clients miss first.
+    /// The packages that match the filter, unavailable ones first.
     pub fn listed(&self) -> Vec<&PackageSummary> {
         let words: Vec<String> = self.filter.split_whitespace().map(str::to_lowercase).collect();
         let fits = |package: &&PackageSummary| {
@@ -180,7 +162,7 @@ impl Screen {
         listed
     }
 
-    /// Where the chosen package stands in the list.
+    /// The index of the selected package in the list.
     pub fn place(&self) -> usize {
         self.listed().iter().position(|package| Some(&package.name) == self.chosen.as_ref()).unwrap_or(0)
     }
@@ -191,7 +173,7 @@ impl Screen {
         self.chosen = listed.get(at).map(|package| package.name.clone());
     }
 
-    /// Takes what the agent says.
+    /// Applies a response from the agent.
     pub fn hear(&mut self, news: News) -> Effect {
         match news {
             News::Overview { overview, .. } => {
@@ -213,7 +195,7 @@ impl Screen {
                     self.cover = Cover::Package(Box::new(detail));
                 }
             }
-            // A late answer to an earlier question is no question any more.
+            // Only the preview of the latest action opens a prompt.
             News::Previewed { act, forecast } if self.asked.as_ref() == Some(&act) => {
                 self.cover = Cover::Question(act, forecast);
             }
@@ -223,7 +205,7 @@ impl Screen {
         Effect::Nothing
     }
 
-    /// Takes a key.
+    /// Handles a key press.
     pub fn press(&mut self, key: KeyEvent) -> Effect {
         if key.modifiers.contains(KeyModifiers::CONTROL) && key.code == KeyCode::Char('c') {
             return Effect::Leave;
@@ -312,7 +294,7 @@ fn act(key: KeyCode, name: PackageName) -> Effect {
 pub mod tests {
     use super::*;
 
-    /// A cluster of three nodes and these packages; those with `!` are missed.
+    /// A cluster of three nodes with these packages. The prefix `!` marks a package as unavailable.
     pub fn overview(packages: &[&str]) -> Overview {
         let package = |text: &&str| {
             let (name, missed) = (text.trim_start_matches('!'), text.starts_with('!'));

@@ -111,7 +111,7 @@ impl HttpCheck {
         }
     }
 
-    /// The keys as a package file has them.
+    /// The keys and values for a package file.
     pub(super) fn values(&self) -> Vec<(&'static str, Value)> {
         let url = format!("{}://{}{}", self.scheme(), self.address, self.path);
         let status = match self.status[..] {

@@ -1,27 +1,27 @@
-//! The TOML parser's errors, in the operator's words and by line.
+//! Locates the TOML parser's errors, and rewords them for operators.
 //!
-//! The parser's messages are matched by their beginnings; a message that is not known is passed on as it is.
+//! The parser's messages are matched by prefix. An unknown message is passed on unchanged.
 
 use toml::de::DeTable;
 
 use super::sheet::{columns, line_starts};
 use crate::package::problem::quoted;
 
-/// What stopped the parser from reading on.
+/// A syntax error from which the parser does not recover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Break {
-    /// The line is no `key = value`.
+    /// The line is not of the form `key = value`.
     Pair,
     /// A table header without its closing brackets.
     Header,
-    /// A list or inline table that swallows the lines after it.
+    /// An unclosed list or inline table, with the missing bracket.
     List(char),
-    /// A text that swallows everything after it, or nesting too deep: no line to mend.
+    /// An unclosed multi-line string, or excessive nesting. This cannot be repaired.
     Rest,
 }
 
 impl Break {
-    /// What the parser's message says about it; none when the parser recovered by itself.
+    /// Classifies a parser message. Returns `None` if the parser recovered.
     fn of(message: &str) -> Option<Self> {
         let begins = |words: &[&str]| words.iter().any(|w| message.starts_with(w));
         if begins(&["unclosed array table", "unclosed table"]) {
@@ -40,7 +40,7 @@ impl Break {
     }
 }
 
-/// An error of the parser by line and column of the text as it stands.
+/// A parser error and its position.
 pub(super) struct SyntaxError {
     /// Line, from 1.
     pub line: usize,
@@ -50,11 +50,11 @@ pub(super) struct SyntaxError {
     pub width: usize,
     /// The parser's message.
     pub message: String,
-    /// Whether, and how, it stopped the parser.
+    /// Set if the parser did not recover.
     pub breaks: Option<Break>,
 }
 
-/// Every error of the parser, in the order of places.
+/// All parser errors, sorted by position.
 pub(super) fn faults(text: &str) -> Vec<SyntaxError> {
     let starts = line_starts(text);
     let (_, errors) = DeTable::parse_recoverable(text);
@@ -70,7 +70,7 @@ pub(super) fn faults(text: &str) -> Vec<SyntaxError> {
     faults
 }
 
-/// The parser's message in the operator's words, with what to write instead.
+/// Returns a description and a remedy for a parser message.
 pub(super) fn explain(message: &str, line: &str) -> (String, String) {
     let pair = line.split_once('=').map(|(key, value)| (key.trim(), value.trim()));
     let say = |what: &str, remedy: &str| (what.to_owned(), remedy.to_owned());
@@ -127,7 +127,7 @@ pub(super) fn explain(message: &str, line: &str) -> (String, String) {
     }
 }
 
-/// Whether the parser took a text without quotes for a number, a date or true.
+/// Whether the parser mistook an unquoted string for a number, date or boolean.
 fn unquoted(message: &str, value: &str) -> bool {
     let numbers = ["integer", "hexadecimal", "octal", "binary", "float", "mantissa", "fraction", "exponent"];
     let invalid = message.strip_prefix("invalid ");
@@ -138,7 +138,7 @@ fn unquoted(message: &str, value: &str) -> bool {
     (misread || others.iter().any(|m| message.starts_with(m))) && !value.starts_with(['"', '\''])
 }
 
-/// `[[resource` and `[resource]` with too few brackets, closed.
+/// Adds the missing closing brackets to a header such as `[[resource`.
 pub(super) fn closed_header(text: &str) -> Option<String> {
     let inner = text.trim().trim_start_matches('[');
     let brackets = text.trim().len() - inner.len();
@@ -147,7 +147,7 @@ pub(super) fn closed_header(text: &str) -> Option<String> {
     (!key.is_empty()).then(|| format!("{open}{key}{close}"))
 }
 
-/// Whether a character may stand in a key without quotes, or join two keys.
+/// Whether a character is valid in a bare or dotted key.
 pub(super) fn is_key_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.')
 }

@@ -1,7 +1,7 @@
-//! One table's keys: which are unknown, which are missing, which have a value of the wrong type.
+//! Typed access to a table's keys, which reports unknown keys, missing keys and invalid values.
 //!
-//! Getters report what is wrong and hand back what they can; a reader goes on either way, so that one pass finds
-//! everything. A default returned in place of a bad value is never used: the report makes the whole file fail.
+//! Getters report a problem and still return a result, so that one pass finds every problem. A default that replaces an
+//! invalid value never takes effect, because any reported problem fails the whole file.
 
 use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
@@ -14,16 +14,16 @@ use super::suggest::nearest;
 use crate::package::problem::quoted;
 use crate::package::{BadName, Millis};
 
-/// A value and its place in the text.
+/// A value and its span in the text.
 pub type At<T> = Spanned<T>;
 
 /// The keys of one table.
 #[derive(Clone, Debug)]
 pub struct Keys<'t> {
     table: &'t DeTable<'t>,
-    /// Where the table begins: what is missing from it is reported there.
+    /// The span of the table's header, where missing keys are reported.
     pub header: Range<usize>,
-    /// Whose keys they are, as a sentence begins: `an ip resource`.
+    /// The table's description for messages, such as `an ip resource`.
     pub whose: String,
 }
 
@@ -33,7 +33,7 @@ impl<'t> Keys<'t> {
         Self { table, header, whose: whose.into() }
     }
 
-    /// Reports every key that is not known; `elsewhere` may know where it belongs.
+    /// Reports every key that is not in `known`. `elsewhere` can supply a specific remedy for a key.
     pub fn check(&self, known: &[&str], elsewhere: impl Fn(&str) -> Option<String>, report: &mut Diagnostics) {
         for key in self.table.keys().filter(|k| !known.contains(&k.get_ref().as_ref())) {
             let word = key.get_ref();
@@ -45,7 +45,7 @@ impl<'t> Keys<'t> {
         }
     }
 
-    /// A key's value of whatever type.
+    /// A key's value, of any type.
     pub fn get(&self, key: &str) -> Option<&'t At<DeValue<'t>>> {
         self.table.get(key)
     }
@@ -60,12 +60,12 @@ impl<'t> Keys<'t> {
         self.table.iter().any(|(given, value)| given.get_ref() == key && value.span().start <= given.span().start)
     }
 
-    /// A key's value under whatever name is near enough to be meant.
+    /// The value of a key whose name is a likely misspelling of `key`.
     pub fn misspelt(&self, key: &str) -> Option<&'t At<DeValue<'t>>> {
         self.table.iter().find(|(given, _)| nearest(given.get_ref(), &[key]).is_some()).map(|(_, value)| value)
     }
 
-    /// The value of a key that must be there; `example` is a whole line.
+    /// The value of a required key. `example` is a complete line for the remedy.
     pub fn need(&self, key: &str, example: &str, report: &mut Diagnostics) -> Option<&'t At<DeValue<'t>>> {
         let value = self.get(key);
         if value.is_none() {
@@ -74,17 +74,17 @@ impl<'t> Keys<'t> {
         value
     }
 
-    /// A text that must be there; `example` is a whole line.
+    /// A required string. `example` is a complete line for the remedy.
     pub fn need_text(&self, key: &str, example: &str, report: &mut Diagnostics) -> Option<At<&'t str>> {
         self.need(key, example, report).and_then(|value| text(value, key, example, report))
     }
 
-    /// A text that may be there.
+    /// An optional string.
     pub fn text(&self, key: &str, example: &str, report: &mut Diagnostics) -> Option<At<&'t str>> {
         self.get(key).and_then(|value| text(value, key, example, report))
     }
 
-    /// A duration that may be there, within limits.
+    /// An optional duration within `limits`.
     pub fn duration(
         &self,
         key: &str,
@@ -116,7 +116,7 @@ impl<'t> Keys<'t> {
         default
     }
 
-    /// A whole number that may be there, within limits.
+    /// An optional integer within `limits`.
     pub fn number(&self, key: &str, default: u32, limits: RangeInclusive<u32>, report: &mut Diagnostics) -> u32 {
         let Some(value) = self.get(key) else { return default };
         let given = value.get_ref().as_integer().and_then(|n| u32::from_str_radix(n.as_str(), n.radix()).ok());
@@ -135,7 +135,7 @@ impl<'t> Keys<'t> {
         }
     }
 
-    /// A truth that may be there.
+    /// An optional boolean.
     pub fn truth(&self, key: &str, default: bool, report: &mut Diagnostics) -> bool {
         let Some(value) = self.get(key) else { return default };
         if let DeValue::Boolean(truth) = value.get_ref() {
@@ -146,7 +146,7 @@ impl<'t> Keys<'t> {
         default
     }
 
-    /// A list of texts; none if the key is missing or something in the list is no text.
+    /// A list of strings. Returns `None` if the key is missing or an element is not a string.
     pub fn texts(&self, key: &str, example: &str, report: &mut Diagnostics) -> Option<At<Vec<At<&'t str>>>> {
         let value = self.get(key)?;
         let DeValue::Array(elements) = value.get_ref() else {
@@ -159,7 +159,7 @@ impl<'t> Keys<'t> {
     }
 }
 
-/// A value as text, without NUL bytes.
+/// Checks that a value is a string without NUL bytes.
 pub fn text<'t>(value: &'t At<DeValue<'t>>, key: &str, example: &str, report: &mut Diagnostics) -> Option<At<&'t str>> {
     match value.get_ref() {
         DeValue::String(text) if text.contains('\0') => {
@@ -182,7 +182,7 @@ pub fn text<'t>(value: &'t At<DeValue<'t>>, key: &str, example: &str, report: &m
     }
 }
 
-/// A text as a name of some sort.
+/// Parses a string as a package, node or other name.
 pub fn name<N: FromStr<Err = BadName>>(given: &At<&str>, report: &mut Diagnostics) -> Option<N> {
     let name = given.get_ref().parse();
     if name.is_err() {
@@ -191,12 +191,12 @@ pub fn name<N: FromStr<Err = BadName>>(given: &At<&str>, report: &mut Diagnostic
     name.ok()
 }
 
-/// A limit as people say it: `1day` rather than `86400s`.
+/// Formats a limit in natural units: `1day` rather than `86400s`.
 fn spoken(limit: Millis) -> humantime::FormattedDuration {
     humantime::format_duration(limit.duration())
 }
 
-/// A value's type with its article.
+/// The name of a value's type for messages, such as `an integer`.
 pub fn kind_of(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::String(_) => "a string",

@@ -1,14 +1,14 @@
-//! A configuration file as tables and values that know their places, and the collecting of everything wrong with it.
+//! Reads TOML files with source positions, and collects all of their errors.
 //!
 //! Package files and the agent's configuration are read through it. A reader goes through the whole file and reports
 //! into [`Diagnostics`]; it never stops at the first problem.
 //!
-//! - `sheet`: the text, its lines, and what is still readable of it when its syntax is broken.
-//! - `fault`: the parser's errors in the operator's words.
-//! - `repair`: how a broken line is made harmless, so that the lines after it can be read.
-//! - `report`: problems as they are found.
-//! - `keys`: one table's keys: unknown, missing, of the wrong type.
-//! - `suggest`: did you mean.
+//! - `sheet`: the text and its lines, and the tables that can be parsed despite syntax errors.
+//! - `fault`: rewords the parser's errors for operators.
+//! - `repair`: closes or blanks a broken line, so that the following lines can be parsed.
+//! - `report`: collects problems.
+//! - `keys`: typed access to one table's keys.
+//! - `suggest`: "did you mean" suggestions.
 //! - `command_line`: the list to suggest for a shell command line.
 
 pub(super) mod command_line;

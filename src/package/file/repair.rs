@@ -1,8 +1,8 @@
-//! How a broken line is made harmless, so that one slip does not hide the problems on the lines after it.
+//! Syntax error recovery, so that one mistake does not hide the problems on later lines.
 //!
-//! The parser recovers by itself from a bad value, but gives up, or swallows what follows, at a key without a value, an
-//! unclosed header or an unclosed list. Such a line is closed or blanked and the text parsed again. Only lines change,
-//! never their number; what is read from a repaired text serves to find further problems and is never used as input.
+//! The parser recovers from a bad value, but stops or consumes the following lines after a key without a value, an
+//! unclosed header or an unclosed list. Such a line is closed or blanked, and the text is parsed again. Line numbers
+//! are preserved. The repaired text is used only to find further problems, never as input.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +11,23 @@ use super::report::Found;
 use super::sheet::place;
 use crate::package::problem::Problem;
 
-/// Broken lines mended in one file; beyond it nothing after the break is judged.
+/// The maximum number of repairs per file. Beyond it, nothing after the first broken line is validated.
 const REPAIRS_MAX: usize = 32;
 
-/// Which lines of a file are broken, and what is wrong with them.
+/// A file's syntax errors.
 #[derive(Debug, Default)]
 pub struct Damage {
     /// A problem for each broken line.
     pub problems: Vec<Problem>,
     lines: BTreeSet<usize>,
-    /// Words that broken lines begin with: those keys are broken, not missing.
+    /// The first word of each broken line. These keys are not also reported as missing.
     mentioned: BTreeSet<String>,
     /// Nothing after this line could be read.
     lost_after: Option<usize>,
 }
 
 impl Damage {
-    /// Whether a problem found by a reader is only the echo of a broken line.
+    /// Whether a problem is only a consequence of a syntax error.
     pub(super) fn explains(&self, found: &Found, line: usize) -> bool {
         match &found.missing {
             Some(key) => self.lost_after.is_some() || self.mentioned.contains(key),
@@ -35,7 +35,7 @@ impl Damage {
         }
     }
 
-    /// Takes a fault down against a line, once for each line.
+    /// Records an error for `line`, unless that line already has one.
     fn note(&mut self, original: &[String], fault: &SyntaxError, line: usize) {
         if !self.lines.insert(line) {
             return;
@@ -52,7 +52,7 @@ impl Damage {
     }
 }
 
-/// The text with its broken lines made harmless, and the damage. An unbroken text comes back as it is.
+/// Returns the repaired text and its syntax errors. Valid text is returned unchanged.
 pub(super) fn mend(text: &str) -> (String, Damage) {
     let original: Vec<String> = text.split('\n').map(|l| l.trim_end_matches('\r').to_owned()).collect();
     let mut lines: Vec<String> = text.split('\n').map(str::to_owned).collect();
@@ -65,7 +65,7 @@ pub(super) fn mend(text: &str) -> (String, Damage) {
             return (lines.join("\n"), damage);
         };
         let opened = opening_line(&lines, fault.line, how);
-        // Faults between an opening bracket and the place where it went wrong are its consequences.
+        // Errors after the unclosed bracket are only its consequences.
         faults.iter().filter(|f| f.line < opened).for_each(|f| damage.note(&original, f, f.line));
         damage.note(&original, fault, opened);
         let Some(target) = line_to_mend(&lines, fault.line, opened, how) else {
@@ -81,7 +81,7 @@ pub(super) fn mend(text: &str) -> (String, Damage) {
     (lines.join("\n"), damage)
 }
 
-/// The line, from 1, to blame: that of the fault, or the one that opened the list or text found unclosed there.
+/// The 1-based line to report: that of the error, or the one that opened the unclosed list or string.
 fn opening_line(lines: &[String], line: usize, how: Break) -> usize {
     let opens: &[&str] = match how {
         Break::Pair | Break::Header => return line,
@@ -93,7 +93,7 @@ fn opening_line(lines: &[String], line: usize, how: Break) -> usize {
     (1..=line.min(lines.len())).rev().find(|l| opens(&lines[l - 1])).unwrap_or(line)
 }
 
-/// The line, from 1, that is closed or blanked; none when nothing can be saved.
+/// The 1-based line to close or blank, or `None` if no repair is possible.
 fn line_to_mend(lines: &[String], line: usize, opened: usize, how: Break) -> Option<usize> {
     match how {
         Break::Pair | Break::Header => Some(line),
@@ -102,7 +102,8 @@ fn line_to_mend(lines: &[String], line: usize, opened: usize, how: Break) -> Opt
     }
 }
 
-/// Where a list that is never closed was meant to end: before the next header or the next key of the table it is in.
+/// The likely last line of an unclosed list: the one before the next header, or before the next key of the enclosing
+/// table.
 fn last_of_list(lines: &[String], opened: usize, close: char) -> usize {
     let mut last = opened;
     for (number, text) in (1..).zip(lines).skip(opened) {
@@ -119,7 +120,7 @@ fn last_of_list(lines: &[String], opened: usize, close: char) -> usize {
     last
 }
 
-/// The line closed; none when all that helps is to blank it.
+/// The line with its closing brackets added, or `None` if it can only be blanked.
 fn mended(line: &str, how: Break) -> Option<String> {
     match how {
         Break::Header => closed_header(line),

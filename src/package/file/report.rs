@@ -1,36 +1,36 @@
-//! Problems as they are found, by place in the text; a [`Sheet`] turns them into lines and columns at the end.
+//! Collects problems by byte span. A [`Sheet`] converts the spans to lines and columns at the end.
 
 use std::ops::Range;
 
 use super::Sheet;
 use crate::package::problem::{PROBLEMS_MAX, Problems};
 
-/// One problem as found.
+/// A problem whose position is still a byte span.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Bytes of the sheet's text that it is about.
+    /// A byte range in the sheet's text.
     pub span: Range<usize>,
     /// What is wrong.
     pub what: String,
     /// What to write instead.
     pub remedy: String,
-    /// The key that is missing, for a problem of that sort: a damaged line may hold it.
+    /// The key, if the problem is a missing key. It may be on a line with a syntax error.
     pub missing: Option<String>,
 }
 
-/// What a reader has found so far.
+/// The problems found so far.
 #[derive(Debug, Default)]
 pub struct Diagnostics {
     found: Vec<Found>,
 }
 
 impl Diagnostics {
-    /// Something there is wrong.
+    /// Reports a problem at `span`.
     pub fn add(&mut self, span: Range<usize>, what: impl Into<String>, remedy: impl Into<String>) {
         self.found.push(Found { span, what: what.into(), remedy: remedy.into(), missing: None });
     }
 
-    /// Something is not there; `span` is the header that it should stand under.
+    /// Reports a missing key. `span` is the header of the table that lacks it.
     pub fn add_missing(&mut self, span: Range<usize>, key: &str, whose: &str, example: &str) {
         self.found.push(Found {
             span,
@@ -40,12 +40,12 @@ impl Diagnostics {
         });
     }
 
-    /// Whether nothing has been found by readers; the sheet's own syntax problems are not counted here.
+    /// Whether no problem has been reported. The sheet's syntax errors are not counted.
     pub fn is_empty(&self) -> bool {
         self.found.is_empty()
     }
 
-    /// All problems in order: the sheet's syntax problems, and those found here that are not merely their echo.
+    /// The sheet's syntax errors and the reported problems that they did not cause, sorted by position.
     pub fn finish(self, sheet: &Sheet) -> Option<Problems> {
         let echoes = |found: &Found| sheet.damage.explains(found, sheet.line_of(found.span.start));
         let mut problems: Vec<_> = self.found.iter().filter(|f| !echoes(f)).map(|f| sheet.problem(f)).collect();

@@ -1,4 +1,4 @@
-//! A file's text: its lines and columns, and the tables that can be read of it even when its syntax is broken.
+//! A file's source text: maps spans to lines and columns, and parses as much as syntax errors permit.
 
 use std::ops::Range;
 
@@ -16,12 +16,12 @@ pub const FILE_MAX_BYTES: usize = 32 << 10;
 /// Longest part of a line shown with a problem, in characters.
 const EXCERPT_MAX_CHARS: usize = 160;
 
-/// A file as text with lines.
+/// The source text of a TOML file, indexed by line.
 #[derive(Debug)]
 pub struct Sheet {
-    /// The file, as the operator named it.
+    /// The file name for messages.
     pub file: String,
-    /// Which lines are broken, and what is wrong with them.
+    /// The syntax errors.
     pub damage: Damage,
     lines: Vec<String>,
     text: String,
@@ -29,15 +29,15 @@ pub struct Sheet {
 }
 
 impl Sheet {
-    /// Takes a file's text and finds what is wrong with its syntax.
+    /// Checks a file's syntax, after normalizing pasted characters.
     ///
     /// # Errors
-    /// One problem when the file is larger than [`FILE_MAX_BYTES`]; nothing of it is read then.
+    /// The file is larger than [`FILE_MAX_BYTES`], and is not parsed.
     pub fn read(file: &str, text: &str) -> Result<Self, Problems> {
         Self::of(file, text, &pasted::plain(text), FILE_MAX_BYTES)
     }
 
-    /// The same with a limit of the caller's, in bytes.
+    /// Like [`Sheet::read`], with another size limit and without normalization.
     ///
     /// # Errors
     /// As [`Sheet::read`].
@@ -45,7 +45,7 @@ impl Sheet {
         Self::of(file, text, text, max_bytes)
     }
 
-    /// `plain` is what is read, `text` what is shown.
+    /// `plain` is parsed, and `text` is quoted in messages.
     fn of(file: &str, text: &str, plain: &str, max_bytes: usize) -> Result<Self, Problems> {
         if text.len() > max_bytes {
             let what = format!("the file is {} bytes long; the maximum is {max_bytes}", text.len());
@@ -57,12 +57,12 @@ impl Sheet {
         Ok(Self { file: file.to_owned(), damage, lines, text: mended, starts })
     }
 
-    /// Everything that can be read of it.
+    /// The root table, as far as it can be parsed.
     pub fn table(&self) -> Spanned<DeTable<'_>> {
         DeTable::parse_recoverable(&self.text).0
     }
 
-    /// For a reader that could not make a value although nothing was reported: a defect of the reader, told as such.
+    /// The error for a reader that failed without reporting a problem, which is a bug in the reader.
     pub fn unreadable(&self) -> Problems {
         let what = "cannot parse this file: unknown error";
         let remedy = "compare it with pkg-templates/template.toml, and report this as a pkgctl bug";
@@ -70,12 +70,12 @@ impl Sheet {
         Problems { file: self.file.clone(), problems, unlisted: 0 }
     }
 
-    /// The line, from 1, of a byte of the text.
+    /// The 1-based line that contains a byte offset.
     pub fn line_of(&self, offset: usize) -> usize {
         self.starts.partition_point(|start| *start <= offset).max(1)
     }
 
-    /// A found problem with its line and column.
+    /// Converts a problem's span to a line and column.
     pub fn problem(&self, found: &Found) -> Problem {
         let line = self.line_of(found.span.start);
         let start = self.starts[line - 1];
@@ -84,20 +84,19 @@ impl Sheet {
     }
 }
 
-/// A problem at a place of a text, with that line as its excerpt.
+/// Builds a problem at a position, with its line as the excerpt.
 pub(super) fn place(lines: &[String], line: usize, column: usize, width: usize, what: &str, remedy: &str) -> Problem {
     let whole = lines.get(line - 1).map_or("", String::as_str);
     let excerpt = mask_line(&whole.chars().take(EXCERPT_MAX_CHARS).map(printable).collect::<String>());
     let shown = excerpt.chars().count();
     let width = width.min((shown + 1).saturating_sub(column)).max(1);
-    // A place beyond the excerpt is told by its column alone.
+    // Omit the excerpt if the position is beyond its end.
     let excerpt = if column > shown + 1 { String::new() } else { excerpt };
     let safe = |text: &str| text.chars().map(printable).collect();
     Problem { line, column, what: safe(what), remedy: safe(remedy), excerpt, width }
 }
 
-/// A character as it may go to a terminal: nothing that moves the cursor or turns the direction of writing, so that
-/// what is shown is what is there. One character stays one column.
+/// Replaces control and text-direction characters, which would distort an excerpt on a terminal. Columns are preserved.
 fn printable(c: char) -> char {
     match c {
         '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '\u{fffd}',
@@ -106,7 +105,8 @@ fn printable(c: char) -> char {
     }
 }
 
-/// Bytes of a line as a column from 1 and a width, both in characters; a span over several lines ends with the first.
+/// Converts a byte range to a 1-based column and a width, in characters. A multi-line span is cut at the end of its
+/// first line.
 pub(super) fn columns(line_and_rest: &str, bytes: Range<usize>) -> (usize, usize) {
     let line = line_and_rest.split('\n').next().unwrap_or_default();
     let before = |end: usize| line.char_indices().take_while(|(at, _)| *at < end).count();
@@ -119,7 +119,7 @@ pub(super) fn line_starts(text: &str) -> Vec<usize> {
     std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect()
 }
 
-/// The one problem of a file that is too large.
+/// The error for a file that is too large.
 pub fn too_large(file: &str, what: &str) -> Problems {
     let remedy = "check that this is the right file; move long scripts into separate files and refer to them by path";
     Problems { file: file.to_owned(), problems: vec![place(&[], 1, 1, 1, what, remedy)], unlisted: 0 }

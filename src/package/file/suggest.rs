@@ -1,8 +1,8 @@
-//! Did you mean: the known word nearest to one that is not known.
+//! "Did you mean" suggestions for unknown words.
 
 use crate::package::pasted;
 
-/// What other cluster managers, and people, call things here.
+/// Synonyms from other cluster managers and common usage, each with pkgctl's key.
 const ALSO_CALLED: &[(&str, &str)] = &[
     ("cmd", "command"),
     ("cidr_netmask", "address"),
@@ -25,7 +25,7 @@ const ALSO_CALLED: &[(&str, &str)] = &[
     ("volgrpname", "group"),
 ];
 
-/// The known word for what others call by the one given.
+/// The word in `known` of which `given` is a synonym.
 pub fn also_called<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
     let is_meant = |(called, meant): &&(&str, &str)| *called == given && known.contains(meant);
     ALSO_CALLED.iter().find(is_meant).map(|(_, meant)| *meant)
@@ -46,7 +46,7 @@ pub fn nearest<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
     near_enough.then_some(best)
 }
 
-/// Known words as a sentence's end: `a, b or c`.
+/// Formats alternatives as `a, b or c`.
 pub fn choice(known: &[&str]) -> String {
     match known {
         [] => String::new(),

@@ -75,7 +75,7 @@ impl Spec for DrbdResource {
     }
 }
 
-/// Reads a drbd resource; none when something was reported.
+/// Parses a drbd resource. Problems go to `report`.
 pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<DrbdResource> {
     let (resource, minor) = (resource(keys, report), minor(keys, report));
     Some(DrbdResource { resource: resource?, minor: minor? })

@@ -10,12 +10,12 @@ use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::{Claim, Millis, Thing, uuid};
 
-/// What a file says of it.
+/// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "filesystem",
     whose: "a filesystem resource",
     about: "a filesystem, mounted on the owner",
-    // Its journal is replayed, or what was written is flushed.
+    // Mounting may replay the journal, and unmounting flushes dirty data.
     timeout: Millis::from_secs(60),
     fields: &[
         Field::new(
@@ -54,20 +54,20 @@ pub static SCHEMA: Schema = Schema {
 /// A filesystem on a block device.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FilesystemResource {
-    /// The device that it is on.
     pub device: String,
-    /// Where it is mounted; the directory is made if it is not there.
+    /// The mount point, which is created if it is missing.
     pub mount: String,
     /// `ext4`, `xfs` …
     #[serde(rename = "type")]
     pub filesystem: String,
-    /// Mount options, one each.
+    /// One mount option per element.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
-    /// Whether it is checked before it is mounted.
+    /// Whether to run fsck before mounting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fsck: bool,
-    /// It lies on no LUN of the package, and nothing enforces the end of the lease for it: the operator knows.
+    /// The operator accepts that the filesystem is on none of the package's LUNs, so nothing blocks a former owner's
+    /// writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfenced: bool,
 }
@@ -129,7 +129,7 @@ fn named<'t>(keys: &Keys<'t>) -> Named<'t> {
     Named { device: given(keys, "device"), mount: given(keys, "mount"), unfenced: unfenced(keys), ..Named::default() }
 }
 
-/// Most mount options.
+/// The maximum number of mount options.
 pub const OPTIONS_MAX: usize = 32;
 /// Longest option, in bytes.
 pub const OPTION_MAX_BYTES: usize = 100;
@@ -138,15 +138,15 @@ const MOUNT: &str = "mount = \"/srv/x\"";
 const TYPE: &str = "type = \"ext4\"";
 const OPTIONS: &str = "options = [\"noatime\"]";
 const TYPE_MAX_BYTES: usize = 32;
-/// Types without a block device of their own, or that stand for none.
+/// Types that do not name a filesystem on a block device.
 const NOT_ON_A_DEVICE: &[&str] =
     &["auto", "bind", "cifs", "fuse", "nfs", "nfs4", "none", "overlay", "proc", "smb3", "swap", "sysfs", "tmpfs"];
-/// Directories that a system needs to see as they are.
+/// System directories that a mount must not hide. Their subdirectories are allowed.
 const SYSTEMS_OWN: &[&str] = &[
     "/bin", "/boot", "/etc", "/lib", "/lib64", "/root", "/run", "/sbin", "/tmp", "/usr", "/var", "/var/lib",
     "/var/log", "/var/run",
 ];
-/// Below these there is nothing to mount on: the kernel's, programs', and pkgctl's own.
+/// Trees of the kernel, system programs and pkgctl, in which nothing may be mounted.
 const NOBODYS: &[&str] = &[
     "/bin",
     "/dev",
@@ -165,7 +165,7 @@ const NOBODYS: &[&str] = &[
     "/var/log/pkgctl",
     "/var/run/pkgctl",
 ];
-/// Words that are for fstab or that make of a mount something else.
+/// Options that are meant for fstab, or that change the kind of mount operation.
 const NOT_HERE: &[&str] = &[
     "_netdev",
     "auto",
@@ -191,7 +191,7 @@ const NOT_HERE: &[&str] = &[
     "users",
 ];
 
-/// Reads a filesystem resource; none when something was reported.
+/// Parses a filesystem resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<FilesystemResource> {
     let by_uuid = given(keys, "device").and_then(|(_, device)| uuid::to_path(device));
     let device = by_uuid.filter(|path| path.len() <= PATH_MAX_BYTES).or_else(|| device(keys, report));
@@ -203,12 +203,12 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<FilesystemResou
     Some(FilesystemResource { device: device?, mount: mount?, filesystem: filesystem?, options, fsck, unfenced })
 }
 
-/// Whether a mount at a path would hide what every node needs.
+/// Whether `path` is a system directory, which must not be used as a mount point.
 pub fn is_systems_own(path: &str) -> bool {
     path == "/" || SYSTEMS_OWN.contains(&path) || NOBODYS.iter().any(|directory| is_below(path, directory))
 }
 
-/// Whether a path is a directory or leads into it.
+/// Whether `path` is `directory` or is inside it.
 pub(in crate::package) fn is_below(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

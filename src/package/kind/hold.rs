@@ -1,24 +1,24 @@
-//! What there is to hold for a resource: a mechanism of the keeper with its settings, whatever the kind is called.
+//! The keeper's mechanisms for running resources. Every kind maps to one of them.
 
 use super::{
     FilesystemResource, IpResource, LunResource, ProgramResource, Replicated, SystemdResource, Verb, Verbs,
     VolumeGroupResource,
 };
 
-/// What is held on the owner, and ends with its lease.
+/// The mechanism that runs a resource and ties it to the owner's lease, with its settings.
 #[derive(Clone, Copy, Debug)]
 pub enum Hold<'s> {
     /// An address behind the guard.
     Address(&'s IpResource),
     /// A program in a leash.
     Program(&'s ProgramResource),
-    /// Whatever commands start, stop and ask, in a leash.
+    /// A service that start, stop and status commands control, in a leash.
     Verbs(&'s dyn Verbs),
-    /// A service of systemd's, bound to a leash.
+    /// A systemd service, bound to a leash.
     Unit(&'s SystemdResource),
     /// A reservation of a device.
     Reservation(&'s LunResource),
-    /// A volume group that is active.
+    /// An active volume group.
     Volumes(&'s VolumeGroupResource),
     /// A mount.
     Mount(&'s FilesystemResource),
@@ -46,7 +46,7 @@ impl<'s> Hold<'s> {
         if let Hold::Replica(service) = self { Some(service) } else { None }
     }
 
-    /// What is still going on when a start is late, where that is something to look at.
+    /// A hint for the error message of a start timeout, if the mechanism has one.
     pub fn starting(self) -> Option<String> {
         match self {
             Hold::Verbs(verbs) => Some(format!("`{}` was still running", verbs.command(Verb::Start).join(" "))),
@@ -58,7 +58,7 @@ impl<'s> Hold<'s> {
         }
     }
 
-    /// The block device that must be there first, if there is one.
+    /// The block device that must exist before the start, if any.
     pub fn device(self) -> Option<&'s str> {
         match self {
             Hold::Reservation(lun) => Some(&lun.device),

@@ -11,7 +11,7 @@ use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::{Claim, Millis, Thing};
 
-/// What a file says of it.
+/// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "ip",
     whose: "an ip resource",
@@ -102,7 +102,7 @@ pub const DEVICE_MAX_BYTES: usize = 15;
 const ADDRESS: &str = "address = \"10.0.0.100/24\"";
 const DEVICE: &str = "device = \"eth0\"";
 
-/// Reads an ip resource; none when something was reported.
+/// Parses an ip resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<IpResource> {
     let address = keys.need_text("address", ADDRESS, report).and_then(|given| address(&given, report));
     let has_no_subnet = address.is_some_and(|(address, prefix)| prefix == IpNet::from(address).prefix_len());
@@ -132,7 +132,7 @@ fn address(given: &At<&str>, report: &mut Diagnostics) -> Option<(IpAddr, u8)> {
     }
 }
 
-/// An address with its prefix length, or what is wrong and what to write.
+/// Parses `ADDRESS/PREFIX`. The error is a description and a remedy.
 fn read_address(given: &str) -> Result<(IpAddr, u8), (String, String)> {
     let (address, prefix) = given.split_once('/').map_or((given, None), |(a, p)| (a, Some(p)));
     let ip: IpAddr = address.parse().map_err(|_| {
@@ -147,7 +147,7 @@ fn read_address(given: &str) -> Result<(IpAddr, u8), (String, String)> {
         return Err((format!("{} has no prefix length", quoted(given)), like(usual)));
     };
     let number: u8 = match prefix.parse() {
-        // `+24` parses as a number but is no way to write one.
+        // `+24` parses as a number, but is not a valid prefix length.
         Ok(number) if (1..=bits).contains(&number) && !prefix.starts_with('+') => number,
         Ok(_) | Err(_) => {
             let remedy = netmask(prefix).map_or_else(|| like(usual), like);
@@ -160,14 +160,14 @@ fn read_address(given: &str) -> Result<(IpAddr, u8), (String, String)> {
     }
 }
 
-/// The prefix length of a netmask written out, `255.255.255.0`.
+/// The prefix length of a dotted netmask, such as `255.255.255.0`.
 fn netmask(text: &str) -> Option<u8> {
     let bits = u32::from(text.parse::<Ipv4Addr>().ok()?);
     let ones = bits.leading_ones();
     (ones > 0 && bits.checked_shl(ones).unwrap_or(0) == 0).then_some(u8::try_from(ones).ok()?)
 }
 
-/// Why an address cannot float, and what to write.
+/// Why an address cannot be a floating address, and the remedy.
 fn unfit(ip: IpAddr, prefix: u8) -> Option<(&'static str, String)> {
     let free = || "use a free address on a network that clients can reach".to_owned();
     if ip.is_unspecified() {

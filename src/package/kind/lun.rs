@@ -10,12 +10,12 @@ use crate::package::problem::quoted;
 use crate::package::storage::lies_on;
 use crate::package::{Claim, Millis, Thing};
 
-/// What a file says of it.
+/// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "lun",
     whose: "a lun resource",
     about: "a LUN, reserved for the owner",
-    // Its array may be busy, or have a path that fails.
+    // The array may be busy, or one of its paths may be failing.
     timeout: Millis::from_secs(30),
     fields: &[
         Field::new(
@@ -48,9 +48,9 @@ pub static SCHEMA: Schema = Schema {
 /// A LUN of a storage array, reserved for the package's owner (SCSI-3 persistent reservations).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LunResource {
-    /// Its device, by a name that is the same on every node: `/dev/disk/by-id/…` or `/dev/mapper/…`.
+    /// A path that is the same on every node: `/dev/disk/by-id/…` or `/dev/mapper/…`.
     pub device: String,
-    /// Whether commands that the last owner has under way are ended when it is preempted.
+    /// Whether preemption also aborts the previous owner's outstanding commands.
     pub abort: bool,
     /// Whether keys that are not this cluster's may be preempted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -92,7 +92,7 @@ pub const PATH_MAX_BYTES: usize = 512;
 
 const DEVICE: &str = "device = \"/dev/disk/by-id/wwn-0x5000c500a1b2c3d4\"";
 
-/// Reads a lun resource; none when something was reported.
+/// Parses a lun resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<LunResource> {
     let device = device(keys, report);
     let abort = keys.truth("abort", true, report);
@@ -100,7 +100,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<LunResource> {
     Some(LunResource { device: device?, abort, preempt_foreign })
 }
 
-/// A block device by its path.
+/// Parses the required key `device` as a path below `/dev`.
 pub fn device(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     let given = keys.need_text("device", DEVICE, report)?;
     if given.get_ref().contains('=') && !given.get_ref().starts_with('/') {
@@ -119,7 +119,7 @@ pub fn device(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     None
 }
 
-/// A path with one way to write it, so that the same path is the same text.
+/// Requires an absolute, normalized path, so that paths can be compared as strings.
 pub fn plain_path(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
     let path = *given.get_ref();
     let odd = |part: &str| part.is_empty() || part == "." || part == "..";

@@ -1,12 +1,12 @@
-//! What a resource can be: a module for each kind, and a line for each in the list below.
+//! Resource kinds. Each has a module, and an entry in the `kinds!` list below.
 //!
-//! A kind is the type of its settings, its keys ([`Schema`]) and what everything else asks of it ([`Spec`]). Outside of its
-//! module nothing knows one kind from another: agent and keeper are told what to hold ([`Hold`]), others what it claims, needs and
-//! names ([`Claim`](crate::package::Claim), [`Thing`](crate::package::Thing), [`Named`]).
+//! A kind consists of a settings type, its keys ([`Schema`]) and its behaviour ([`Spec`]). Other code does not
+//! distinguish kinds: the agent and the keeper use the mechanism ([`Hold`]), and validation uses
+//! [`Claim`](crate::package::Claim), [`Thing`](crate::package::Thing) and [`Named`].
 //!
-//! - `schema`: a kind's word and keys. `spec`: the questions. `hold`: what there is to hold.
-//! - `verbs`: what commands start, stop and ask.
-//! - `named`: what the resources of one file are to each other, read before anything else of them.
+//! - `schema`: a kind's name and keys. `spec`: the trait that every kind implements. `hold`: the mechanisms.
+//! - `verbs`: resources that start, stop and status commands control.
+//! - `named`: the addresses, devices and paths that are cross-checked between the resources of a file.
 //!
 //! # Adding a resource kind
 //!
@@ -102,7 +102,7 @@ use crate::package::file::{Diagnostics, Keys};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident($settings:ty) in $module:ident;)*) => {
-        /// What a resource is, with the settings of its kind.
+        /// A resource's kind and settings.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(from = "Serialized", into = "Serialized")]
         pub enum Kind {
@@ -152,11 +152,11 @@ macro_rules! kinds {
             }
         }
 
-        /// Every kind there is.
+        /// The schemas of all kinds.
         pub static KINDS: &[&Schema] = &[$(&$module::SCHEMA),*];
 
         impl Kind {
-            /// Its word and keys.
+            /// The kind's name and keys.
             pub fn schema(&self) -> &'static Schema {
                 match self {
                     $(Self::$kind(_) => &$module::SCHEMA,)*
@@ -167,7 +167,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// Its settings, for whoever asks what they mean.
+            /// The kind-independent interface to the settings.
             pub fn spec(&self) -> &dyn Spec {
                 match self {
                     $(Self::$kind(settings) => settings,)*
@@ -178,7 +178,6 @@ macro_rules! kinds {
                 }
             }
 
-            /// The same, to be changed.
             fn spec_mut(&mut self) -> &mut dyn Spec {
                 match self {
                     $(Self::$kind(settings) => settings,)*
@@ -189,7 +188,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// Reads the settings of a kind from a table; none when something was reported.
+            /// Parses the settings of the kind `schema` from a table. Problems go to `report`.
             pub fn read(schema: &Schema, keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Self> {
                 let unfenced = schema.has_processes && keys.truth(UNFENCED.key, false, report);
                 let address = (schema.named)(keys).address.map(|(_, address)| address);
@@ -220,9 +219,9 @@ kinds! {
     Script(ScriptResource) in script;
     /// An OCF resource agent, run in a leash.
     Ocf(OcfResource) in ocf;
-    /// A service of systemd's, bound to a leash.
+    /// A systemd service, bound to a leash.
     Systemd(SystemdResource) in systemd;
-    /// A volume group of LVM, active on the owner.
+    /// An LVM volume group, active on the owner.
     VolumeGroup(VolumeGroupResource) in volume_group;
     /// A PostgreSQL database, promoted on the owner.
     Postgresql(PostgresqlResource) in postgresql;
@@ -241,22 +240,22 @@ kinds! {
 }
 
 impl Kind {
-    /// Puts [`MASK`] in the place of what may be a secret.
+    /// Replaces the values that may be secrets with [`MASK`].
     pub fn mask(&mut self) {
         self.spec_mut().mask();
     }
 
-    /// The word used in files and tables.
+    /// The kind's name in package files and output.
     pub fn word(&self) -> &'static str {
         self.schema().word
     }
 
-    /// What there is to hold for it.
+    /// The mechanism that runs the resource.
     pub fn hold(&self) -> Hold<'_> {
         self.spec().hold()
     }
 
-    /// Whether a resource that runs by these settings runs by the others too.
+    /// Whether a running resource can change from these settings to `other` without a restart.
     pub fn runs_alike(&self, other: &Self) -> bool {
         let lasting = |kind: &Self| {
             let live = |key: &str| kind.schema().fields.iter().any(|field| field.key == key && field.is_live);

@@ -1,13 +1,13 @@
-//! What the table of a resource names, read before anything else of it: it is checked against the other resources of the
-//! file whatever else is wrong with them.
+//! The addresses, devices and paths that a resource's table refers to. They are extracted before the table is parsed,
+//! so that resources can be checked against each other even if they have other errors.
 
 use std::net::IpAddr;
 use std::ops::Range;
 
-/// A text of a table with its place.
+/// A string value and its span.
 pub type Given<'t> = (Range<usize>, &'t str);
 
-/// What a table names that other resources of its file may name too, or lie on.
+/// The objects that a resource refers to, and that other resources in the file may duplicate or depend on.
 #[derive(Clone, Debug, Default)]
 pub struct Named<'t> {
     /// A floating address.
@@ -18,10 +18,10 @@ pub struct Named<'t> {
     pub group: Option<Given<'t>>,
     /// The device that a filesystem is on.
     pub device: Option<Given<'t>>,
-    /// Where it is mounted.
+    /// A mount point.
     pub mount: Option<Given<'t>>,
-    /// A service of systemd's.
+    /// A systemd service.
     pub unit: Option<Given<'t>>,
-    /// Whether it says that nothing fences it.
+    /// The value of the key `unfenced`.
     pub unfenced: Option<(Range<usize>, bool)>,
 }

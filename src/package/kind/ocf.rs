@@ -1,6 +1,6 @@
 //! Kind `ocf`: a resource agent as Pacemaker uses it (Open Cluster Framework, API 1.1).
 //!
-//! - [`metadata`]: what an agent says of its parameters. [`not_here`]: agents that are refused.
+//! [`metadata`] validates parameters against an agent's metadata, and [`not_here`] lists the unsupported agents.
 
 pub mod metadata;
 pub mod not_here;
@@ -23,7 +23,7 @@ use crate::package::problem::quoted;
 use crate::package::secret::{Secret, variables};
 use crate::package::{Millis, Thing};
 
-/// What a file says of it.
+/// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "ocf",
     whose: "an ocf resource",
@@ -56,7 +56,7 @@ pub static SCHEMA: Schema = Schema {
 };
 
 const ROOT: &str = "/usr/lib/ocf";
-/// Where agents keep what they must know of themselves. It is made at boot by systemd, if there is one.
+/// The agents' state directory. It is created at boot only on hosts with systemd.
 const STATE: &str = "/run/resource-agents";
 const AGENT: &str = "agent = \"heartbeat:nginx\"";
 const PARAMETERS: &str = "parameters = { configfile = \"/etc/nginx/nginx.conf\" }";
@@ -65,9 +65,8 @@ const WORD_MAX_BYTES: usize = 64;
 /// A resource agent with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OcfResource {
-    /// `heartbeat:nginx`.
+    /// `PROVIDER:TYPE`, such as `heartbeat:nginx`.
     pub agent: String,
-    /// By name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", with = "variables")]
     pub parameters: BTreeMap<String, String>,
     /// Restarts in place within `restart_window` before the package moves elsewhere.
@@ -193,7 +192,7 @@ impl Verbs for OcfResource {
     }
 }
 
-/// Reads an ocf resource; none when something was reported.
+/// Parses an ocf resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<OcfResource> {
     let agent = agent(keys, report);
     let parameters = parameters(keys, report);
@@ -204,7 +203,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<OcfResource> {
 fn agent(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     let given = keys.need_text("agent", AGENT, report)?;
     let text = *given.get_ref();
-    // As pcs and crmsh write it: ocf:heartbeat:nginx, and ocf::heartbeat:nginx before.
+    // Accept the forms of pcs and crmsh: ocf:heartbeat:nginx, and the older ocf::heartbeat:nginx.
     let short = text.strip_prefix("ocf:").map_or(text, |rest| rest.trim_start_matches(':'));
     let is_word = |word: &str| {
         !word.is_empty()
@@ -243,7 +242,7 @@ fn parameters(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, Str
     let mut parameters = BTreeMap::new();
     for (name, value) in table {
         let word = name.get_ref().as_ref();
-        // Agents take numbers and truths as the texts that people write.
+        // Agents receive numbers and booleans as strings.
         let text = match value.get_ref() {
             DeValue::String(text) => text.to_string(),
             DeValue::Integer(number) => number.to_string(),

@@ -195,7 +195,7 @@ impl Spec for PostgresqlResource {
     }
 }
 
-/// Reads a postgresql resource; none when something was reported.
+/// Parses a postgresql resource. Problems go to `report`.
 pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<PostgresqlResource> {
     let [data, bin, config] = ["data", "bin", "config"].map(|key| directory(keys, key, report));
     if keys.get("cluster").is_some() {

@@ -23,7 +23,7 @@ pub(super) const ENVIRONMENT: Field = Field::new(
     "additional environment variables; see [Secrets](#secrets)",
 );
 
-/// What a file says of it.
+/// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "program",
     whose: "a program resource",
@@ -59,7 +59,7 @@ pub static SCHEMA: Schema = Schema {
     named: |_| Named::default(),
 };
 
-/// A program in the foreground; it is up from the moment it runs until its process ends.
+/// A foreground program. The resource is up from the start of its process until that process exits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramResource {
     /// Absolute path of the executable, then its arguments.
@@ -70,10 +70,10 @@ pub struct ProgramResource {
     /// Working directory; `/` when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub working_directory: Option<String>,
-    /// Added to the environment beside `PKG_*`.
+    /// Environment variables in addition to `PKG_*`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", with = "variables")]
     pub environment: BTreeMap<String, String>,
-    /// Signal number of an orderly stop (15 is SIGTERM).
+    /// The signal number for a graceful stop (15 is SIGTERM).
     pub stop_signal: i32,
     /// Restarts in place within `restart_window` before the package moves elsewhere.
     pub restarts: u32,
@@ -137,25 +137,25 @@ impl Spec for ProgramResource {
     }
 }
 
-/// Restarts in place when the file names no number.
+/// The default of `restarts`.
 pub const RESTARTS_DEFAULT: u32 = 3;
-/// Most restarts in place that a file may allow.
+/// The maximum of `restarts`.
 pub const RESTARTS_MAX: u32 = 1000;
-/// The window in which restarts are counted when the file names none.
+/// The default of `restart_window`.
 pub const RESTART_WINDOW_DEFAULT: Millis = Millis::from_secs(600);
-/// Shortest window.
+/// The minimum of `restart_window`.
 pub const RESTART_WINDOW_MIN: Millis = Millis::from_secs(1);
-/// Longest window.
+/// The maximum of `restart_window`.
 pub const RESTART_WINDOW_MAX: Millis = Millis::from_secs(7 * 24 * 3600);
 /// SIGTERM.
 pub const STOP_SIGNAL_DEFAULT: i32 = 15;
-/// Environment names that pkgctl sets itself begin with it.
+/// The prefix of the environment variables that pkgctl sets.
 pub const OWN_PREFIX: &str = "PKG_";
 
 const COMMAND: &str = "command = [\"/usr/sbin/x\", \"-f\"]";
 const USER_MAX_BYTES: usize = 32;
 
-/// Reads a program resource; none when something was reported.
+/// Parses a program resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ProgramResource> {
     let command = command(keys, report);
     let user = user(keys, report);
@@ -177,7 +177,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ProgramResource
     })
 }
 
-/// A command: the program, then each argument.
+/// Parses the required key `command`: the program, then each argument.
 pub fn command(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<String>> {
     let value = keys.need("command", COMMAND, report)?;
     if let DeValue::String(line) = value.get_ref() {
@@ -198,7 +198,7 @@ pub fn command(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<String>>
     Some(words.get_ref().iter().map(|w| (*w.get_ref()).to_owned()).collect())
 }
 
-/// A path that begins at the root; there is no search path and no working directory to be relative to.
+/// Requires an absolute path, because there is no search path or base directory.
 pub(super) fn absolute(given: &At<&str>, key: &str, report: &mut Diagnostics) -> Option<String> {
     let path = *given.get_ref();
     if path.starts_with('/') && (key != "command" || !path.ends_with('/')) {

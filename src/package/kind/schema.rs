@@ -1,4 +1,4 @@
-//! A kind's word and its keys, as docs/reference/package-file.md tells them.
+//! A kind's name and keys, as documented in docs/reference/package-file.md.
 
 use std::ops::Range;
 
@@ -6,39 +6,36 @@ use super::{Given, Named};
 use crate::package::Millis;
 use crate::package::file::Keys;
 
-/// What a file says of a kind.
+/// Describes a resource kind for the parser and the reference.
 #[derive(Debug)]
 pub struct Schema {
-    /// The word in files and tables.
+    /// The kind's name in package files and output.
     pub word: &'static str,
-    /// The same as a sentence begins: `an ip resource`.
+    /// The name for messages, such as `an ip resource`.
     pub whose: &'static str,
-    /// What it is, in a row of the reference.
+    /// The one-line description in the reference.
     pub about: &'static str,
-    /// Time to start, and to stop in good order, when the file names none.
+    /// The default of `start_timeout` and `stop_timeout`.
     pub timeout: Millis,
-    /// Its keys beside those of every resource.
+    /// The kind's keys, in addition to those that all resources have.
     pub fields: &'static [Field],
-    /// Whether it has processes: a command can check it beside them, and it may run on every node.
+    /// Whether the resource consists of processes, which permits command checks and `on = "every-node"`.
     pub has_processes: bool,
-    /// Whether it can say itself how it is.
+    /// Whether the kind has a built-in health check.
     pub asks_itself: bool,
-    /// What its table names, whatever else is wrong with it.
+    /// Extracts the objects that a table refers to, even if the table has errors.
     pub named: for<'t> fn(&Keys<'t>) -> Named<'t>,
 }
 
-/// A key, a row of the reference.
+/// A key, as a row of the reference.
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
-    /// As the file has it.
     pub key: &'static str,
-    /// What can stand there.
+    /// The accepted values.
     pub takes: &'static str,
-    /// What holds where it does not stand there.
     pub default: &'static str,
-    /// What it means.
     pub meaning: &'static str,
-    /// Whether a change of it takes effect without a restart.
+    /// Whether a change takes effect without a restart.
     pub is_live: bool,
 }
 
@@ -48,7 +45,7 @@ impl Field {
         Self { key, takes, default, meaning, is_live: false }
     }
 
-    /// The same, and a change takes effect without a restart.
+    /// Marks the key as changeable without a restart.
     pub const fn live(self) -> Self {
         Self { is_live: true, ..self }
     }
@@ -61,7 +58,7 @@ impl Schema {
     }
 }
 
-/// The key of a kind that a LUN's reservation can fence.
+/// The key `unfenced` of the storage kinds that a LUN reservation can protect.
 pub(super) const UNFENCED: Field = Field::new(
     "unfenced",
     "true or false",
@@ -70,13 +67,13 @@ pub(super) const UNFENCED: Field = Field::new(
 )
 .live();
 
-/// Whether the table says so, with its place.
+/// The span and value of the key `unfenced`, if it is a boolean.
 pub(super) fn unfenced(keys: &Keys<'_>) -> Option<(Range<usize>, bool)> {
     let value = keys.get(UNFENCED.key)?;
     Some((value.span(), value.get_ref().as_bool()?))
 }
 
-/// A text of a table with its place; none if there is none.
+/// The span and value of a key, if it is a string.
 pub(super) fn given<'t>(keys: &Keys<'t>, key: &str) -> Option<Given<'t>> {
     let value = keys.get(key)?;
     Some((value.span(), value.get_ref().as_str()?))

@@ -1,4 +1,4 @@
-//! Kind `script`: a control script, or an init script, by its verbs `start`, `stop` and `status`.
+//! Kind `script`: a control or init script with the actions `start`, `stop` and `status`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::{Millis, Thing};
 
-/// What a file says of it.
+/// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "script",
     whose: "a script resource",
@@ -38,7 +38,7 @@ pub static SCHEMA: Schema = Schema {
 /// A control script.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptResource {
-    /// Its absolute path.
+    /// An absolute path.
     pub script: String,
     /// Restarts in place within `restart_window` before the package moves elsewhere.
     pub restarts: u32,
@@ -83,7 +83,7 @@ impl Verbs for ScriptResource {
     fn trouble(&self, verb: Verb, code: Option<i32>) -> Option<String> {
         match (verb, code) {
             (_, Some(0)) => None,
-            // Up, with something to mend.
+            // The service is running, but degraded.
             (Verb::Ask, Some(2)) => None,
             (Verb::Ask, Some(1 | 3)) => Some("the service is down".to_owned()),
             (_, Some(code)) => Some(format!("exit code {code}")),
@@ -95,7 +95,7 @@ impl Verbs for ScriptResource {
         matches!(code, Some(1 | 3))
     }
 
-    /// Many end with 1 whenever anything goes wrong.
+    /// Only 3 is conclusive, because many scripts exit with 1 on any error.
     fn is_gone(&self, code: Option<i32>) -> bool {
         code == Some(3)
     }
@@ -109,7 +109,7 @@ impl Verbs for ScriptResource {
     }
 }
 
-/// Reads a script resource; none when something was reported.
+/// Parses a script resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ScriptResource> {
     let given = keys.need_text("script", "script = \"/etc/pkgctl/scripts/testpkg1\"", report);
     let script = given.and_then(|given| {

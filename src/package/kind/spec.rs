@@ -1,53 +1,54 @@
-//! What the rest of pkgctl asks of a kind's settings.
+//! The interface that every resource kind implements.
 
 use toml::Value;
 
 use super::{CloudIpResource, Hold};
 use crate::package::{Claim, Thing};
 
-/// Stands for what is not shown to whoever only looks.
+/// The placeholder for a value that may be secret.
 pub const MASK: &str = "***";
 
-/// Puts it in the place of everything after a command's name.
+/// Replaces all of a command's arguments with [`MASK`].
 pub fn mask_arguments(command: &mut [String]) {
     command.iter_mut().skip(1).for_each(|word| MASK.clone_into(word));
 }
 
-/// The settings of a kind, as everything outside of its module sees them.
+/// The kind-independent interface to a resource's settings.
 pub trait Spec {
-    /// Its keys as a file has them, defaults included.
+    /// The keys and values for a package file, including defaults.
     fn values(&self) -> Vec<(&'static str, Value)>;
 
-    /// What there is to hold.
+    /// The mechanism that runs the resource.
     fn hold(&self) -> Hold<'_>;
 
-    /// What no other package may have.
+    /// The objects that no other package may use.
     fn claims(&self) -> Vec<Claim> {
         Vec::new()
     }
 
-    /// Whether a device is there by it alone: a LUN, and every partition of it. A filesystem provides its directories.
+    /// Whether the resource provides this device or path. A LUN provides itself and its partitions, and a filesystem
+    /// its directories.
     fn provides(&self, _device: &str) -> bool {
         false
     }
 
-    /// What enforces the end of the lease for it. `below`: the same of the resource that provides its device, if one does.
+    /// The resource's guarantee. `below` is that of the resource that provides its device, if any.
     fn guarantee(&self, below: Option<Guarantee>) -> Guarantee;
 
-    /// What a node must have for it, each with the key that names it.
+    /// The resource's requirements on each node, with the key that specifies each.
     fn needs(&self) -> Vec<(&'static str, Thing)> {
         Vec::new()
     }
 
-    /// Puts [`MASK`] in the place of what may be a secret: what programs are given beside their names.
+    /// Replaces values that may be secrets, such as arguments and environment variables, with [`MASK`].
     fn mask(&mut self) {}
 
-    /// Texts that programs are given as they stand in the file.
+    /// The strings that are passed verbatim to programs.
     fn passed_on(&self) -> Vec<&str> {
         Vec::new()
     }
 
-    /// How it directs clients to the owner, if that is all it does.
+    /// How the resource directs clients to the owner, if that is its only function.
     fn steering(&self) -> Option<Steering<'_>> {
         None
     }
@@ -58,29 +59,29 @@ pub trait Spec {
 pub enum Steering<'s> {
     /// A health port or a route. It exists only while the other resources are up.
     Advertisement,
-    /// A setting in a provider's API. No answer of that API stops the package.
+    /// A setting in a provider's API. API failures never stop the package.
     Provider(&'s CloudIpResource),
 }
 
-/// What enforces the end of a lease.
+/// The mechanism that stops a former owner from using a resource after its lease expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guarantee {
-    /// The kernel of its node, whatever state our processes are in.
+    /// The node's kernel, regardless of the state of pkgctl's processes.
     Kernel,
-    /// The storage itself: it refuses what an owner of before writes.
+    /// The storage, which rejects a former owner's writes.
     Storage,
-    /// The kernel too, but for sessions that a service has begun in the very last moment: those PID 1 ends.
+    /// The kernel, except for sessions that the service started at the last moment, which systemd (PID 1) kills.
     Systemd,
-    /// Nothing that is certain: the keeper undoes it where it can, but a frozen keeper would not.
+    /// No guarantee: the keeper stops the resource if it can, but a frozen keeper cannot.
     Nothing,
-    /// Nothing needs to: the resource only directs traffic, so a stale one costs availability but causes no split brain.
+    /// None is needed: the resource only directs traffic, so a stale one costs availability but causes no split brain.
     Steering,
-    /// Nothing needs to: a read-only network mount cannot change the data.
+    /// None is needed: a read-only network mount cannot change the data.
     ReadOnly,
 }
 
 impl Guarantee {
-    /// As `status` shows it.
+    /// The name that `pkgctl status` shows.
     pub fn word(self) -> &'static str {
         match self {
             Guarantee::Kernel => "kernel",

@@ -1,4 +1,4 @@
-//! Kind `systemd`: a service of the system's own manager, which runs only where and while the package does.
+//! Kind `systemd`: an installed systemd service, which runs only where and while the package does.
 
 use serde::{Deserialize, Serialize};
 use toml::Value;
@@ -12,7 +12,7 @@ use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::{Claim, Millis, Thing};
 
-/// What a file says of it.
+/// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "systemd",
     whose: "a systemd resource",
@@ -31,10 +31,10 @@ pub static SCHEMA: Schema = Schema {
     named: |keys| Named { unit: given(keys, "unit"), ..Named::default() },
 };
 
-/// A service of systemd's.
+/// A systemd service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SystemdResource {
-    /// Its whole name: `nginx.service`.
+    /// The full unit name, such as `nginx.service`.
     pub unit: String,
     /// Restarts in place within `restart_window` before the package moves elsewhere.
     pub restarts: u32,
@@ -68,13 +68,13 @@ impl Spec for SystemdResource {
 
 const SERVICE: &str = ".service";
 const EXAMPLE: &str = "unit = \"nginx.service\"";
-/// What else systemd has.
+/// The suffixes of all other unit types.
 const OTHERS: &[&str] =
     &[".socket", ".timer", ".target", ".mount", ".automount", ".path", ".slice", ".scope", ".swap", ".device"];
 /// Longest name: a socket is named after it, and the kernel allows 107 bytes for its path.
 pub(super) const NAME_MAX_BYTES: usize = 80;
 
-/// Reads a systemd resource; none when something was reported.
+/// Parses a systemd resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<SystemdResource> {
     let (restarts, restart_window) = read_restarts(keys, report);
     let given = keys.need_text("unit", EXAMPLE, report)?;
@@ -87,7 +87,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<SystemdResource
     }
 }
 
-/// The whole name, as systemctl takes it too: without a suffix it is a service.
+/// Validates a service name and, like systemctl, appends `.service` if it is missing.
 pub(in crate::package) fn unit(word: &str) -> Result<String, (String, String)> {
     let bad = |what: &str, remedy: &str| Err((what.to_owned(), remedy.to_owned()));
     if let Some(other) = OTHERS.iter().find(|other| word.ends_with(**other)) {

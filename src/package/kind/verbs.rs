@@ -1,4 +1,4 @@
-//! What commands start, stop and ask: control scripts, OCF agents.
+//! Resources that are controlled by start, stop and status commands: scripts and OCF agents.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -10,23 +10,22 @@ use super::program::{RESTART_WINDOW_DEFAULT, RESTART_WINDOW_MAX, RESTART_WINDOW_
 use crate::package::Millis;
 use crate::package::file::{Diagnostics, Keys};
 
-/// What is wanted of it.
+/// An action of a script or OCF agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// Start it; done when it runs.
+    /// Start the service. The command exits once it is running.
     Start,
-    /// Stop it; done when nothing of it is left.
+    /// Stop the service. The command exits once it has stopped completely.
     Stop,
-    /// Say how it is.
+    /// Check the service's health.
     Ask,
-    /// Say whether something of an earlier life is left.
+    /// Check whether anything is left from an earlier run.
     Probe,
 }
 
-/// Settings by which something is started, stopped and asked by commands. It must consist of processes: when a lease ends, or a
-/// stop fails, those are ended by force, and no stop command is run for what they leave behind.
+/// A resource that is controlled by start, stop and status commands. It must consist only of processes: when the lease
+/// expires or a stop fails, they are killed, and no stop command cleans up after them.
 pub trait Verbs: Debug + Send + Sync {
-    /// The command for a verb.
     fn command(&self, verb: Verb) -> Vec<String>;
 
     /// The command that reloads the service: the start command with the action `reload`.
@@ -37,10 +36,10 @@ pub trait Verbs: Debug + Send + Sync {
         command
     }
 
-    /// What it needs in its environment, beside what every program has. `within`: the time that it has.
+    /// Environment variables in addition to those that every program gets. `within` is the action's timeout.
     fn environment(&self, resource: &str, verb: Verb, within: Millis) -> BTreeMap<String, String>;
 
-    /// A directory that its commands count on, beside what every machine has.
+    /// A directory that the commands require, and that a machine may lack.
     fn directory(&self) -> Option<&'static str> {
         None
     }
@@ -50,13 +49,14 @@ pub trait Verbs: Debug + Send + Sync {
         None
     }
 
-    /// What is wrong, by the exit code of such a command; none if it did as it was asked or is as it should be.
+    /// Describes the failure that an action's exit code indicates. Returns `None` for success.
     fn trouble(&self, verb: Verb, code: Option<i32>) -> Option<String>;
 
-    /// Whether it is known to be down, by the exit code of [`Verb::Probe`].
+    /// Whether this exit code of [`Verb::Probe`] shows that the service is down.
     fn is_down(&self, code: Option<i32>) -> bool;
 
-    /// Whether an exit code of [`Verb::Ask`] says for certain that nothing runs, so that no further check is waited for.
+    /// Whether this exit code of [`Verb::Ask`] proves that the service is not running, so that no further failed checks
+    /// are needed.
     fn is_gone(&self, code: Option<i32>) -> bool;
 
     /// The script to inspect, if this exit code of [`Verb::Ask`] means "dead" only for a script with an LSB header.
@@ -64,11 +64,11 @@ pub trait Verbs: Debug + Send + Sync {
         None
     }
 
-    /// How often it is restarted in place, and the window in which that is counted.
+    /// The number of local restarts allowed, and the window in which they are counted.
     fn restarts(&self) -> (u32, Millis);
 }
 
-/// The keys that every kind has that can be started again in place.
+/// With [`RESTART_WINDOW`], the keys of every kind that can be restarted in place.
 pub(super) const RESTARTS: Field =
     Field::new("restarts", "0 to 1000", "`3`", "local restarts allowed within `restart_window` before failover").live();
 /// See [`RESTARTS`].

@@ -1,4 +1,4 @@
-//! Kind `volume_group`: a volume group of LVM, active where the package runs.
+//! Kind `volume_group`: an LVM volume group, active on the owner.
 
 use serde::{Deserialize, Serialize};
 use toml::Value;
@@ -9,12 +9,12 @@ use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::{Claim, Millis, Thing};
 
-/// What a file says of it.
+/// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "volume_group",
     whose: "a volume_group resource",
     about: "an LVM volume group, active on the owner",
-    // Every volume of it is activated.
+    // All of the group's logical volumes are activated.
     timeout: Millis::from_secs(60),
     fields: &[
         Field::new("group", "volume group name", "required", "as `vgs` shows it; its volumes are `/dev/GROUP/VOLUME`"),
@@ -28,9 +28,8 @@ pub static SCHEMA: Schema = Schema {
 /// A volume group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct VolumeGroupResource {
-    /// Its name.
     pub group: String,
-    /// It lies on no LUN of the package, and nothing enforces the end of the lease for it: the operator knows.
+    /// The operator accepts that the group is not on the package's LUNs, so nothing blocks a former owner's writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfenced: bool,
 }
@@ -56,7 +55,7 @@ impl Spec for VolumeGroupResource {
         vec![("group", Thing::VolumeGroup(self.group.clone()))]
     }
 
-    /// Its node looks that every device of it is one of the package's LUNs.
+    /// The owner verifies that all of the group's physical volumes are on the package's LUNs.
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
         if self.unfenced { Guarantee::Nothing } else { Guarantee::Storage }
     }
@@ -66,7 +65,7 @@ const EXAMPLE: &str = "group = \"vg1\"";
 /// LVM's own limit.
 const NAME_MAX_BYTES: usize = 127;
 
-/// Where the volumes of a group are.
+/// The directory of a group's logical volumes.
 fn directory(group: &str) -> String {
     format!("/dev/{group}")
 }
@@ -96,7 +95,7 @@ pub fn group_of(mapped: &str) -> Option<String> {
     None
 }
 
-/// Reads a volume_group resource; none when something was reported.
+/// Parses a volume_group resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<VolumeGroupResource> {
     let unfenced = keys.truth("unfenced", false, report);
     let given = keys.need_text("group", EXAMPLE, report)?;

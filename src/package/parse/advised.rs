@@ -1,4 +1,4 @@
-//! Times that agents and scripts advise themselves hold where a package file names none.
+//! Applies the timeouts that agents and scripts recommend, unless the package file sets its own.
 
 use toml::de::DeValue;
 
@@ -6,7 +6,8 @@ use super::resource::TIMEOUT_MAX;
 use super::{reread, tables};
 use crate::package::{Advice, Package, Question, check};
 
-/// Takes them into what was read from that file, and says what was taken. Where nodes differ, the longest time holds.
+/// Raises the timeouts that `text` omits to the longest recommendation from any node. Returns a description of each
+/// change.
 pub fn take_advice(text: &str, package: &mut Package, advice: &[Advice]) -> Vec<String> {
     let Some(sheet) = reread("", text) else { return Vec::new() };
     let mut taken = Vec::new();

@@ -1,5 +1,5 @@
-//! What only the whole file shows of devices and mount points: two resources with the same one, and a filesystem for
-//! which nothing would enforce the end of the lease. It is checked whatever else is wrong with the resources.
+//! Checks storage across the resources of a file: duplicate devices and mount points, and filesystems that a former
+//! owner could still write to. These checks run even if the resources have other errors.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ const FENCE_IT: &str = "add a [[resource]] with kind = \"lun\" for the whole dev
 const PROMOTE_IT: &str =
     "add a [[resource]] with kind = \"drbd\" and the same 'device' (/dev/drbdN) above this resource";
 
-/// Reports what is wrong between the resources of a file.
+/// Reports conflicts and missing protection among a file's storage resources.
 pub fn check(named: &[Named<'_>], report: &mut Diagnostics) {
     for (at, this) in named.iter().enumerate() {
         check_lun(this, &named[..at], report);
@@ -33,7 +33,7 @@ fn check_lun(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics) 
     }
 }
 
-/// Whether its devices are the LUNs above it, only a node can see.
+/// Only a node can verify that the group's physical volumes are the preceding LUNs.
 fn check_group(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics) {
     let Some((span, group)) = &this.group else { return };
     if earlier.iter().filter_map(|other| other.group.as_ref()).any(|(_, other)| other == group) {
@@ -77,7 +77,7 @@ fn check_filesystem(this: &Named<'_>, earlier: &[Named<'_>], later: &[Named<'_>]
     check_fence(this, (span, device), earlier, later, report);
 }
 
-/// A filesystem either lies on a LUN that is reserved before it is mounted, or says that it does not.
+/// A filesystem must be on an earlier lun, drbd or volume_group resource, or else set `unfenced = true`.
 fn check_fence(
     this: &Named<'_>,
     (span, device): (&Range<usize>, &str),

@@ -1,8 +1,9 @@
-//! A package file becomes a [`Package`], or every problem of the file at once. docs/reference/package-file.md is its reference.
+//! Parses a package file into a [`Package`], or reports all of its problems. The format is in
+//! docs/reference/package-file.md.
 //!
-//! - `resource`: one `[[resource]]`; what is its kind's own is read in `package::kind`.
-//! - `advised`: times that resources advise themselves.
-//! - `devices`: what only the whole file shows of devices and mount points.
+//! - `resource`: one `[[resource]]`. Kind-specific keys are parsed in `package::kind`.
+//! - `advised`: timeouts that agents and scripts recommend.
+//! - `devices`: checks of devices and mount points across resources.
 //! - `signal`: signals by name or number.
 
 mod advised;
@@ -41,21 +42,21 @@ pub const KEYS: &[&str] = &[
     "ping",
     "resource",
 ];
-/// Longest definition, written out as a file. It bounds the record that the log stores: values of 64 KiB and more go
-/// into files of their own there, which sled never syncs.
+/// The maximum size of a definition as TOML. This bounds the log record: sled stores values of 64 KiB or more in
+/// separate files, which it never syncs.
 pub const DEFINITION_MAX_BYTES: usize = 48 << 10;
-/// Most nodes in a package's list.
+/// The maximum number of nodes in a package's list.
 pub const NODES_MAX: usize = 64;
-/// Most resources in a package.
+/// The maximum number of resources in a package.
 pub const RESOURCES_MAX: usize = 64;
 
 const NAME: &str = "name = \"testpkg1\"";
 const NODES: &str = "nodes = [\"n1\", \"n2\"]";
 const RESOURCE: &str = "[[resource]]";
-/// In the place of the list of nodes: every member that may own packages.
+/// The wildcard in `nodes` for every member that may own packages.
 pub const ALL_NODES: &str = "*";
 
-/// Reads a package file; `file_name` is what the operator calls it and appears in every problem.
+/// Parses a package file. `file_name` is used only in messages.
 ///
 /// # Errors
 /// Everything that is wrong with the file, in the order of its lines.
@@ -72,7 +73,7 @@ pub fn parse(file_name: &str, text: &str) -> Result<Package, Problems> {
     Ok(package)
 }
 
-/// Reads a definition written out by [`to_toml`]: longer than a file, because every default stands in it.
+/// Parses the output of [`to_toml`], which includes every default and may therefore exceed the size limit for files.
 ///
 /// # Errors
 /// As [`parse`].
@@ -87,8 +88,8 @@ pub(crate) fn name_in(text: &str) -> Option<PackageName> {
     table.get_ref().get("name")?.get_ref().as_str()?.parse().ok()
 }
 
-/// What reads well of a file that [`parse`] refuses, if that is enough to ask nodes about: some nodes and some resources. Whoever
-/// asks knows the name.
+/// The valid part of a file that [`parse`] refuses, for checking on the nodes. Returns `None` if it has no valid nodes
+/// or no valid resources. `name` is used if the file has no valid name.
 pub fn parse_sound_part(text: &str, name: &PackageName) -> Option<Package> {
     let sheet = Sheet::read("", text).ok()?;
     let table = sheet.table();
@@ -111,8 +112,8 @@ pub fn parse_sound_part(text: &str, name: &PackageName) -> Option<Package> {
     })
 }
 
-/// Everything that is wrong with a file, by itself and as nodes have found, each at its place; none when nothing is. Who found
-/// it is told with it. `strangers` are nodes of its list that the cluster does not have.
+/// Combines a file's own problems with the nodes' findings, each at its position. Returns `None` if there are none.
+/// `found` pairs each finding with the nodes that reported it, and `strangers` are listed nodes that are not members.
 pub fn located(file_name: &str, text: &str, found: &[(String, Finding)], strangers: &[&NodeName]) -> Option<Problems> {
     let sheet = reread(file_name, text)?;
     let table = sheet.table();
@@ -135,12 +136,12 @@ pub fn located(file_name: &str, text: &str, found: &[(String, Finding)], strange
     report.finish(&sheet)
 }
 
-/// A text that was read before: a file, or a definition written out.
+/// Parses text again that is either a package file or the output of [`to_toml`].
 fn reread(file_name: &str, text: &str) -> Option<Sheet> {
     Sheet::read(file_name, text).or_else(|_| Sheet::read_within(file_name, text, DEFINITION_MAX_BYTES)).ok()
 }
 
-/// Where a node stands in the list.
+/// The span of a node's name in `nodes`.
 fn span_of_node(root: &Spanned<DeTable<'_>>, node: &NodeName) -> Range<usize> {
     let Some(list) = root.get_ref().get("nodes") else { return 0..0 };
     let DeValue::Array(names) = list.get_ref() else { return list.span() };
@@ -148,7 +149,7 @@ fn span_of_node(root: &Spanned<DeTable<'_>>, node: &NodeName) -> Range<usize> {
     names.iter().find(is_it).map_or_else(|| list.span(), Spanned::span)
 }
 
-/// What stands for each resource.
+/// The table of each resource.
 fn tables<'t, 'd>(root: &'t Spanned<DeTable<'d>>) -> Vec<&'t Spanned<DeValue<'d>>> {
     match root.get_ref().get("resource").or(root.get_ref().get("resources")).map(|value| value.get_ref()) {
         Some(DeValue::Array(elements)) => elements.iter().filter(|one| one.get_ref().is_table()).collect(),
@@ -168,11 +169,10 @@ fn read(sheet: Sheet) -> Result<Package, Problems> {
     }
 }
 
-/// A package as far as its file reads.
+/// A partially parsed package. Invalid parts are `None`.
 struct Draft {
     name: Option<PackageName>,
     description: String,
-    /// None in the place of each that is no name.
     nodes: Option<Vec<Option<NodeName>>>,
     wishes: Constraints,
     resources: Option<Vec<resource::Read>>,
@@ -228,7 +228,7 @@ fn remedy(keys: &Keys<'_>, key: &str) -> Option<String> {
     Some(remedy)
 }
 
-/// Whether the list of nodes is `["*"]`. Who they are the cluster knows.
+/// Whether `nodes` is `["*"]`, which the cluster expands.
 fn lists_all_nodes(keys: &Keys<'_>) -> bool {
     let Some(DeValue::Array(names)) = keys.get("nodes").map(Spanned::get_ref) else { return false };
     matches!(&names[..], [only] if only.get_ref().as_str().is_some_and(|name| name.trim() == ALL_NODES))

@@ -1,4 +1,4 @@
-//! Properties of the parser: it never panics, it is never silent, and it reads back what it wrote.
+//! Property tests: the parser never panics, always explains a failure, and round-trips every definition.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::package::{
 
 const FULL: &str = include_str!("../../../pkg-templates/template.toml");
 
-/// The template with all its settings taken out of their comments.
+/// The template with all optional settings uncommented.
 fn full() -> String {
     FULL.lines().map(|l| l.strip_prefix("#= ").unwrap_or(l).to_owned() + "\n").collect()
 }
@@ -25,7 +25,7 @@ fn name() -> impl Strategy<Value = String> {
     "[a-zA-Z0-9][a-zA-Z0-9._-]{0,62}"
 }
 
-/// Text without NUL bytes; everything else may stand in a file.
+/// Any string without NUL bytes, which are the only forbidden characters.
 fn text() -> impl Strategy<Value = String> {
     any::<String>().prop_map(|s| s.replace('\0', ""))
 }
@@ -146,7 +146,7 @@ fn a_resource() -> impl Strategy<Value = Resource> {
     })
 }
 
-/// Any definition that a file can give.
+/// An arbitrary valid definition.
 fn package() -> impl Strategy<Value = Package> {
     let nodes = prop::collection::btree_set(name(), 1..5);
     let resources = prop::collection::vec(a_resource(), 1..RESOURCES_MAX.min(5));
@@ -180,7 +180,7 @@ fn package() -> impl Strategy<Value = Package> {
     })
 }
 
-/// Whether a verdict is one an operator can use: a definition that reads back, or problems with places in the text.
+/// Asserts that parsing yields either a definition that round-trips, or printable problems with valid positions.
 fn assert_usable(text: &str) {
     match parse("p", text) {
         Ok(package) => assert_eq!(parse("p", &to_toml(&package)).as_ref(), Ok(&package)),
@@ -197,7 +197,7 @@ fn assert_usable(text: &str) {
     }
 }
 
-/// The same cases in every run: a failure is found by everyone or by no one.
+/// A fixed seed makes failures reproducible.
 fn seeded() -> ProptestConfig {
     ProptestConfig {
         cases: 256,

@@ -1,4 +1,4 @@
-//! One `[[resource]]` of a package file: the keys of every kind, and which kind it is.
+//! Parses the `[[resource]]` tables of a package file: the kind, and the keys that all kinds share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,25 +14,25 @@ use crate::package::kind::{self, Named, Schema, systemd};
 /// Keys of every resource.
 pub const KEYS: &[&str] = &["kind", "name", "on", "start_timeout", "stop_timeout", "check"];
 
-/// Shortest timeout: below it a busy machine alone makes an operation late.
+/// The minimum timeout. With less, load alone could make an operation time out.
 pub const TIMEOUT_MIN: Millis = Millis(100);
-/// Longest timeout: beyond it nobody waits for an outcome any more.
+/// The maximum timeout. No operator would wait longer for a result.
 pub const TIMEOUT_MAX: Millis = Millis::from_secs(24 * 3600);
 
 const KIND: &str = "kind = \"ip\" or kind = \"program\"";
 
-/// Whether any kind of resource has this key, so that it only stands in the wrong place.
+/// Whether `key` is valid in some resource but not at the top level, where it is therefore just misplaced.
 pub fn is_key(key: &str) -> bool {
     let is_known = KEYS.contains(&key) || kind::KINDS.iter().any(|kind| kind.has(key));
     is_known && !super::KEYS.contains(&key)
 }
 
-/// A resource of a file, as far as it reads.
+/// A partially parsed resource.
 #[derive(Debug)]
 pub struct Read {
-    /// As the file, or its kind, names it; none where that is no name.
+    /// The explicit or generated name, or `None` if it is invalid.
     pub name: Option<ResourceName>,
-    /// With defaults in place of what was reported; none where it has no meaning without that.
+    /// Invalid values are replaced by defaults. `None` if a required value is missing or invalid.
     pub resource: Option<Resource>,
 }
 
@@ -94,7 +94,7 @@ fn check_route_holder(keys: &Keys<'_>, resource: &Resource, names: &[Option<Reso
     }
 }
 
-/// Reports an address that two resources have, whatever else is wrong with them.
+/// Reports duplicate addresses, even in resources with other errors.
 fn check_addresses(named: &[Named<'_>], names: &[Option<ResourceName>], report: &mut Diagnostics) {
     let mut taken = BTreeMap::new();
     for (named, name) in named.iter().zip(names) {
@@ -107,7 +107,7 @@ fn check_addresses(named: &[Named<'_>], names: &[Option<ResourceName>], report: 
     }
 }
 
-/// Reports a service that two resources have: it runs once.
+/// Reports duplicate systemd units; a unit can run only once.
 fn check_units(named: &[Named<'_>], report: &mut Diagnostics) {
     let mut taken = BTreeSet::new();
     for (span, word) in named.iter().filter_map(|named| named.unit.clone()) {
@@ -123,7 +123,7 @@ fn check_units(named: &[Named<'_>], report: &mut Diagnostics) {
     }
 }
 
-/// Every resource's name: the one in the file, or its kind, with a number from the second on. None where it is bad.
+/// Each resource's explicit name, or one generated from its kind. `None` if the name is invalid.
 fn names(tables: &[Keys<'_>], report: &mut Diagnostics) -> Vec<Option<ResourceName>> {
     let mut taken = BTreeSet::new();
     let mut given = Vec::new();
@@ -147,7 +147,7 @@ fn names(tables: &[Keys<'_>], report: &mut Diagnostics) -> Vec<Option<ResourceNa
     named
 }
 
-/// The kind's own word, with a number from the second on: `ip`, `ip-2`.
+/// The first unused name of the series `ip`, `ip-2`, `ip-3` and so on.
 fn free_name(word: &str, taken: &mut BTreeSet<String>) -> Option<ResourceName> {
     let numbered = (2..).map(|n| format!("{word}-{n}"));
     let free = std::iter::once(word.to_owned()).chain(numbered).find(|name| !taken.contains(name))?;
@@ -155,8 +155,8 @@ fn free_name(word: &str, taken: &mut BTreeSet<String>) -> Option<ResourceName> {
     ResourceName::new(free).ok()
 }
 
-/// A table's kind if it is one of ours, or was meant to be one: the other keys are read by it, so that one look at the file is
-/// enough. What is wrong with it is reported by `kind`.
+/// A table's kind, or the one that was probably intended, so that the other keys can be validated in the same pass. An
+/// invalid kind is reported by `kind`.
 fn kind_of_table(keys: &Keys<'_>) -> Option<&'static Schema> {
     if let Some(value) = keys.get("kind").or_else(|| keys.misspelt("kind")) {
         let word = value.get_ref().as_str()?;
@@ -181,14 +181,14 @@ fn kind_of_word(word: &str) -> Option<&'static Schema> {
     kind::KINDS.iter().copied().find(|kind| kind.word == word)
 }
 
-/// The word of every kind.
+/// The names of all kinds.
 fn words() -> Vec<&'static str> {
     kind::KINDS.iter().map(|kind| kind.word).collect()
 }
 
 fn kind(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<&'static Schema> {
     let meant = kind_of_table(keys);
-    // A key that is misspelt is reported with all others that are not known.
+    // A misspelt key is reported with the other unknown keys.
     if keys.get("kind").is_none() && meant.is_some() {
         return meant;
     }
@@ -211,14 +211,14 @@ fn kind(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<&'static Schema> {
     meant
 }
 
-/// Reads one resource; none when something was reported. `floating` are the addresses of its package.
+/// Parses one resource, and reports its problems. `floating` are the addresses of its package.
 fn read(
     keys: &mut Keys<'_>,
     name: Option<ResourceName>,
     floating: &[IpAddr],
     report: &mut Diagnostics,
 ) -> Option<Resource> {
-    // Without a known kind nothing can be said of the other keys.
+    // The other keys cannot be validated without a kind.
     let schema = kind(keys, report)?;
     schema.whose.clone_into(&mut keys.whose);
     let known: Vec<&str> = KEYS.iter().copied().chain(schema.fields.iter().map(|field| field.key)).collect();
@@ -236,7 +236,7 @@ fn read(
     Some(Resource { name: name?, on, start_timeout, stop_timeout, check, kind: kind? })
 }
 
-/// Where it runs. What one node alone can hold is never on all.
+/// Parses the key `on`. Only kinds with processes can run on every node.
 fn on(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> On {
     let Some(given) = keys.text("on", "on = \"every-node\"", report) else { return On::Owner };
     let word = *given.get_ref();
@@ -259,7 +259,7 @@ fn on(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> On {
     On::Owner
 }
 
-/// The package's address is the owner's: each node would be told how another one is.
+/// Refuses an every-node check of the floating IP, which would test the owner instead of the local node.
 fn refuse_to_ask_the_owner(keys: &Keys<'_>, check: Option<&Check>, floating: &[IpAddr], report: &mut Diagnostics) {
     let asked = check.and_then(|check| check.question.address());
     let Some(asked) = asked.filter(|asked| floating.contains(&asked.ip())) else { return };
@@ -269,7 +269,7 @@ fn refuse_to_ask_the_owner(keys: &Keys<'_>, check: Option<&Check>, floating: &[I
     report.add(value.span(), what, format!("check a local address, for example 127.0.0.1:{}", asked.port()));
 }
 
-/// Where a key that this kind does not have belongs.
+/// The remedy for a key that belongs to the package, to an OCF agent's parameters or to another kind.
 fn elsewhere(schema: &Schema, key: &str) -> Option<String> {
     if super::KEYS.contains(&key) {
         return Some("this key belongs to the package: move it above the first [[resource]]".to_owned());

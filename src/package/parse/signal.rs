@@ -1,9 +1,9 @@
 //! Signals by name or number.
 //!
-//! The numbers are those of Linux on x86, arm and riscv. A definition is one for the whole cluster, so its number must
-//! not depend on the machine that read the file.
+//! The numbers are those of Linux on x86, arm and riscv. They are fixed because the whole cluster shares a definition,
+//! which must not depend on the machine that parsed the file.
 
-/// Signals that can end a program in good order, and the drastic one.
+/// The signals that can stop a program gracefully, and SIGKILL.
 const SIGNALS: &[(&str, i32)] = &[
     ("HUP", 1),
     ("INT", 2),
@@ -24,10 +24,10 @@ const SIGNALS: &[(&str, i32)] = &[
 /// Realtime signals.
 const REALTIME: std::ops::RangeInclusive<i32> = 34..=64;
 
-/// What to write for a signal.
+/// The remedy for an invalid signal.
 pub const REMEDY: &str = "write a name like \"SIGTERM\", \"INT\" or \"QUIT\", \"SIGRTMIN+3\", or its number";
 
-/// The number of a signal by name, with or without `SIG`; none if it cannot end a program.
+/// Looks up a signal by name, with or without `SIG`. Returns `None` unless it is a valid stop signal.
 pub fn by_name(name: &str) -> Option<i32> {
     let upper = name.to_ascii_uppercase();
     let short = upper.strip_prefix("SIG").unwrap_or(&upper);
@@ -42,12 +42,12 @@ pub fn by_name(name: &str) -> Option<i32> {
         .or_else(|| by_number(short.parse().ok()?))
 }
 
-/// A signal's number, if it is one that can end a program.
+/// Returns `number` if it is a valid stop signal.
 pub fn by_number(number: i32) -> Option<i32> {
     (REALTIME.contains(&number) || SIGNALS.iter().any(|(_, known)| *known == number)).then_some(number)
 }
 
-/// A signal as files show it.
+/// A signal's name in package files.
 pub fn word(number: i32) -> String {
     match SIGNALS.iter().find(|(_, known)| *known == number) {
         Some((name, _)) => format!("SIG{name}"),

@@ -85,8 +85,8 @@ fn one_address_cannot_float_twice() {
     assert!(problems(&format!("{GOOD}{again}")).to_string().contains("already"));
 }
 
-/// Each kind of slip: what is replaced in the good file by what, and the line and words that must come of it. Every one
-/// yields exactly one problem: what a slip breaks besides itself is not the operator's.
+/// Single mistakes: the text to replace in `GOOD`, its replacement, and the expected line and message. Each must yield
+/// exactly one problem, without follow-on errors.
 const SLIPS: &[(&str, &str, usize, &str)] = &[
     ("name = \"testpkg1\"\n", "\n", 1, "needs 'name'"),
     ("\"testpkg1\"", "\"-x\"", 1, "is not a valid name"),
@@ -140,7 +140,7 @@ fn every_slip_yields_one_problem_with_its_line_and_remedy() {
         let bad = GOOD.replacen(from, to, 1);
         let found = problems(&bad);
         let text = found.to_string();
-        // A key misspelt is two facts on one line of the file: the key not known and the one missing.
+        // A misspelt required key yields two problems: the unknown key and the missing one.
         let misspelt = usize::from(*words == "did you mean 'address'?");
         assert_eq!(found.count(), 1 + misspelt, "{bad}\n{text}");
         assert!(text.contains(words), "'{words}' is not in\n{text}");
@@ -217,7 +217,7 @@ fn one_address_is_found_twice_even_where_its_resource_is_bad() {
     assert_eq!(lines(&format!("{GOOD}{again}")), [15, 16]);
 }
 
-/// As many resources as can be, and as large a description as the file's limit leaves room for.
+/// A file with the maximum number of resources, and a description that fills it to the size limit.
 fn largest(filling: &str) -> String {
     let resource = "[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n".repeat(RESOURCES_MAX);
     let text = format!("name = \"p\"\nnodes = [\"n1\"]\n{resource}");
@@ -305,7 +305,7 @@ fn a_filesystem_may_lie_on_a_volume_group_on_luns() {
     assert!(package.resources.iter().all(|resource| package.guarantee(resource) == Guarantee::Nothing));
 }
 
-/// As [`SLIPS`], of the file with storage.
+/// Like [`SLIPS`], for `STORED`.
 const STORED_SLIPS: &[(&str, &str, usize, &str)] = &[
     ("options = [\"noatime\"]\n", "unfenced = true\n", 13, "is on a lun, drbd or volume_group resource"),
     ("[\"noatime\"]", "\"noatime\"", 13, "must be a list"),

@@ -1,4 +1,4 @@
-//! What an OCF agent says of itself (`AGENT meta-data`): its parameters, which of them are required, and how long it takes.
+//! Reads an OCF agent's metadata (`AGENT meta-data`): its parameters and recommended timeouts.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +9,28 @@ use crate::package::file::suggest::nearest;
 use crate::package::problem::quoted;
 use crate::package::secret::variables;
 
-/// Parameters that every agent has without naming them.
+/// Parameters that every agent accepts without declaring them.
 const EVERYWHERE: [&str; 3] = ["OCF_CHECK_LEVEL", "trace_dir", "trace_ra"];
-/// What agents take for true and for false. They take any other word for false, `True` and `Yes` included or not.
+/// The accepted spellings of booleans. Agents can silently treat any other word, such as `Yes`, as false.
 const TRUTHS: [&str; 18] = [
     "true", "True", "TRUE", "yes", "YES", "on", "ON", "1", "ja", "false", "False", "FALSE", "no", "NO", "off", "OFF",
     "0", "nein",
 ];
 
-/// What an agent's own words mean for a package.
+/// The result of checking a resource against its agent's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
     /// Everything that is wrong with the given parameters.
     pub flaws: Vec<Flaw>,
-    /// The shortest `start_timeout` that the agent advises.
+    /// The agent's recommended minimum `start_timeout`.
     pub start: Option<Millis>,
-    /// The same for `stop_timeout`.
+    /// The recommended minimum `stop_timeout`.
     pub stop: Option<Millis>,
-    /// The same for the `timeout` of its check.
+    /// The recommended minimum `timeout` of the health check.
     pub monitor: Option<Millis>,
 }
 
-/// One thing that is wrong with them.
+/// A problem with the parameters or the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flaw {
     /// What is wrong.
@@ -39,9 +39,9 @@ pub struct Flaw {
     pub remedy: String,
 }
 
-/// Holds a package's `parameters` against what the agent has printed for `meta-data`.
+/// Validates the `given` parameters against the output of the agent's `meta-data` action.
 pub fn check(printed: &str, given: &BTreeMap<String, String>) -> Description {
-    // Each of them names its DTD.
+    // Agents' metadata declares a DTD.
     let options = ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
     let document = match Document::parse_with_options(printed.trim(), options) {
         Ok(document) if document.root_element().has_tag_name("resource-agent") => document,
@@ -56,7 +56,7 @@ pub fn check(printed: &str, given: &BTreeMap<String, String>) -> Description {
     let mistyped = parameters.iter().filter_map(|parameter| parameter.mistyped(given.get(parameter.name)?));
     let timeout = |action| {
         let actions = elements(&document, "action").filter(|node| node.attribute("name") == Some(action));
-        // Deeper looks are asked for by name, and take longer.
+        // Deeper checks take longer, and run only on request.
         let plain = actions.filter(|node| node.attribute("depth").is_none_or(|depth| depth == "0"));
         plain.filter_map(|node| length(node.attribute("timeout")?)).max()
     };
@@ -79,7 +79,7 @@ fn elements<'d>(document: &'d Document<'_>, name: &'static str) -> impl Iterator
     document.descendants().filter(move |node| node.has_tag_name(name))
 }
 
-/// `20s`, `2min` or `240`, which are seconds.
+/// Parses a timeout such as `20s` or `2min`. A bare number is in seconds.
 fn length(text: &str) -> Option<Millis> {
     text.parse::<u64>().map(Millis::from_secs).or_else(|_| text.parse()).ok()
 }
@@ -101,7 +101,7 @@ fn unknown(name: &str, parameters: &[Parameter<'_>]) -> Option<Flaw> {
 struct Parameter<'d> {
     name: &'d str,
     is_required: bool,
-    /// What it is for, in a few words of the agent's.
+    /// The agent's short description.
     purpose: &'d str,
     kind: &'d str,
     default: Option<&'d str>,
@@ -137,7 +137,7 @@ impl<'d> Parameter<'d> {
             "boolean" => (|value| TRUTHS.contains(&value), "true or false", "true"),
             _ => return None,
         };
-        // Some agents call a text a number: their own default is none.
+        // Some agents declare the wrong type; do not enforce a type that the agent's own default violates.
         if is_fit(value) || variables::file(value).is_some() || self.default.is_some_and(|default| !is_fit(default)) {
             return None;
         }

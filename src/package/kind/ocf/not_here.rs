@@ -1,12 +1,12 @@
-//! Agents that are refused, each with the reason and what to use instead. docs/reference/ocf-agents.md has all that there are.
+//! Unsupported OCF agents, each with the reason and an alternative. docs/reference/ocf-agents.md lists all agents.
 //!
-//! What an agent starts ends with its leash. What it has the kernel or another daemon do would outlast the lease, and there is
-//! no Pacemaker here that promotes one of several nodes or reads its attributes.
+//! An agent's processes are killed with its leash, but state in the kernel or in another daemon would outlive the
+//! lease. Other agents depend on Pacemaker for promotion or node attributes.
 
 /// Refused agents that `unfenced = true` admits.
 pub(super) const ALLOWED_IF_UNFENCED: [&str; 2] = ["heartbeat:docker", "heartbeat:docker-compose"];
 
-/// By `PROVIDER:TYPE`.
+/// The unsupported agents as `PROVIDER:TYPE`, each with its explanation.
 pub const NOT_HERE: &[(&str, &str)] = &[
     (
         "heartbeat:aliyun-vpc-move-ip",
