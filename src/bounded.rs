@@ -12,25 +12,23 @@ use std::path::Path;
 
 pub use encoding::text;
 
-/// Bytes that a character of ASCII takes in the widest encoding.
+/// Bytes per ASCII character in the widest encoding, UTF-32.
 const WIDEST: usize = 4;
 
-/// Most bytes taken of something.
+/// The maximum size of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// Of what, as a sentence begins with it: "the value".
+    /// The input's description, which starts the error message: "the value".
     pub of: &'static str,
-    /// How many.
     pub bytes: usize,
 }
 
-/// Something is larger than it may be.
+/// An input exceeds its limit.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {}; the maximum is {} ({})", limit.of, has(*limit, *size), limit.bytes, in_units(limit.bytes))]
 pub struct TooLarge {
-    /// What it may be.
     pub limit: Limit,
-    /// Its size in bytes; none if that is not known, because it was not read to its end.
+    /// The size in bytes, or `None` if the input was not read to its end.
     pub size: Option<u64>,
 }
 
@@ -47,7 +45,7 @@ fn has(limit: Limit, size: Option<u64>) -> String {
     }
 }
 
-/// A number of bytes in words: `128 KiB`.
+/// Formats a byte count with a unit: `128 KiB`.
 pub fn in_units(bytes: usize) -> String {
     const KIB: usize = 1 << 10;
     const MIB: usize = 1 << 20;
@@ -58,15 +56,15 @@ pub fn in_units(bytes: usize) -> String {
     }
 }
 
-/// Reads to the end, and one byte beyond the limit at most.
+/// Reads to the end, but at most one byte beyond the limit.
 ///
 /// # Errors
-/// [`TooLarge`] as an [`io::Error`], or the system's own.
+/// [`TooLarge`] wrapped in an [`io::Error`], or an I/O error.
 pub fn read(from: impl Read, limit: Limit) -> io::Result<Vec<u8>> {
     read_sized(from, limit, None)
 }
 
-/// The same of a file, of which the size is told where the system knows it.
+/// Like [`read`] for an open file. The error includes the size of a regular file.
 ///
 /// # Errors
 /// As [`read`].
@@ -75,7 +73,7 @@ pub fn read_open(file: &File, limit: Limit) -> io::Result<Vec<u8>> {
     read_sized(file, limit, found.is_file().then_some(found.len()))
 }
 
-/// The same of a file by its name.
+/// Like [`read_open`] for a path.
 ///
 /// # Errors
 /// As [`read`].
@@ -83,7 +81,7 @@ pub fn read_file(path: &Path, limit: Limit) -> io::Result<Vec<u8>> {
     read_open(&File::open(path)?, limit)
 }
 
-/// The same of a file of text, in UTF-8 and with line feeds whatever it was saved as ([`encoding`]).
+/// Reads a text file and converts it to UTF-8 with line feeds ([`encoding`]). The limit applies to the converted text.
 ///
 /// # Errors
 /// As [`read`], and as [`text`].
@@ -91,7 +89,7 @@ pub fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
     read_open_text(&File::open(path)?, limit)
 }
 
-/// The same of an open file.
+/// Like [`read_text`] for an open file.
 ///
 /// # Errors
 /// As [`read_text`].
@@ -105,8 +103,8 @@ pub fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
     }
 }
 
-/// The next line with its end, which is a line feed whatever it was; none after the last. Of one that is too long no more is
-/// kept than the limit and what was at hand.
+/// Reads the next line, with its terminator converted to a line feed, or `None` at the end. An overlong line occupies
+/// at most the limit plus one buffer.
 ///
 /// # Errors
 /// As [`read`].
@@ -133,12 +131,12 @@ pub fn line(from: &mut impl BufRead, limit: Limit) -> io::Result<Option<Vec<u8>>
     }
 }
 
-/// `size` is what the system says; what comes may be more.
+/// `size` comes from the file's metadata; reading may yield more.
 fn read_sized(from: impl Read, limit: Limit, size: Option<u64>) -> io::Result<Vec<u8>> {
     read_up_to(limit.bytes, from, limit, size)
 }
 
-/// Reads so many bytes at most for something whose limit may be in another measure.
+/// Reads at most `most` bytes. `limit` is only for the error, because it may apply to the decoded size.
 fn read_up_to(most: usize, from: impl Read, limit: Limit, size: Option<u64>) -> io::Result<Vec<u8>> {
     if let Some(size) = size.filter(|size| *size > most as u64) {
         return Err(TooLarge { limit, size: Some(size) }.into());
@@ -157,7 +155,7 @@ mod tests {
 
     const LIMIT: Limit = Limit { of: "the value", bytes: 128 << 10 };
 
-    /// Counts what is taken from it, and never ends.
+    /// An endless reader that counts the bytes read.
     struct Endless(usize);
 
     impl Read for Endless {
@@ -223,7 +221,7 @@ mod tests {
     fn every_kind_of_line_end_ends_a_line() {
         let few = Limit { of: "a line", bytes: 4 };
         for from in ["one\ntwo\n\nx", "one\r\ntwo\r\n\r\nx", "one\rtwo\r\rx"] {
-            // Also where the buffer ends between the two.
+            // The small buffer splits CR from LF.
             let mut from = io::BufReader::with_capacity(4, from.as_bytes());
             let mut lines = Vec::new();
             while let Some(one) = line(&mut from, few).unwrap() {

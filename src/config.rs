@@ -15,33 +15,30 @@ use crate::package::file::suggest::choice;
 use crate::package::file::{At, Diagnostics, Keys, Sheet};
 use crate::package::{Millis, NodeName, PackageName, Problems};
 
-/// How much is read of a file of settings: the agent's, a client's, a package's.
+/// The size limit for agent, client and package configuration files.
 pub const FILE_LIMIT: Limit = Limit { of: "the file", bytes: FILE_MAX_BYTES };
-/// The one port: tcp for Raft and API, udp for leases.
+/// The cluster port: TCP for Raft and the API, UDP for leases.
 pub const PORT_DEFAULT: u16 = 7420;
-/// How long the keeper renews without a word from its agent, when the file names nothing.
 pub const AGENT_GRACE_DEFAULT: Millis = Millis::from_secs(15);
-/// What the agent keeps of its node's removal, in the state directory.
+/// The file in the state directory that records this node's removal.
 pub const REMOVAL_FILE: &str = "removed.json";
-/// That this node is a witness, in the state directory: agent and keeper know it before they have read any log.
+/// The file in the state directory that marks a witness. Agent and keeper need this before they have read the log.
 pub const WITNESS_FILE: &str = "witness";
 const AGENT_GRACE: RangeInclusive<Millis> = Millis::from_secs(5)..=Millis::from_secs(300);
-/// Entries of the log between two snapshots, when the file names nothing.
 pub const SNAPSHOT_PERIOD_DEFAULT: u32 = 4000;
-/// What may be set: less would make snapshots all the time, of more the log's size makes less (docs/internals/storage.md).
+/// Smaller values would cause constant snapshots. With larger ones, the log's size triggers a snapshot first
+/// (docs/internals/storage.md).
 pub const SNAPSHOT_PERIOD: RangeInclusive<u32> = 100..=1_000_000;
-/// How long a watchdog bears a keeper that stands still, when the file names nothing and the profile asks for no more.
+/// The default watchdog timeout, unless the profile requires a longer one.
 pub const WATCHDOG_TIMEOUT_DEFAULT: Millis = Millis::from_secs(10);
-/// What it may be set to: less would reset healthy machines, more is no watchdog.
+/// A shorter timeout would reset healthy machines, and a longer one would be useless.
 pub const WATCHDOG_TIMEOUT: RangeInclusive<Millis> = Millis::from_secs(2)..=Millis::from_secs(600);
-/// How long events are kept on a node's disk, when the file names nothing.
 pub const HISTORY_AGE_DEFAULT: Millis = Millis::from_secs(90 * DAY_S);
 const HISTORY_AGE: RangeInclusive<Millis> = Millis::from_secs(DAY_S)..=Millis::from_secs(3650 * DAY_S);
 const DAY_S: u64 = 24 * 60 * 60;
-/// How many MiB of them, when the file names nothing.
 pub const HISTORY_MIB_DEFAULT: u32 = 64;
 const HISTORY_MIB: RangeInclusive<u32> = 4..=100_000;
-/// Every setting.
+/// The top-level keys of `agent.toml`.
 pub const KEYS: &[&str] = &[
     "name",
     "listen",
@@ -69,12 +66,12 @@ const SCHEDULING: &[&str] = &["auto", "fifo", "best-effort"];
 /// Whether real-time scheduling is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scheduling {
-    /// SCHED_FIFO where it is granted.
+    /// SCHED_FIFO if permitted.
     #[default]
     Auto,
     /// SCHED_FIFO, or the keeper does not start.
     Fifo,
-    /// Never.
+    /// Normal scheduling.
     BestEffort,
 }
 
@@ -98,25 +95,24 @@ pub struct Config {
     pub listen: Option<SocketAddr>,
     /// Further addresses for lease datagrams, one per extra network.
     pub links: Vec<SocketAddr>,
-    /// Where plain HTTP is served, if it is.
+    /// The address of the plain HTTP listener.
     pub http_listen: Option<SocketAddr>,
-    /// Whether real-time scheduling is used.
     pub scheduling: Scheduling,
-    /// How long the keeper renews without a word from its agent.
+    /// How long the keeper renews the lease without contact from its agent.
     pub agent_grace: Millis,
-    /// The machine's watchdog device, if the keeper is to pet one.
+    /// The watchdog device that the keeper pets.
     pub watchdog: Option<PathBuf>,
-    /// How long it bears a keeper that stands still; what the profile asks for when none is given.
+    /// How long the watchdog tolerates a stalled keeper. The default depends on the profile.
     pub watchdog_timeout: Option<Millis>,
-    /// Entries of the log between two snapshots.
+    /// Log entries between snapshots.
     pub snapshot_period: u32,
     /// How long events are kept on this node's disk.
     pub history_age: Millis,
-    /// How many MiB of them at most.
+    /// The maximum size of the event history.
     pub history_mib: u32,
-    /// Whom this node tells of what happens, while it leads.
+    /// The notification targets, used while this node is the leader.
     pub notify: Vec<Target>,
-    /// Least severity that is logged.
+    /// The minimum log level.
     pub log: String,
 }
 
@@ -141,7 +137,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Reads a configuration file; `file_name` is what the operator calls it.
+    /// Parses a configuration file. `file_name` is used in error messages.
     ///
     /// # Errors
     /// Everything that is wrong with the file.
@@ -188,7 +184,7 @@ fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Config {
     }
 }
 
-/// The watchdog's device; a timeout without one would be taken for a watchdog that is there.
+/// Reads the watchdog device. A timeout without a device is an error, because it suggests that a watchdog is active.
 fn watchdog(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<PathBuf> {
     let given = keys.text("watchdog", WATCHDOG, report);
     if let (None, Some(timeout)) = (keys.get("watchdog"), keys.get("watchdog_timeout")) {
@@ -202,7 +198,7 @@ fn watchdog(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<PathBuf> {
     Some(path)
 }
 
-/// Further addresses; one that is written twice is a network that is not there.
+/// Reads the additional addresses. A duplicate is an error, because it suggests redundancy that does not exist.
 fn links(keys: &Keys<'_>, listen: Option<SocketAddr>, report: &mut Diagnostics) -> Vec<SocketAddr> {
     let given = keys.texts("links", LINKS, report).map(At::into_inner).unwrap_or_default();
     let mut links: Vec<SocketAddr> = Vec::new();
@@ -217,7 +213,7 @@ fn links(keys: &Keys<'_>, listen: Option<SocketAddr>, report: &mut Diagnostics) 
     links
 }
 
-/// An address that others can reach, with a port or with the default one.
+/// Parses an address that other nodes can reach. The port is optional.
 fn socket(given: &At<&str>, key: &str, example: &str, report: &mut Diagnostics) -> Option<SocketAddr> {
     let text = *given.get_ref();
     let alone = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT_DEFAULT));
@@ -252,56 +248,54 @@ fn word(keys: &Keys<'_>, key: &str, known: &[&str], report: &mut Diagnostics) ->
     None
 }
 
-/// Where files lie; `--root DIR` moves them all.
+/// The locations of pkgctl's files. `--root DIR` relocates all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Places {
     root: PathBuf,
 }
 
 impl Places {
-    /// Places below a directory, or below `/`.
+    /// The locations below `root`, which defaults to `/`.
     pub fn under(root: Option<&Path>) -> Self {
         Self { root: root.unwrap_or(Path::new("/")).to_owned() }
     }
 
-    /// The directory that all of them are below.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The agent's configuration.
     pub fn config_file(&self) -> PathBuf {
         self.root.join("etc/pkgctl/agent.toml")
     }
 
-    /// The secret by which nodes may be introduced to each other.
+    /// The shared secret with which nodes can join.
     pub fn secret_file(&self) -> PathBuf {
         self.root.join("etc/pkgctl/secret")
     }
 
-    /// A package's file, where `init` looks after the working directory.
+    /// The path where `init` looks for a package file that is not in the working directory.
     pub fn package_file(&self, package: &PackageName) -> PathBuf {
         self.root.join("etc/pkgctl/packages").join(format!("{package}.toml"))
     }
 
-    /// What a new package file is copied from: where the deb or the rpm put it, or else its place in the sources.
+    /// The template for new package files: the installed copy, or else its path in the source tree.
     pub fn template(&self) -> PathBuf {
         const IN_THE_SOURCES: &str = "pkg-templates/template.toml";
         let installed = self.root.join("usr/share/pkgctl").join(IN_THE_SOURCES);
         if installed.exists() { installed } else { IN_THE_SOURCES.into() }
     }
 
-    /// Identity and store; kept over restarts.
+    /// Holds the node's identity and store, which survive reboots.
     pub fn state_dir(&self) -> PathBuf {
         self.root.join("var/lib/pkgctl")
     }
 
-    /// Whether this node was taken into its cluster as a witness.
+    /// Whether this node joined its cluster as a witness.
     pub fn is_witness(&self) -> bool {
         self.state_dir().join(WITNESS_FILE).exists()
     }
 
-    /// Sockets and records of this boot.
+    /// Holds sockets and records that last until the next boot.
     pub fn run_dir(&self) -> PathBuf {
         self.root.join("run/pkgctl")
     }
@@ -316,22 +310,22 @@ impl Places {
         self.run_dir().join("keeper.sock")
     }
 
-    /// The way to who holds this node's port for it and for others; there only where somebody does.
+    /// The socket of the process that shares one port between this node and others. It exists only if the port is
+    /// shared.
     pub fn shared_port(&self) -> PathBuf {
         self.run_dir().join("shared-port")
     }
 
-    /// What a keeper leaves that is not ready yet: what it waits for, in words.
+    /// The file in which a keeper that is not ready describes what it is waiting for.
     pub fn keeper_waits(&self) -> PathBuf {
         self.run_dir().join("keeper.waits")
     }
 
-    /// Every directory of pkgctl's own, which nothing may be mounted over.
+    /// pkgctl's own directories, which must not be mounted over.
     pub fn own_dirs(&self) -> Vec<PathBuf> {
         vec![self.state_dir(), self.run_dir(), self.log_dir(), self.root.join("etc/pkgctl")]
     }
 
-    /// Logs.
     pub fn log_dir(&self) -> PathBuf {
         self.root.join("var/log/pkgctl")
     }

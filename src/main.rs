@@ -7,11 +7,11 @@ use pkgctl::cli::args::{NodeArgs, VerbArgs};
 use pkgctl::host::process::name_thread;
 use pkgctl::{cli, host, keeper, lab, replica, service};
 
-/// What one hidden role does with the arguments after its name.
+/// The entry point of an internal subcommand, which receives the arguments after its name.
 type Role = fn(&[OsString]) -> ExitCode;
 
-/// Roles of the binary that no person types: processes that pkgctl starts for itself. They come before all parsing for
-/// people, because they must start fast and their arguments are nobody's interface.
+/// Internal subcommands for processes that pkgctl starts itself. They bypass the normal argument parser, because they
+/// must start quickly and their arguments are not a public interface.
 const ROLES: &[(&str, Role)] = &[
     ("leash", keeper::fork_server::run),
     ("output", keeper::leash::copy::run),
@@ -40,8 +40,8 @@ fn texts(words: &[OsString]) -> Vec<String> {
     words.iter().map(|word| word.to_string_lossy().into_owned()).collect()
 }
 
-/// Has a static program look users and hosts up by itself: what it would load for that is made for the machine's own C library,
-/// and crashes it.
+/// Restricts a static binary to glibc's built-in user and host lookups. The machine's NSS modules are built for its own
+/// C library and would crash the process.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 fn look_up_alone() {
     use std::ffi::{c_char, c_int};
@@ -50,7 +50,7 @@ fn look_up_alone() {
     }
     let files = [c"passwd", c"group", c"initgroups", c"services"].map(|database| (database, c"files"));
     for (database, sources) in files.into_iter().chain([(c"hosts", c"files dns")]) {
-        // SAFETY: both texts end in a zero, and this is the only thread.
+        // SAFETY: both strings are NUL-terminated, and this is the only thread.
         unsafe { __nss_configure_lookup(database.as_ptr(), sources.as_ptr()) };
     }
 }

@@ -1,15 +1,15 @@
-//! Text as people, editors and other systems save it, made what it was: UTF-8 with line feeds.
+//! Converts text files from other systems to UTF-8 with line feeds.
 //!
-//! PowerShell's `>` writes UTF-16 with a byte order mark, Notepad UTF-8 with one, Windows ends lines with CR LF, old Macs
-//! with CR, and some tools put a control-Z behind the last. All of that is marked in the file, so that nothing is guessed.
-//! What a legacy code page means is marked nowhere: there the line and the way out are told.
+//! PowerShell's `>` writes UTF-16 with a byte order mark (BOM), and Notepad writes UTF-8 with one. Windows ends lines
+//! with CR LF, old Macs with CR, and some tools append a control-Z. All of these can be detected without guessing. A
+//! legacy code page cannot, so it causes an error that names the line and the remedy.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
-/// What some tools of DOS's put at a text's end.
+/// The end-of-file marker of some DOS tools.
 pub const CONTROL_Z: u8 = 0x1a;
 const BOM: char = '\u{feff}';
-/// How much is looked at to tell UTF-16 without a mark, in bytes.
+/// Bytes examined to detect UTF-16 without a BOM.
 const LOOK_BYTES: usize = 512;
 /// The first bytes of compressed files, and the programs that unpack them.
 const COMPRESSED: [(&[u8], &str); 5] = [
@@ -20,7 +20,6 @@ const COMPRESSED: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "unzip"),
 ];
 
-/// How characters are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
     Utf8,
@@ -29,8 +28,8 @@ enum Encoding {
 }
 
 impl Encoding {
-    /// By its mark, with the mark's length; or, of texts that begin with ASCII, by where the zeros are, which no other text
-    /// has.
+    /// Returns the encoding and the length of its BOM. Without a BOM, UTF-16 that starts with ASCII is recognised by
+    /// the positions of its zero bytes.
     fn of(start: &[u8]) -> (Self, usize) {
         match start {
             [0xff, 0xfe, 0, 0, ..] => (Self::Utf32 { big: false }, 4),
@@ -46,7 +45,7 @@ impl Encoding {
         let units = start[..start.len().min(LOOK_BYTES)].as_chunks::<2>().0;
         let zeros = |at: usize| units.iter().filter(|unit| unit[at] == 0).count();
         let (first, second) = (zeros(0), zeros(1));
-        // Letters of other scripts may have a zero in the other place, but not most.
+        // A few non-Latin letters have a zero in the other byte.
         let most = |zeros: usize, others: usize| zeros > units.len() / 2 && others <= zeros / 8;
         match (most(second, first), most(first, second)) {
             (true, _) => Self::Utf16 { big: false },
@@ -64,10 +63,10 @@ impl Encoding {
     }
 }
 
-/// Bytes as text.
+/// Decodes bytes and normalises line endings.
 ///
 /// # Errors
-/// They are in no encoding that can be known, or broken: which line, and what to do.
+/// The encoding is unknown or the text is corrupt.
 pub fn text(bytes: Vec<u8>) -> io::Result<String> {
     let text = match Encoding::of(&bytes).0 {
         Encoding::Utf8 => String::from_utf8(bytes).map_err(|e| not_utf8(e.as_bytes(), 1))?,
@@ -82,7 +81,7 @@ pub fn text(bytes: Vec<u8>) -> io::Result<String> {
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text.to_owned() })
 }
 
-/// What is said of bytes that are no UTF-8, the first of which is in line `first`: never the whole line, which may hold a
+/// The error for invalid UTF-8 in `bytes`, which start at line `first`. It never quotes the line, which may hold a
 /// secret.
 pub fn not_utf8(bytes: &[u8], first: usize) -> io::Error {
     if let Some((_, tool)) = COMPRESSED.iter().find(|(magic, _)| first == 1 && bytes.starts_with(magic)) {
@@ -105,30 +104,30 @@ pub fn not_utf8(bytes: &[u8], first: usize) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, said)
 }
 
-/// A stream of text in UTF-8, whatever it comes in; line ends are as they come.
+/// A reader that converts its input to UTF-8 and leaves line endings unchanged.
 #[derive(Debug)]
 pub struct Decoded<R> {
     from: R,
     encoding: Encoding,
-    /// Decoded, and yet to be handed out.
+    /// Decoded bytes, buffered for `read`.
     ready: Vec<u8>,
     handed: usize,
-    /// Half of a character beyond the first 65,536.
+    /// A pending high surrogate.
     high: Option<u16>,
 }
 
 impl<R: BufRead> Decoded<R> {
-    /// Looks at its beginning.
+    /// Detects the encoding from the first buffer.
     ///
     /// # Errors
-    /// The system's own.
+    /// Reading fails.
     pub fn new(mut from: R) -> io::Result<Self> {
         let (encoding, mark) = Encoding::of(from.fill_buf()?);
         from.consume(mark);
         Ok(Self { from, encoding, ready: Vec::new(), handed: 0, high: None })
     }
 
-    /// Decodes what the source has at hand, at least a character.
+    /// Decodes the source's buffered bytes, and at least one character unless the input has ended.
     fn decode(&mut self) -> io::Result<()> {
         (self.ready, self.handed) = (Vec::new(), 0);
         let bytes = self.encoding.unit_bytes();
@@ -147,7 +146,7 @@ impl<R: BufRead> Decoded<R> {
         Ok(())
     }
 
-    /// A unit that lies across the source's buffers; nothing at the end.
+    /// Reads a code unit that spans two buffers. Returns no bytes at the end of the input.
     fn split_unit(&mut self, bytes: usize) -> io::Result<Vec<u8>> {
         let mut unit = Vec::new();
         Read::by_ref(&mut self.from).take(bytes as u64).read_to_end(&mut unit)?;
@@ -208,7 +207,7 @@ mod tests {
         text.encode_utf16().flat_map(bytes).collect()
     }
 
-    /// The same text as it is found in the wild.
+    /// The same text in each supported encoding and line-ending style.
     fn kinds() -> Vec<(&'static str, Vec<u8>)> {
         let crlf = CLEAN.replace('\n', "\r\n");
         let marked = format!("\u{feff}{crlf}");
@@ -239,7 +238,7 @@ mod tests {
     #[test]
     fn a_stream_is_decoded_wherever_its_buffers_end() {
         for (kind, bytes) in kinds() {
-            // The mark, or the beginning, is looked at in the first buffer.
+            // The first buffer must be large enough to detect the encoding.
             for size in [8, 9, 11, 4096] {
                 let mut decoded = Decoded::new(BufReader::with_capacity(size, &bytes[..])).unwrap();
                 let mut said = String::new();

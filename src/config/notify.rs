@@ -1,4 +1,4 @@
-//! `[[notify]]` in `agent.toml`: who is told of what happens.
+//! Parses the notification targets, `[[notify]]` in `agent.toml`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,27 +25,25 @@ const FORMATS: [(&str, Format); 6] = [
     ("ntfy", Format::Ntfy),
 ];
 
-/// Somebody who is told.
+/// A recipient of notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// By which the cluster remembers how far it was told.
+    /// The key under which the cluster records delivery progress.
     pub name: String,
-    /// How.
     pub way: Channel,
-    /// Of what.
+    /// Selects the events to send.
     pub choice: Choice,
 }
 
-/// How somebody is told.
+/// How notifications are delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Channel {
     /// A program with its arguments, which reads JSON.
     Command(Vec<String>),
-    /// An address to which JSON is posted.
+    /// A URL to which JSON is posted.
     Webhook {
-        /// It.
         url: String,
-        /// Only a `text`, as Slack and those like it want it.
+        /// Send only a `text` field, as Slack and compatible services expect.
         slack: bool,
     },
     /// A webhook with another format, a token, or a URL from a file.
@@ -83,7 +81,7 @@ impl fmt::Display for Channel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Channel::Command(words) => f.write_str(words.first().map_or("", String::as_str)),
-            // The rest of the address is often its secret.
+            // Show only the host: the rest of the URL often contains a secret.
             Channel::Webhook { url, .. } | Channel::Service(Webhook { url: Secret::Text(url), .. }) => {
                 f.write_str(&host(url).unwrap_or_default())
             }

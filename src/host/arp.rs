@@ -1,5 +1,4 @@
-//! ARP for an IPv4 address: the probe before it is taken, the announcements after, and who else claims it. Bytes only;
-//! `tap` carries them.
+//! Builds ARP probes and announcements, and parses other hosts' claims. `tap` does the I/O.
 
 use std::net::Ipv4Addr;
 
@@ -14,7 +13,7 @@ const HEAD: [u8; 6] = [0, 1, 8, 0, 6, 4];
 const REQUEST: u8 = 1;
 const REPLY: u8 = 2;
 
-/// Asks who has `ip` without claiming it: the sender's address is 0.0.0.0 (RFC 5227, section 1.1).
+/// A request for `ip` that does not claim it: the sender address is 0.0.0.0 (RFC 5227, section 1.1).
 pub fn probe(mac: Mac, ip: Ipv4Addr) -> Frame {
     frame(packet(REQUEST, mac, Ipv4Addr::UNSPECIFIED, Mac::default(), ip))
 }
@@ -24,7 +23,7 @@ pub fn announcements(mac: Mac, ip: Ipv4Addr) -> [Frame; 2] {
     [frame(packet(REQUEST, mac, ip, Mac::default(), ip)), frame(packet(REPLY, mac, ip, BROADCAST, ip))]
 }
 
-/// Who claims `ip` in this packet: the sender of any ARP packet whose sender address it is.
+/// The sender's hardware address, if the packet's sender IP address is `ip`.
 pub fn claimant(packet: &[u8], ip: Ipv4Addr) -> Option<Mac> {
     sender(packet).filter(|(claimed, _)| *claimed == ip).map(|(_, mac)| mac)
 }

@@ -14,15 +14,13 @@ use nix::sys::stat::{major, minor};
 use super::clock::boot_now;
 use crate::engine::time::BootTime;
 
-/// How long after its start a machine may still find devices: logins to an array, and its maps, take their time.
+/// How long after boot devices may still appear. Array logins and multipath maps can be slow.
 const STARTING: Duration = Duration::from_secs(600);
 
 /// A device's number, `major:minor` in the kernel's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeviceNumber {
-    /// Which driver.
     pub major: u64,
-    /// Which device of it.
     pub minor: u64,
 }
 
@@ -44,7 +42,7 @@ impl std::str::FromStr for DeviceNumber {
 /// A block device's number.
 ///
 /// # Errors
-/// As the system says; `InvalidInput` if it is no block device.
+/// `stat` fails, or `InvalidInput` if the path is not a block device.
 pub fn number(path: &Path) -> io::Result<DeviceNumber> {
     let file = fs::metadata(path)?;
     if !file.file_type().is_block_device() {
@@ -53,20 +51,20 @@ pub fn number(path: &Path) -> io::Result<DeviceNumber> {
     Ok(DeviceNumber { major: major(file.rdev()), minor: minor(file.rdev()) })
 }
 
-/// Whether a device is not there, and may yet come by itself, because the machine has only just started.
+/// Whether a device is missing but may still appear because the machine booted recently.
 pub fn may_still_come(path: &Path) -> bool {
     let is_there = number(path).is_ok_and(|number| !awaits_its_map(number));
     !is_there && boot_now() < BootTime::default() + STARTING
 }
 
-/// Whether udev takes a disk for a path of a multipath map that has not been made yet. The names of the LUN lead to it until
-/// then.
+/// Whether udev regards a disk as a path of a multipath map that does not exist yet. Until it does, the LUN's symlinks
+/// point to this disk.
 fn awaits_its_map(number: DeviceNumber) -> bool {
     let told = fs::read_to_string(format!("/run/udev/data/b{number}")).unwrap_or_default();
     told.lines().any(|line| line == "E:DM_MULTIPATH_DEVICE_PATH=1") && stacked_on(number).is_empty()
 }
 
-/// A device and every one that it lies on: the disk of a partition, what a map or an array is made of.
+/// A device and all devices below it: a partition's disk, and the components of a map or array.
 pub fn beneath(number: DeviceNumber) -> BTreeSet<DeviceNumber> {
     let (mut found, mut to_see) = (BTreeSet::new(), vec![number]);
     while let Some(number) = to_see.pop() {
@@ -78,7 +76,7 @@ pub fn beneath(number: DeviceNumber) -> BTreeSet<DeviceNumber> {
     found
 }
 
-/// The devices directly below one; `None` for one whose number cannot be read.
+/// The devices directly below a device. An entry is `None` if its number cannot be read.
 fn components(number: DeviceNumber) -> Vec<Option<DeviceNumber>> {
     let Ok(dir) = fs::canonicalize(format!("/sys/dev/block/{number}")) else { return Vec::new() };
     let slaves = fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -93,7 +91,7 @@ pub(crate) fn is_entirely_on(number: DeviceNumber, luns: &BTreeSet<DeviceNumber>
     is_covered(number, luns, &components)
 }
 
-/// The DRBD devices that a device lies on.
+/// The DRBD devices in a device's stack.
 pub(crate) fn drbd_beneath(number: DeviceNumber) -> BTreeSet<DeviceNumber> {
     const DRBD_MAJOR: u64 = 147;
     beneath(number).into_iter().filter(|device| device.major == DRBD_MAJOR).collect()
@@ -123,7 +121,7 @@ fn is_covered<D: Ord>(device: D, luns: &BTreeSet<D>, components: &impl Fn(D) -> 
 /// Whether nothing on this node claims a device: no mount, no map or array on top of it, no other exclusive opener.
 ///
 /// # Errors
-/// As the system says.
+/// The device cannot be opened for a reason other than being busy.
 pub fn is_free(path: &Path) -> io::Result<bool> {
     match OpenOptions::new().read(true).custom_flags(libc::O_EXCL | libc::O_CLOEXEC).open(path) {
         Ok(_) => Ok(true),
@@ -134,7 +132,7 @@ pub fn is_free(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Whether an error says that there is no such device (any more).
+/// Whether an error means that the device does not exist.
 pub fn is_absence(e: &io::Error) -> bool {
     let gone = [Errno::ENOENT, Errno::ENXIO, Errno::ENODEV];
     gone.iter().any(|errno| e.raw_os_error() == Some(*errno as i32))
@@ -150,7 +148,7 @@ pub fn stacked_on(number: DeviceNumber) -> Vec<String> {
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// Loop devices whose file lies below a directory, with that file.
+/// The name and backing file of each loop device whose file is below `dir`.
 pub fn loops_below(dir: &str) -> Vec<(String, String)> {
     let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let backing = devices.filter_map(|device| {

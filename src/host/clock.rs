@@ -1,7 +1,7 @@
-//! The one clock: raw readings of the kernel's clocks, and the holder's and the voter's time made of them (rule 2).
+//! Reads the kernel's clocks and derives holder time and voter time from them (lease rule 2).
 //!
-//! Everything else receives times as arguments. Readings are kernel calls and not `std::time`, because `Instant` is
-//! CLOCK_MONOTONIC, which stands still while the machine is suspended.
+//! All other code receives times as arguments. `std::time::Instant` is unsuitable because it uses CLOCK_MONOTONIC,
+//! which stops while the machine is suspended.
 
 mod rates;
 mod step;
@@ -16,20 +16,19 @@ use crate::engine::time::{BootTime, HolderTime, VoterTime, WallMillis};
 pub use rates::Rates;
 pub use step::{Now, Raw, advance, armed_at};
 
-/// A reading is tight if no more than this passed between its first and its last kernel call, in nanoseconds.
+/// A reading is *tight* if its first and last system calls are at most this far apart.
 const TIGHT_NS: u64 = 20_000;
-/// How often a reading is tried again to make it tight (being preempted between the calls is rare, and harmless).
+/// Attempts to get a tight reading. Preemption between the calls is rare and harmless.
 const TRIES: u32 = 8;
 
-/// Makes holder's and voter's time out of the kernel's clocks. One per process, shared by its threads: times of two
-/// clocks must not be compared.
+/// The source of holder time and voter time. All threads of a process share one, because times from different `Clock`s
+/// are not comparable.
 #[derive(Debug)]
 pub struct Clock {
     inner: Mutex<ClockState>,
 }
 
-/// A clock's whole state. The program that goes on in this process reads on from it, so that its times compare with those of
-/// the one before.
+/// A clock's complete state. It is passed across `exec` so that times before and after remain comparable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClockState {
     last: Raw,
@@ -44,17 +43,18 @@ impl Clock {
         Self::resume(ClockState { last, now: Now::start(last), rates: Rates::start(last) })
     }
 
-    /// Goes on from a state of this boot.
+    /// Continues from a state saved during this boot.
     pub fn resume(state: ClockState) -> Self {
         Self { inner: Mutex::new(state) }
     }
 
-    /// Where it is, for [`Clock::resume`].
+    /// The state to pass to [`Clock::resume`].
     pub fn state(&self) -> ClockState {
         self.step().clone()
     }
 
-    /// Reads the clocks now. Call it after receipt of what is to be judged, and before the send whose t0 it is (rule 3).
+    /// Reads the clocks. Call it after receiving a message that is to be evaluated, and before sending one that uses
+    /// the result as t0 (rule 3).
     pub fn now(&self) -> Now {
         self.step().now
     }
@@ -66,16 +66,16 @@ impl Clock {
         armed_at(inner.now, deadline, inner.rates.shortening())
     }
 
-    /// By which part CLOCK_BOOTTIME's rate differed from CLOCK_MONOTONIC_RAW's within the last seconds, if that is more
-    /// than rho/2 (something slews the clock hard): armed deadlines are shortened and `status` says so. Positive if
-    /// CLOCK_BOOTTIME is the slower one.
+    /// The relative difference between the rates of CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW over the last few seconds,
+    /// if it exceeds rho/2 (heavy slewing). Positive if CLOCK_BOOTTIME is slower, which shortens armed deadlines.
+    /// `status` reports the skew.
     pub fn skewed(&self) -> Option<f64> {
         self.step().rates.skewed()
     }
 
     /// The reading happens under the lock, so that steps are in the order of their readings.
     fn step(&self) -> MutexGuard<'_, ClockState> {
-        // A thread that panicked while holding the lock has left whole values: they are plain data, replaced last.
+        // Poisoning is harmless: the state is plain data that is replaced last.
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let raw = read();
         let (now, last) = advance(inner.now, inner.last, raw);
@@ -96,12 +96,12 @@ pub(crate) fn monotonic_us() -> u64 {
     nanos(ClockId::CLOCK_MONOTONIC) / 1000
 }
 
-/// Wall-clock time now: data for people.
+/// The wall-clock time, for display.
 pub fn wall_now() -> WallMillis {
     WallMillis(nanos(ClockId::CLOCK_REALTIME) / 1_000_000)
 }
 
-/// One reading of all clocks, tried again while something came between.
+/// Reads all clocks, retrying if the reading is not tight.
 fn read() -> Raw {
     let mut tries = 0;
     loop {

@@ -1,7 +1,7 @@
-//! Runs a fence agent, or another program that only looks: options on its standard input, bounded in time and in what is kept of its output.
+//! Runs a fence agent or a diagnostic command, with limits on its run time and retained output.
 //!
-//! It gets a process group and an environment of its own. When it has ended, or its time is over, whatever is left of the
-//! group is killed, and nothing of its pipes is waited for.
+//! The program gets its own process group and environment. When it exits or times out, the rest of the group is killed,
+//! without waiting for the pipes to close.
 //!
 //! A fence agent reads `name=value` lines on standard input, followed by `nodename=NODE` and `action=…`. The last 400
 //! bytes of its output are kept.
@@ -23,32 +23,30 @@ use crate::engine::fence::metadata::METADATA_MAX_BYTES;
 use crate::engine::fence::secret::{secrets_of, strike};
 use crate::engine::output::plain_text;
 
-/// What is kept of what an agent says about what it did: the end, where the error stands.
+/// Only the end of the output is kept, because errors appear there.
 const TAIL_MAX_BYTES: usize = 400;
-/// How long output that its agent has left behind in the pipes may take to be read.
+/// How long to read buffered output after the agent has exited.
 const DRAIN: Duration = Duration::from_millis(200);
 /// How long exec, and the exit after SIGKILL, may take. Both can hang on a filesystem.
 const KERNEL_WAIT: Duration = Duration::from_secs(10);
-/// Read at one time.
 const READ_BYTES: usize = 16 << 10;
-/// Where agents find what they call.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Which part of the output is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
-    /// Standard output from its beginning, as much of it as metadata may have.
+    /// The start of standard output, up to the size limit for metadata.
     Beginning,
-    /// The last lines of both.
+    /// The last lines of standard error and standard output.
     End,
 }
 
-/// Runs an agent to its end, or until its time is over.
+/// Runs an agent until it exits or times out.
 pub async fn run(agent: &str, input: &str, within: Duration, keep: Keep) -> FenceSaid {
     carry_out(agent, command(agent), input, Vec::new(), within, keep).await
 }
 
-/// The same of any program, with arguments and an environment.
+/// Runs any program with arguments and an environment.
 pub async fn run_with(
     program: &str,
     arguments: &[&str],
@@ -59,7 +57,7 @@ pub async fn run_with(
     run_fed(program, arguments, environment, "", within, keep).await
 }
 
-/// The same with something to read.
+/// Like [`run_with`], and writes `input` to the program's standard input.
 pub async fn run_fed(
     program: &str,
     arguments: &[&str],
@@ -97,11 +95,11 @@ pub(super) async fn carry_out(
         Err(why) if why.kind() == ErrorKind::NotFound => return FenceSaid::Absent,
         Err(why) => return FenceSaid::Failed { why: format!("cannot run {agent}: {why}") },
     };
-    // Nobody else gets its number while anything is left of its group, and numbers are not given again at once.
+    // The ID cannot be reused while the group has members, and the kernel does not reuse IDs immediately.
     let group = child.id().and_then(|pid| i32::try_from(pid).ok()).map(Pid::from_raw);
     let said = attend(&mut child, input, hidden, within, keep).await;
     if let Some(group) = group {
-        // Gone already, as a rule.
+        // The group is usually empty by now.
         let _ = killpg(group, Signal::SIGKILL);
     }
     let _ = timeout(KERNEL_WAIT, child.wait()).await;
@@ -129,7 +127,7 @@ async fn attend(child: &mut Child, input: &str, hidden: Vec<String>, within: Dur
     let (mut out, mut err) = (Kept::new(keep, longest), Kept::new(Keep::End, longest));
     let feeding = async {
         if let Some(mut pipe) = stdin.take() {
-            // One that does not read its options says so by what it does.
+            // An agent that does not read its options is judged by its exit code.
             let _ = pipe.write_all(input.as_bytes()).await;
         }
     };
@@ -152,14 +150,14 @@ async fn attend(child: &mut Child, input: &str, hidden: Vec<String>, within: Dur
             }
         };
         if !read {
-            // What it started may hold the pipes open for ever.
+            // The agent's children may keep the pipes open indefinitely.
             let _ = timeout(DRAIN, reading).await;
         }
         ended
     };
     let output = match keep {
         Keep::Beginning => out.text(),
-        // Before anything is cut or made plain: what is left of a secret then would not be known for one.
+        // Mask secrets first: truncating or sanitising one would make it unrecognisable.
         Keep::End => last_lines(&[err.without(&secrets), out.without(&secrets)]),
     };
     match ended {
@@ -179,7 +177,7 @@ async fn child_end(child: &mut Child) -> Result<i32, String> {
     status.code().ok_or_else(|| format!("the command was killed ({status})"))
 }
 
-/// The values among an agent's options that nobody may see.
+/// The secret values in an agent's options.
 fn secrets(input: &str) -> impl Iterator<Item = String> {
     let options = input.lines().filter_map(|line| line.split_once('='));
     options.flat_map(|(name, value)| secrets_of(name, value))
@@ -197,11 +195,11 @@ fn last_lines(texts: &[String]) -> String {
     }
 }
 
-/// What is kept of one stream; all of it is read, so that nobody blocks on a full pipe.
+/// The retained part of an output stream. The rest is read and discarded, so the writer never blocks on a full pipe.
 struct Kept {
     keep: Keep,
     bytes: Vec<u8>,
-    /// Of the longest secret, in bytes.
+    /// The length of the longest secret, in bytes.
     longest: usize,
     /// The beginning was dropped, perhaps in the middle of a secret.
     cut: bool,
@@ -235,7 +233,8 @@ impl Kept {
         }
     }
 
-    /// As text, without these secrets, and without what may be the rest of one.
+    /// The text with `secrets` masked. After truncation the start is dropped too, because it may be the tail of a
+    /// secret.
     fn without(&self, secrets: &[String]) -> String {
         let text = strike(&self.text(), secrets.iter().map(String::as_str));
         let dropped = if self.cut { self.longest } else { 0 };
@@ -258,7 +257,7 @@ mod tests {
 
     fn script(dir: &Path, body: &str) -> String {
         let path = dir.join("fence_fake");
-        // Written under another name, so that no writer is left when it is run.
+        // Copied by another process, so that no inherited write descriptor makes exec fail with ETXTBSY.
         let draft = dir.join("draft");
         std::fs::write(&draft, format!("#!/bin/sh\n{body}\n")).unwrap();
         std::fs::set_permissions(&draft, std::fs::Permissions::from_mode(0o755)).unwrap();

@@ -24,7 +24,7 @@ const CONNECTIONS_MAX: usize = 512;
 const REQUEST_WITHIN: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
-/// Runs the role.
+/// The entry point of the subcommand.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let Some(port) = arguments.first().and_then(|port| port.to_str()?.parse().ok()) else {
         eprintln!("pkgctl health-port is an internal command started by the keeper; nothing was done");

@@ -1,30 +1,29 @@
-//! Descriptors that outlast an exec: the program before says which, the one that goes on in its process takes them by number.
+//! Passes file descriptors across exec. The old program lists them, and the new one takes them by number.
 
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 
-/// Those that are to outlast it. Nothing happens to them before [`Descriptors::leave_open`].
+/// The descriptors to preserve. They are not modified until [`Descriptors::leave_open`] is called.
 #[derive(Debug, Default)]
 pub struct Descriptors(Vec<RawFd>);
 
 impl Descriptors {
-    /// Adds one, which must be open still when it matters; answers its number.
+    /// Adds a descriptor and returns its number. It must stay open until the exec.
     pub fn add(&mut self, fd: BorrowedFd<'_>) -> RawFd {
         self.0.push(fd.as_raw_fd());
         fd.as_raw_fd()
     }
 
-    /// Adds all of these.
     pub fn append(&mut self, mut others: Self) {
         self.0.append(&mut others.0);
     }
 
-    /// Has an exec leave them open, or close them as ever.
+    /// Clears close-on-exec on all descriptors if `open`, and otherwise sets it again.
     ///
     /// # Errors
-    /// One of them is closed already.
+    /// A descriptor is already closed.
     pub fn leave_open(&self, open: bool) -> Result<(), Errno> {
         let flags = if open { FdFlag::empty() } else { FdFlag::FD_CLOEXEC };
         self.0.iter().try_for_each(|fd| {
@@ -35,15 +34,15 @@ impl Descriptors {
     }
 }
 
-/// Takes a descriptor that the program before has left. The next exec closes it.
+/// Takes ownership of an inherited descriptor and sets close-on-exec.
 ///
 /// # Errors
-/// There is none of that number.
+/// The descriptor is not open.
 pub fn take(number: RawFd) -> Result<OwnedFd, Errno> {
     if number < 0 {
         return Err(Errno::EBADF);
     }
-    // SAFETY: the program before has left it for this one, which takes each once.
+    // SAFETY: the previous program left the descriptor for this one, which takes each descriptor only once.
     let fd = unsafe { BorrowedFd::borrow_raw(number) };
     fcntl(fd, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
     // SAFETY: as above, and the call has shown that it is open.

@@ -1,4 +1,4 @@
-//! The link to this node's keeper: a Unix socket, made again whenever it breaks; starts the keeper where nobody else
+//! The agent's Unix socket connection to its keeper. It reconnects after errors, and starts the keeper unless systemd
 //! does. A keeper outlives the agent that started it.
 
 use std::io;
@@ -19,30 +19,26 @@ use crate::keeper_protocol::link::{KeeperEvent, KeeperLink};
 use crate::keeper_protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper, VERSION};
 use crate::package::Millis;
 
-/// Pause between attempts to reach a keeper that is not there yet.
+/// Delay between connection attempts.
 const RETRY: Duration = Duration::from_millis(50);
-/// The longest pause between the end of a keeper that this agent started and the start of another; the first is
-/// [`RETRY`], and it doubles until a link is made.
+/// The maximum delay before restarting a keeper. The delay starts at [`RETRY`] and doubles until a connection succeeds.
 const START_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Bytes read at once.
 const READ_BYTES: usize = 64 << 10;
 
-/// Which keeper, and how to start it.
+/// How to reach and start the keeper.
 #[derive(Clone, Debug)]
 pub struct KeeperStart {
-    /// Where its socket and log lie.
     pub places: Places,
-    /// Whether it uses real-time scheduling.
     pub scheduling: Scheduling,
-    /// How long it renews without a word from its agent.
+    /// How long the keeper renews the lease without contact from its agent.
     pub agent_grace: Millis,
-    /// The machine's watchdog, if it is to be used, and how long it bears a keeper that stands still.
+    /// The watchdog device and its timeout.
     pub watchdog: Option<(PathBuf, Option<Millis>)>,
-    /// Whether to start one when none answers; false where systemd runs it.
+    /// Whether to start a keeper if none answers. False under systemd.
     pub start: bool,
 }
 
-/// Opens the link; it lives as long as both channels are held. Lives inside a tokio runtime.
+/// Opens the link, which lasts until its channels are dropped. Requires a tokio runtime.
 pub fn open(keeper: KeeperStart) -> KeeperLink {
     let (to, orders) = async_channel::unbounded();
     let (events, from) = async_channel::unbounded();
@@ -78,8 +74,7 @@ async fn keep_up(keeper: KeeperStart, orders: Receiver<ToKeeper>, events: Sender
     }
 }
 
-/// Tells the keeper at that socket to end, on a connection of its own, and waits until it has, for so long at most. One
-/// that is not there has ended.
+/// Asks the keeper to exit, on a separate connection, and waits up to `within`. An absent keeper is not an error.
 pub async fn end_keeper(socket: &Path, why: String, within: Duration) {
     let ending = async {
         let stream = UnixStream::connect(socket).await?;
@@ -96,9 +91,9 @@ pub async fn end_keeper(socket: &Path, why: String, within: Duration) {
     }
 }
 
-/// A started process that may have ended.
+/// A child process, abstracted for tests.
 trait Started {
-    /// How it ended; none while it runs.
+    /// The exit status, or `None` while the process runs.
     fn ended(&mut self) -> io::Result<Option<String>>;
 }
 
@@ -108,13 +103,12 @@ impl Started for Child {
     }
 }
 
-/// Keepers that this agent starts: one at a time, more and more rarely while they end at once, and each way of failing
-/// said once in a row.
+/// Starts keepers one at a time, with exponential backoff. Consecutive identical failures are logged once.
 struct Starts<C> {
     child: Option<C>,
-    /// Before the start that follows the next failure.
+    /// The delay after the next failure.
     pause: Duration,
-    /// Until the next start.
+    /// The time until the next start.
     left: Duration,
     said: Option<String>,
 }
@@ -126,14 +120,14 @@ impl<C> Default for Starts<C> {
 }
 
 impl<C: Started> Starts<C> {
-    /// A keeper answers; the child is its process, or has nothing to do with it and ends by itself.
+    /// Resets the backoff after connecting. If another keeper answered, the child exits on its own.
     fn linked(&mut self) {
         let child = self.child.take();
         *self = Self { child, ..Self::default() };
     }
 
-    /// To be called every [`RETRY`] while no keeper answers: starts one, unless the one started before is still on its
-    /// way or the pause after its end is not over.
+    /// Starts a keeper, unless one is still starting or the backoff has not elapsed. Call every [`RETRY`] while
+    /// disconnected.
     fn turn(&mut self, start: impl FnOnce() -> io::Result<C>) {
         if let Some(child) = &mut self.child {
             match child.ended() {
@@ -173,7 +167,7 @@ fn spawn(keeper: &KeeperStart) -> io::Result<Child> {
     let path = keeper.places.log_dir().join("keeper.log");
     let log = super::own_files::append(&path)?;
     let mut command = Command::new("/proc/self/exe");
-    // What systemd has told the agent is meant for the agent alone.
+    // systemd's variables apply only to the agent.
     super::systemd::ENVIRONMENT.iter().for_each(|name| {
         command.env_remove(name);
     });
@@ -193,12 +187,12 @@ fn spawn(keeper: &KeeperStart) -> io::Result<Child> {
         .spawn()
 }
 
-/// One connection, from hello to its end.
+/// Runs one connection until it closes.
 async fn talk(stream: UnixStream, orders: &Receiver<ToKeeper>, events: &Sender<KeeperEvent>) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let hello = ToKeeper::Hello { version: VERSION, program: crate::engine::level::program_version().to_owned() };
     write(&mut writer, &hello).await?;
-    // What was meant for the connection before is of no use in this one.
+    // Discard requests that were queued for the previous connection.
     while orders.try_recv().is_ok() {}
     let mut reading = tokio::spawn(read(reader, events.clone()));
     loop {
@@ -254,7 +248,7 @@ async fn read(mut reader: OwnedReadHalf, events: Sender<KeeperEvent>) -> io::Res
 mod tests {
     use super::*;
 
-    /// A process that ends in the given way, or runs on.
+    /// A process with the given exit status, or a running one.
     struct Fake(Option<&'static str>);
 
     impl Started for Fake {
@@ -263,7 +257,7 @@ mod tests {
         }
     }
 
-    /// At which turns a keeper is started that ends at once or cannot be started.
+    /// The ticks at which `start` is called.
     fn started_at(starts: &mut Starts<Fake>, turns: u32, start: fn() -> io::Result<Fake>) -> Vec<u32> {
         let mut at = Vec::new();
         for turn in 0..turns {

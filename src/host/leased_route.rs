@@ -30,7 +30,7 @@ const DEVICE_NAME: &[u8] = b"pkgctl%d";
 /// Polling is cheaper than subscribing to route changes on a host that runs BGP.
 const RESTORE_EVERY_MS: u16 = 1000;
 
-/// Runs the role.
+/// The entry point of the subcommand.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let word = |at: usize| arguments.get(at)?.to_str();
     let Some((address, metric)) = word(0).and_then(|it| it.parse().ok()).zip(word(1).and_then(|it| it.parse().ok()))

@@ -1,4 +1,4 @@
-//! Mounts: the kernel's table of them, and making and taking away one.
+//! Reads the mount table, and mounts and unmounts filesystems.
 
 use std::fs;
 use std::io;
@@ -10,31 +10,30 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::block::DeviceNumber;
 
-/// One line of /proc/PID/mountinfo, as far as it is used here.
+/// The relevant fields of a line of /proc/PID/mountinfo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mounted {
-    /// Its number, which no other has as long as it is there.
+    /// Unique while the mount exists.
     pub id: u32,
-    /// That of the mount that it lies on.
+    /// The ID of the parent mount.
     pub parent: u32,
-    /// The filesystem's device; an anonymous one for those without, and for some with several (btrfs).
+    /// The filesystem's device. It is anonymous for virtual filesystems and for some multi-device ones (btrfs).
     pub device: DeviceNumber,
     /// Which directory of the filesystem is mounted.
     pub root: String,
-    /// Where.
     pub point: String,
-    /// Whether what is mounted below it reaches other namespaces.
+    /// Whether mounts below this one propagate to other namespaces.
     pub is_shared: bool,
-    /// Whether nothing can be written there: it was mounted so, or its filesystem has stopped after errors.
+    /// The filesystem was mounted read-only, or has stopped accepting writes after errors.
     pub is_read_only: bool,
-    /// What it was mounted from, as that was named.
+    /// The source as it was passed to `mount`.
     pub source: String,
 }
 
-/// The mounts as a process sees them, in the order in which they were made; as this thread does if none is named.
+/// The mounts of a process, or of this thread if `pid` is `None`, in order of creation.
 ///
 /// # Errors
-/// The process is gone, or is nobody's business.
+/// The process has exited, or access is denied.
 pub fn of_process(pid: Option<i32>) -> io::Result<Vec<Mounted>> {
     let whose = pid.map_or_else(|| "thread-self".to_owned(), |pid| pid.to_string());
     let table = fs::read(format!("/proc/{whose}/mountinfo"))?;
@@ -62,10 +61,10 @@ fn line(text: &str) -> Option<Mounted> {
     })
 }
 
-/// What the kernel says of a filesystem that takes no more writes.
+/// The options with which the kernel marks a filesystem that accepts no writes.
 const READ_ONLY: [&str; 3] = ["ro", "emergency_ro", "shutdown"];
 
-/// Blanks and the like are written in octal: `\040`.
+/// Decodes octal escapes, such as `\040` for a space.
 fn unescape(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -85,13 +84,13 @@ fn unescape(text: &str) -> String {
     out + rest
 }
 
-/// The mount that a path lies on: of those whose mount point it is or lies below the one that is on top.
+/// The latest mount with the longest mount point that is a prefix of `path`.
 pub fn covering<'m>(table: &'m [Mounted], path: &str) -> Option<&'m Mounted> {
     let on = table.iter().filter(|mounted| Path::new(path).starts_with(&mounted.point));
     on.max_by_key(|mounted| mounted.point.len())
 }
 
-/// The mount that a path leads to, as the kernel finds it: from the root on, whatever was mounted last at each step.
+/// The mount that `path` resolves to. Like the kernel, it walks from the root and takes the topmost mount at each step.
 pub fn reached<'m>(table: &'m [Mounted], path: &str) -> Option<&'m Mounted> {
     let is_root = |mounted: &&Mounted| {
         mounted.point == "/" && (mounted.parent == mounted.id || !table.iter().any(|other| other.id == mounted.parent))
@@ -125,16 +124,12 @@ pub(super) fn writable_network_mount(mountinfo: &str, path: &str) -> Option<(Str
     (is_network_filesystem(fstype) && !mount.is_read_only).then(|| (mount.point.clone(), fstype.to_owned()))
 }
 
-/// Mounts a filesystem.
-///
-/// # Errors
-/// As the kernel gives them.
 pub fn mount_device(device: &str, point: &str, filesystem: &str, options: &[String]) -> Result<(), Errno> {
     let (flags, rest) = flags(options);
     mount(Some(device), point, Some(filesystem), flags, Some(rest.as_str()))
 }
 
-/// What is a flag of the mount, and what the filesystem itself is told.
+/// Splits options into generic mount flags and filesystem-specific options.
 fn flags(options: &[String]) -> (MsFlags, String) {
     let mut flags = MsFlags::empty();
     let mut rest: Vec<&str> = Vec::new();
@@ -160,10 +155,7 @@ fn flags(options: &[String]) -> (MsFlags, String) {
     (flags, rest.join(","))
 }
 
-/// Makes a directory a mount of its own whose mounts reach other namespaces, and go from there when they go from here.
-///
-/// # Errors
-/// As the kernel gives them.
+/// Turns a directory into a shared mount, so that mounts and unmounts below it propagate to other namespaces.
 pub fn share(directory: &str) -> Result<(), Errno> {
     let nothing = None::<&str>;
     mount(Some(directory), directory, nothing, MsFlags::MS_BIND, nothing)?;
@@ -174,11 +166,11 @@ pub fn share(directory: &str) -> Result<(), Errno> {
         })
 }
 
-/// Unmounts what is on top at a mount point. Never lazily: done means that it is gone from this namespace, and from
-/// those that follow it.
+/// Unmounts the topmost mount at `point`. It is never lazy: on success the mount is gone from this namespace and from
+/// those that receive its propagation.
 ///
 /// # Errors
-/// `EBUSY` while something uses it, and others as the kernel gives them.
+/// `EBUSY` if the mount is in use, or another error from `umount2`.
 pub fn unmount(point: &str) -> Result<(), Errno> {
     umount2(point, MntFlags::UMOUNT_NOFOLLOW)
 }

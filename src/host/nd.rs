@@ -1,5 +1,4 @@
-//! IPv6 neighbour discovery for an address: the probe before it is taken, the announcement after, and who else claims
-//! it. Bytes only; `tap` carries them.
+//! Builds IPv6 neighbour discovery probes and announcements, and parses other hosts' claims. `tap` does the I/O.
 
 use std::net::Ipv6Addr;
 
@@ -18,26 +17,27 @@ pub const ICMPV6: u8 = 58;
 /// ICMPv6 type of an advertisement.
 pub const ADVERTISEMENT: u8 = 136;
 const SOLICITATION: u8 = 135;
-/// Neighbour discovery is only valid with this hop limit: nothing has forwarded it.
+/// Neighbour discovery requires this hop limit, which proves that no router forwarded the packet.
 const HOP_LIMIT: u8 = 255;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const OVERRIDE: u8 = 0x20;
 const OPTION_TARGET_MAC: [u8; 2] = [2, 1];
 
-/// Asks who has `ip` without claiming it: from the unspecified address (RFC 4862, section 5.4.2).
+/// A solicitation for `ip` that does not claim it: the source is the unspecified address (RFC 4862, section 5.4.2).
 pub fn probe(ip: Ipv6Addr) -> Frame {
     let [.., a, b, c] = ip.octets();
     let group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(a), u16::from_be_bytes([b, c]));
     frame(Ipv6Addr::UNSPECIFIED, group, [SOLICITATION, 0], ip, &[])
 }
 
-/// Claims `ip` for `mac` to everyone, overriding what they have cached.
+/// Advertises `mac` for `ip` to all nodes, overriding their caches.
 pub fn announcement(mac: Mac, ip: Ipv6Addr) -> Frame {
     let option = [&OPTION_TARGET_MAC[..], &mac.0].concat();
     frame(ip, ALL_NODES, [ADVERTISEMENT, OVERRIDE], ip, &option)
 }
 
-/// Who claims `ip` in this packet: the sender of an advertisement with this target. `from` is the frame's source.
+/// The advertised hardware address, if the packet is an advertisement for `ip`. It defaults to `from`, the frame's
+/// source.
 pub fn claimant(packet: &[u8], from: Mac, ip: Ipv6Addr) -> Option<Mac> {
     let claims = packet.get(NEXT_HEADER_OFFSET as usize) == Some(&ICMPV6)
         && packet.get(TYPE_OFFSET as usize) == Some(&ADVERTISEMENT)

@@ -1,4 +1,4 @@
-//! Looks whether this host has what a package takes for granted. Nothing is changed by it.
+//! Checks a package's prerequisites on this host, without changing anything.
 
 mod blockers;
 pub(crate) mod database;
@@ -34,22 +34,22 @@ use crate::package::kind::{Verb, Verbs};
 use crate::package::secret::variables;
 use crate::package::{Advice, Examination, Finding, Millis, Need, OcfResource, Package, Thing, needs};
 
-/// How long a look may take: whoever asked waits for all of them.
+/// The timeout of each check. The caller waits for all of them.
 const LOOK_WITHIN: Duration = Duration::from_secs(8);
 
-/// How long a script may take to name a time of its own.
+/// How long a script may take to print one of its timeouts.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-/// How much of a script is read, and of its first line, as the kernel does.
+/// Read limits for a script and for its first line. The latter matches the kernel's.
 const SCRIPT_MAX_BYTES: u64 = 1 << 20;
 const FIRST_LINE_MAX_BYTES: u64 = 256;
 
 /// The key of an agent's parameters.
 const PARAMETERS: &str = "parameters";
 
-/// What is amiss, and what to do.
+/// A problem and its remedy.
 type Amiss = (String, String);
 
-/// Everything that this host lacks for a package, in the order of its file, and what its agents and scripts advise.
+/// The package's unmet prerequisites in file order, and the timeouts that its agents and scripts recommend.
 pub async fn examine(package: &Package) -> Examination {
     let looks = needs(package).into_iter().map(|need| async move {
         let late = || {
@@ -68,7 +68,7 @@ pub async fn examine(package: &Package) -> Examination {
     }
     all.findings.extend(warnings.into_iter().chain(gateway).chain(steering::warning(package)));
     all.findings.extend(steering::gateway_warnings(package));
-    // A device that is mounted where the package has it is in the way of both of its keys.
+    // A device that is already mounted at the package's mount point yields the same finding for two keys.
     all.findings.dedup_by(|later, earlier| (&later.resource, &later.what) == (&earlier.resource, &earlier.what));
     all
 }
@@ -140,7 +140,7 @@ async fn readable(path: &str) -> Result<String, Amiss> {
     secrets::read(path).await.map_err(|why| (why, "create the file on that node, or correct the path".to_owned()))
 }
 
-/// Whether no start can succeed without it. What a script or an agent says of itself is a guess.
+/// Whether a finding is certain to fail a start. Findings about scripts and agents are only heuristic.
 fn is_needed_to_start(thing: &Thing) -> bool {
     match thing {
         Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => true,
@@ -151,14 +151,14 @@ fn is_needed_to_start(thing: &Thing) -> bool {
     }
 }
 
-/// Any of it can lie on a file system or a server that does not answer.
+/// Runs the synchronous checks on a thread, because any of them can hang on a filesystem or server.
 async fn see(need: &Need) -> Option<Amiss> {
     let thing = need.thing.clone();
     blocking::run(format!("{thing:?}"), move || at_rest(&thing)).await.ok().and_then(Result::err)
 }
 
-/// Control scripts of the old kind name their own times: `SCRIPT echo start_timeout` prints seconds. Only one that sets
-/// the variable and knows the verb is asked: others may take any word for a start.
+/// Queries a legacy control script for its timeouts: `SCRIPT echo start_timeout` prints seconds. A script is run only
+/// if it sets the variable and handles `echo`, because others may treat any argument as `start`.
 async fn own_times(need: &Need, script: &str) -> Vec<Advice> {
     let text = script_text(script).await;
     let knows = |variable: &str| text.contains("echo)") && text.lines().any(|line| sets(line, variable));
@@ -183,7 +183,7 @@ async fn script_text(script: &str) -> String {
     blocking::run(script, move || beginning(&path, SCRIPT_MAX_BYTES)).await.unwrap_or_default()
 }
 
-/// The beginning of a file; nothing of one that cannot be read, which is told elsewhere.
+/// The start of a file. An unreadable file yields an empty string and has its own finding.
 fn beginning(path: &str, max_bytes: u64) -> String {
     let mut bytes = Vec::new();
     let _ = File::open(path).and_then(|file| file.take(max_bytes).read_to_end(&mut bytes));
@@ -199,7 +199,7 @@ fn sets(line: &str, variable: &str) -> bool {
         .is_some_and(|rest| rest.starts_with('='))
 }
 
-/// Why the kernel cannot run a file that is there and executable, as far as its first line says.
+/// Checks that the kernel can run an executable's `#!` line.
 fn first_line(path: &str) -> Result<(), Amiss> {
     let text = beginning(path, FIRST_LINE_MAX_BYTES);
     let Some(words) = text.split('\n').next().and_then(|line| line.strip_prefix("#!")) else { return Ok(()) };
@@ -216,8 +216,8 @@ fn first_line(path: &str) -> Result<(), Amiss> {
     }
 }
 
-/// Scripts of managers that watched a package's processes themselves only start and stop it. One that reads others may have the
-/// verb from them.
+/// Checks that a script has a `status` action. Scripts for cluster managers that monitor processes themselves lack one.
+/// A script that sources other files passes, because they may define it.
 fn says_how_it_is(path: &str) -> Result<(), Amiss> {
     let text = beginning(path, SCRIPT_MAX_BYTES);
     let reads_others =
@@ -231,7 +231,7 @@ fn says_how_it_is(path: &str) -> Result<(), Amiss> {
     }
 }
 
-/// What can be seen without asking anybody.
+/// The checks that need neither an external command nor systemd.
 fn at_rest(thing: &Thing) -> Result<(), Amiss> {
     let amiss = |what: String, remedy: &str| Err((what, remedy.to_owned()));
     match thing {
@@ -302,7 +302,7 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
     }
 }
 
-/// Where this device is mounted, or what is at this directory.
+/// The mount whose device or mount point is `path`.
 fn mounted(path: &str) -> Option<Mounted> {
     let (device, place) = (block::number(Path::new(path)).ok(), std::fs::canonicalize(path).ok()?);
     let is_it = |one: &Mounted| match device {
@@ -312,7 +312,7 @@ fn mounted(path: &str) -> Option<Mounted> {
     mounts::of_process(None).ok()?.into_iter().rev().find(is_it)
 }
 
-/// Which interface of this host has an address.
+/// The name of the interface that has `address`.
 fn interface_with(address: IpAddr) -> Option<String> {
     getifaddrs().ok()?.find(|one| one.address.and_then(ip_of) == Some(address)).map(|one| one.interface_name)
 }
@@ -322,7 +322,7 @@ fn ip_of(address: SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
 }
 
-/// What LVM says of a group, whoever has it now.
+/// Checks that LVM has a system ID and can see the group, whichever node owns it.
 async fn volume_group(group: &str) -> Result<(), Amiss> {
     let lvm = async |arguments: &[&str]| {
         fence_agent::run_with("lvm", arguments, &BTreeMap::new(), LOOK_WITHIN, Keep::End).await
@@ -347,7 +347,7 @@ async fn volume_group(group: &str) -> Result<(), Amiss> {
     }
 }
 
-/// Whether there is such an agent, and what it says of its parameters itself.
+/// Checks that an OCF agent exists and accepts the parameters.
 async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: bool) -> Examination {
     let Some(path) = agent.command(Verb::Probe).into_iter().next() else { return Examination::default() };
     let file = path.clone();
@@ -370,7 +370,7 @@ async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: boo
         let metadata::Description { flaws, start, stop, monitor } = metadata::check(&output, &agent.parameters);
         let times = [("start_timeout", start), ("stop_timeout", stop), ("check", monitor)];
         said.advice = times.into_iter().filter_map(|(key, time)| Some(need.advises(key, time?))).collect();
-        // One that does not describe itself may be broken on this node alone.
+        // An agent without metadata may be broken on this node only.
         let wrong = start.is_some();
         let found = flaws.into_iter();
         let found =
@@ -391,7 +391,7 @@ async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: boo
 
 async fn validated(agent: &OcfResource, path: &str, environment: &BTreeMap<String, String>) -> Result<(), Amiss> {
     match fence_agent::run_with(path, &["validate-all"], environment, LOOK_WITHIN, Keep::End).await {
-        // An agent that cannot do it says so by 3.
+        // Exit code 3 means that the action is not implemented.
         FenceSaid::Ran { code: 0 | 3, .. } | FenceSaid::Absent => Ok(()),
         FenceSaid::Ran { code, output } => {
             let what = agent.trouble(Verb::Start, Some(code)).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Files and directories that are this program's own: made with their mode, never given it afterwards, and refused where
-//! somebody else could change what is in them. No name that others may have put there is followed.
+//! Creates pkgctl's files and directories with a restrictive mode from the start, and rejects those that another user
+//! could modify. Symbolic links that another user could have planted are not followed.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind};
@@ -11,36 +11,30 @@ use nix::unistd::geteuid;
 
 /// Logs: programs may write secrets to them.
 const LOG_MODE: u32 = 0o640;
-/// What nobody else has a use for.
 const PRIVATE_MODE: u32 = 0o600;
 
-/// Why something is not taken for our own.
+/// Why an existing path is not safe to use.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotOurs {
-    /// Another user's, who could change it.
+    /// Another user owns the path and could change it.
     #[error("it belongs to user {owner}, but pkgctl runs as user {me}; change the owner (chown {me} {path})")]
     Owner {
-        /// What it is.
         path: String,
-        /// Whose.
         owner: u32,
-        /// Who we are.
+        /// This process's effective user ID.
         me: u32,
     },
-    /// Others could change or read it.
+    /// Other users could change or read the path.
     #[error("its mode is {mode:04o}, which gives other users access; run chmod {wanted:04o} {path}")]
     Exposed {
-        /// What it is.
         path: String,
-        /// Its mode.
         mode: u32,
-        /// The widest mode that is taken.
+        /// The most permissive mode that is accepted.
         wanted: u32,
     },
-    /// Something else has the name.
+    /// The path has the wrong file type.
     #[error("it is not a {wanted}; move or rename it")]
     Kind {
-        /// What it should be.
         wanted: &'static str,
     },
 }
@@ -51,15 +45,15 @@ impl From<NotOurs> for io::Error {
     }
 }
 
-/// Makes a directory with that mode, or checks that the one that is there (a link to it counts) is this user's and no
-/// wider.
+/// Creates a directory with `mode`, or checks that an existing one belongs to this user and is no more permissive. A
+/// symbolic link to a directory is accepted.
 ///
 /// # Errors
-/// [`NotOurs`], or the system's own.
+/// [`NotOurs`], or an I/O error.
 pub fn dir(path: &Path, mode: u32) -> io::Result<()> {
     let made = DirBuilder::new().recursive(true).mode(mode).create(path);
     made.map_err(|e| match e.kind() {
-        // A stale mount point exists too, and only its own error explains it.
+        // A stale mount point also yields `AlreadyExists`. Report the error from `stat`, which explains it.
         ErrorKind::AlreadyExists => fs::metadata(path)
             .err()
             .filter(|e| e.kind() != ErrorKind::NotFound)
@@ -78,11 +72,10 @@ pub fn dir(path: &Path, mode: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a log for appending, and makes it if it is not there. A link, a pipe or a device under its name is refused, and
-/// never waited for.
+/// Opens or creates a log for appending. A symbolic link, FIFO or device is rejected without blocking.
 ///
 /// # Errors
-/// [`NotOurs::Kind`], or the system's own.
+/// [`NotOurs::Kind`], or an I/O error.
 pub fn append(path: &Path) -> io::Result<File> {
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
     let opened = OpenOptions::new().append(true).create(true).mode(LOG_MODE).custom_flags(flags).open(path);
@@ -93,16 +86,12 @@ pub fn append(path: &Path) -> io::Result<File> {
     if !file.metadata()?.is_file() {
         return Err(NotOurs::Kind { wanted: "regular file" }.into());
     }
-    // It is passed on to programs, which expect to wait for a full disk.
+    // Clear O_NONBLOCK: the programs that inherit the file expect blocking writes.
     fcntl(&file, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
     Ok(file)
 }
 
-/// Opens a lock file, and makes it if it is not there. Nobody else may even read it: whoever can open a file can lock it
-/// and so keep us out.
-///
-/// # Errors
-/// The system's own.
+/// Opens or creates a lock file. Other users must not even read it, because anyone who can open a file can lock it.
 pub fn lock_file(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(PRIVATE_MODE);
@@ -113,10 +102,7 @@ pub fn lock_file(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Makes a file that was not there; whatever has its name is taken away first, and never written through.
-///
-/// # Errors
-/// The system's own.
+/// Creates a new file. An existing file or link is removed first, and never written to.
 pub fn fresh(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(e),

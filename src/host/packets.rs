@@ -21,22 +21,19 @@ pub const PACKET_MAX_BYTES: usize = 128 << 10;
 /// Most descriptors in one message.
 pub const FDS_MAX: usize = 3;
 
-/// What tokio may watch.
+/// A type that can safely be registered with tokio.
 ///
 /// # Safety
-/// The descriptor is the value's own: the same one, and open, as long as the value is there.
+/// The value must own its descriptor, which must stay open and unchanged until the value is dropped.
 pub unsafe trait OwnsDescriptor: AsRawFd {}
 
 // SAFETY: both are an `OwnedFd` that is never replaced.
 unsafe impl OwnsDescriptor for Packets {}
 unsafe impl OwnsDescriptor for PacketListener {}
 
-/// Has tokio say when there is something to read. Lives inside a runtime.
-///
-/// # Errors
-/// As the kernel gives them.
+/// Registers a socket with tokio. Requires a runtime.
 pub fn watched<T: OwnsDescriptor>(it: T) -> std::io::Result<AsyncFd<T>> {
-    // SAFETY: that is what the trait promises.
+    // SAFETY: guaranteed by `OwnsDescriptor`.
     unsafe { AsyncFd::register(it) }.map_err(std::io::Error::from)
 }
 
@@ -44,19 +41,16 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// One end of a connection. Sending and receiving are told each time whether they may wait.
+/// One end of a SOCK_SEQPACKET connection. Each call specifies whether it may block.
 #[derive(Debug)]
 pub struct Packets(OwnedFd);
 
-/// Where others connect by a name in the file system.
+/// A listening socket that is bound to a path.
 #[derive(Debug)]
 pub struct PacketListener(OwnedFd);
 
 impl PacketListener {
-    /// Makes the name, which nothing may have yet. Who may connect is up to its directory. Accepting never waits.
-    ///
-    /// # Errors
-    /// As the kernel gives them.
+    /// Binds a non-blocking listener to `path`, which must not exist. The directory's permissions control access.
     pub fn bind(path: &Path) -> Result<Self, Errno> {
         let listener = unconnected(SockFlag::SOCK_NONBLOCK)?;
         bind(listener.as_raw_fd(), &UnixAddr::new(path)?)?;
@@ -64,7 +58,7 @@ impl PacketListener {
         Ok(Self(listener))
     }
 
-    /// The next that has connected.
+    /// Accepts a pending connection.
     ///
     /// # Errors
     /// EAGAIN if there is none.
@@ -88,21 +82,18 @@ fn unconnected(more: SockFlag) -> Result<OwnedFd, Errno> {
 /// A message as received.
 #[derive(Debug)]
 pub struct Packet {
-    /// Its content.
     pub bytes: Vec<u8>,
-    /// Descriptors that came with it.
     pub fds: Vec<OwnedFd>,
-    /// The process it names (or its sender), translated by the kernel into this process's PID namespace; only on ends
-    /// that [`Packets::name_senders`].
+    /// The sender's PID, or the PID that the sender attached, translated into this PID namespace. Set only after
+    /// [`Packets::name_senders`].
     pub pid: Option<Pid>,
 }
 
-/// May a call wait?
+/// Whether a call may block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// Until it can be done.
     Forever,
-    /// Not at all: EAGAIN.
+    /// Fail with EAGAIN instead of blocking.
     No,
 }
 
@@ -116,19 +107,12 @@ impl Wait {
 }
 
 impl Packets {
-    /// Two connected ends, closed at exec.
-    ///
-    /// # Errors
-    /// As the kernel gives them.
+    /// A connected pair with close-on-exec set.
     pub fn pair() -> Result<(Self, Self), Errno> {
         let (a, b) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
         Ok((Self(a), Self(b)))
     }
 
-    /// Connects to who has that name.
-    ///
-    /// # Errors
-    /// As the kernel gives them.
     pub fn connect(path: &Path) -> Result<Self, Errno> {
         let fd = unconnected(SockFlag::empty())?;
         connect(fd.as_raw_fd(), &UnixAddr::new(path)?)?;
@@ -140,19 +124,17 @@ impl Packets {
         Self(fd)
     }
 
-    /// Lets the kernel say on this end which process each message comes from.
-    ///
-    /// # Errors
-    /// As the kernel gives them.
+    /// Makes the kernel report the sender's PID with each message received on this end (SO_PASSCRED).
     pub fn name_senders(&self) -> Result<(), Errno> {
         setsockopt(&self.0, PassCred, &true)
     }
 
-    /// Sends one message, with descriptors, and with another process's number instead of ours if `pid` says so (for
-    /// which the sender needs to be root of its PID namespace).
+    /// Sends one message with descriptors. `pid` replaces the sender's PID, which requires root in the sender's PID
+    /// namespace.
     ///
     /// # Errors
-    /// EAGAIN if it may not wait and would have to; EPIPE if the other end is closed; EMSGSIZE if it is too large.
+    /// EAGAIN if a non-blocking call would block, EPIPE if the peer has closed, or EMSGSIZE if the message is too
+    /// large.
     pub fn send(&self, bytes: &[u8], fds: &[BorrowedFd<'_>], pid: Option<Pid>, wait: Wait) -> Result<(), Errno> {
         let raw: Vec<RawFd> = fds.iter().map(|fd| fd.as_raw_fd()).collect();
         let who = pid.map(|pid| {
@@ -179,9 +161,9 @@ impl Packets {
     /// Receives one message; none when the other end is closed and everything has been read.
     ///
     /// # Errors
-    /// EAGAIN if it may not wait and there is nothing; EMSGSIZE for a message that was cut off.
+    /// EAGAIN if a non-blocking call finds no message, or EMSGSIZE if the message was truncated.
     pub fn receive(&self, wait: Wait) -> Result<Option<Packet>, Errno> {
-        // Made once a thread: to clear so much memory takes longer than anything else here.
+        // One buffer per thread: zeroing this much memory would dominate the cost of the call.
         BUFFER.with_borrow_mut(|buffer| {
             buffer.resize(PACKET_MAX_BYTES, 0);
             self.receive_into(buffer, wait)
@@ -194,7 +176,8 @@ impl Packets {
         let mut into = [IoSliceMut::new(buffer)];
         let got = loop {
             match recvmsg::<()>(self.0.as_raw_fd(), &mut into, Some(&mut space), flags) {
-                // The other end was closed with something of ours unread. That is told once, before what it had sent.
+                // ECONNRESET means that the peer closed with unread data. It is reported once, before the peer's
+                // remaining messages.
                 Err(Errno::EINTR | Errno::ECONNRESET) => continue,
                 other => break other?,
             }

@@ -1,12 +1,12 @@
-//! What the processes of this host wait for, as its kernel counts it (`/proc/pressure`): a check that fails on a machine that is
-//! out of breath may say more of the machine than of the service.
+//! Reads pressure stall information (`/proc/pressure`). A health check may fail because the host is overloaded and not
+//! because the service is broken.
 
 use std::fs;
 
-/// Below this part of the last ten seconds, in percent, nobody would blame the machine.
+/// The lowest pressure that is reported, as a percentage of the last ten seconds.
 const NOTABLE: f64 = 20.0;
 
-/// What they wait for, if it is notable; none too on a kernel that does not count it.
+/// Describes significant pressure. `None` if there is none or the kernel does not measure it.
 pub fn words() -> Option<String> {
     let waits = [("cpu", "a CPU"), ("io", "a disk"), ("memory", "memory")].into_iter().filter_map(|(file, what)| {
         let percent = share(&fs::read_to_string(format!("/proc/pressure/{file}")).ok()?)?;
@@ -16,7 +16,7 @@ pub fn words() -> Option<String> {
     (!waits.is_empty()).then(|| format!("processes on this node are waiting {}", waits.join(", ")))
 }
 
-/// The part of the last ten seconds in which some process waited.
+/// The percentage of the last ten seconds in which some process was stalled.
 fn share(text: &str) -> Option<f64> {
     text.lines().find(|line| line.starts_with("some "))?.split("avg10=").nth(1)?.split(' ').next()?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! The socket of a replica's controller, and the tie that kills a promoted copy with its anchor.
+//! Talks to a replica's controller, and arranges for a promoted copy to be killed when its anchor exits.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -37,7 +37,8 @@ pub(crate) async fn receive(socket: &AsyncFd<Packets>) -> io::Result<Option<Pack
     socket.async_io(Interest::READABLE, |socket| Ok(socket.receive(Wait::No)?)).await
 }
 
-/// Sends a request to the controller that has process id `pid`. If its answer carries an anchor's pipe, ties the two.
+/// Sends a request to the controller with process ID `pid`. If the reply carries an anchor's pipe, arranges for the
+/// controller's leash to be killed when that pipe closes.
 pub(crate) async fn exchange<T: DeserializeOwned>(socket: &Path, pid: i32, request: &Request) -> io::Result<T> {
     let connection = by_short_name(socket, Packets::connect)?;
     if getsockopt(&connection, PeerCredentials)?.pid() != pid {

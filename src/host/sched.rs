@@ -1,7 +1,7 @@
-//! What lets the keeper and the leashes run when they must: SCHED_FIFO, locked memory, protection from the OOM killer;
-//! and the reset of all that for programs.
+//! Keeps the keeper and leashes responsive with SCHED_FIFO, locked memory and OOM protection, and resets these for
+//! programs.
 //!
-//! Every privilege here may be refused (rootless, a container). Nothing fails for it: what was refused is reported, and
+//! Each privilege can be denied, for example in a rootless container. That is not an error: the denial is reported, and
 //! deadlines get a wider margin.
 
 use std::fmt;
@@ -13,16 +13,15 @@ use nix::libc;
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 
-/// A leash has only its own death to see to and comes before everything of ours.
+/// A leash only has to exit on time, so it takes precedence over the keeper.
 pub const LEASH_PRIORITY: i32 = 60;
-/// The keeper's priority, for whatever renews.
+/// The priority of the keeper's threads that renew the lease.
 pub const KEEPER_PRIORITY: i32 = 50;
-/// For whatever of the keeper starts and stops: it never keeps a renewal waiting, and nothing of others keeps it.
+/// The priority of the keeper's threads that start and stop resources: below renewals, but above ordinary processes.
 pub const HANDS_PRIORITY: i32 = 45;
 
-/// Where the kernel keeps a process's badness.
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
-/// The OOM killer takes anything else first. Not −1000, which would make a leak of ours the machine's end.
+/// The OOM killer picks any other process first. With −1000, a leak in pkgctl could take down the machine.
 const OOM_PROTECTED: i32 = -999;
 /// Soft limits that a program starts with, as a service manager would set them; hard limits stay as they are.
 const PROGRAM_LIMITS: [(Resource, u64); 2] = [(Resource::RLIMIT_NOFILE, 1024), (Resource::RLIMIT_MEMLOCK, 8 << 20)];
@@ -30,17 +29,15 @@ const PROGRAM_LIMITS: [(Resource, u64); 2] = [(Resource::RLIMIT_NOFILE, 1024), (
 /// How this process is scheduled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scheduling {
-    /// SCHED_FIFO: it runs as soon as it can.
     Fifo,
-    /// Like everyone else.
+    /// Normal scheduling.
     BestEffort {
-        /// What the kernel said when asked for SCHED_FIFO.
+        /// Why SCHED_FIFO is not in use.
         refusal: String,
     },
 }
 
 impl Scheduling {
-    /// True with SCHED_FIFO.
     pub fn is_fifo(&self) -> bool {
         matches!(self, Scheduling::Fifo)
     }
@@ -71,18 +68,12 @@ pub fn prefer_fifo(priority: i32) -> Scheduling {
     }
 }
 
-/// Makes the calling thread an ordinary one.
-///
-/// # Errors
-/// As the kernel gives them.
+/// Switches the calling thread to SCHED_OTHER.
 pub fn ordinary() -> Result<(), Errno> {
     set_scheduler(libc::SCHED_OTHER, 0)
 }
 
-/// Lets everything else run before the calling thread.
-///
-/// # Errors
-/// As the kernel gives them.
+/// Switches the calling thread to SCHED_IDLE.
 pub fn only_when_idle() -> Result<(), Errno> {
     set_scheduler(libc::SCHED_IDLE, 0)
 }
@@ -94,11 +85,11 @@ fn set_scheduler(policy: i32, priority: i32) -> Result<(), Errno> {
     Errno::result(unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) }).map(drop)
 }
 
-/// Keeps this process's memory from being paged out, if its memory limit is unlimited: with a limit, an allocation
-/// beyond it would fail, which is worse than a page fault. Pages are locked as they are touched.
+/// Locks this process's pages in memory as they are touched, if RLIMIT_MEMLOCK is unlimited. With a limit, allocations
+/// beyond it would fail, which is worse than a page fault.
 ///
 /// # Errors
-/// Says why it was not done.
+/// The reason why memory is not locked.
 pub fn lock_memory() -> Result<(), String> {
     let (soft, _) = getrlimit(Resource::RLIMIT_MEMLOCK)
         .map_err(|e| format!("cannot read the locked-memory limit: {}", e.desc()))?;
@@ -110,19 +101,15 @@ pub fn lock_memory() -> Result<(), String> {
         .map_err(|e| format!("memory not locked: {}", e.desc()))
 }
 
-/// Asks the OOM killer to take anything else first.
+/// Makes this process the OOM killer's last choice.
 ///
 /// # Errors
-/// As the kernel gives them; lowering the score needs CAP_SYS_RESOURCE.
+/// Lowering the score needs CAP_SYS_RESOURCE.
 pub fn protect_from_oom() -> io::Result<()> {
     fs::write(OOM_SCORE, OOM_PROTECTED.to_string())
 }
 
-/// Gives a program the OOM score, limits and scheduling of an ordinary one. Never asks for more than there is, so that
-/// nothing here needs a privilege.
-///
-/// # Errors
-/// As the kernel gives them.
+/// Restores an ordinary OOM score, limits and scheduling for a program. It only gives up privileges, so it needs none.
 pub fn reset_for_program() -> Result<(), Errno> {
     ordinary()?;
     for (resource, limit) in PROGRAM_LIMITS {
@@ -131,9 +118,9 @@ pub fn reset_for_program() -> Result<(), Errno> {
             setrlimit(resource, limit.min(hard), hard)?;
         }
     }
-    // The hard limit too: no package's user is to run before the keeper and the leashes.
+    // Lower the hard limit too, so that a package's user cannot preempt the keeper and the leashes.
     setrlimit(Resource::RLIMIT_RTPRIO, 0, 0)?;
-    // Raising the score needs no privilege; if /proc is not there, nobody has lowered it either.
+    // Raising the score needs no privilege. Without /proc, it cannot have been lowered.
     let score = fs::read_to_string(OOM_SCORE).ok().and_then(|s| s.trim().parse::<i32>().ok());
     if score.is_some_and(|score| score < 0) {
         fs::write(OOM_SCORE, "0").map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)))?;

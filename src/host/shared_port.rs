@@ -1,7 +1,7 @@
-//! A port that several nodes of one machine share: what a node says to the process that holds it, and hears from it.
+//! The protocol between nodes that share a port on one machine and the *holder*, the process that listens on it.
 //!
-//! Agent and keeper each connect to the holder's socket and say first what is to be handed to them. Connections come as
-//! descriptors, and so with their real other end; datagrams come and go with the address of theirs.
+//! Agent and keeper each connect to the holder's socket and subscribe with their first message. Connections are passed
+//! as descriptors, so they keep their real peer address. Datagrams are relayed together with the peer's address.
 //!
 //! Connections therefore survive the process that holds the port.
 
@@ -20,23 +20,20 @@ use crate::engine::{ClusterId, codec};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ToHolder {
-    /// Connections are for this node that ask for its cluster by this name.
+    /// Subscribes to connections for a cluster.
     Connections {
-        /// As it stands in their TLS hello.
+        /// The server name in the TLS ClientHello.
         name: String,
     },
-    /// Datagrams of this cluster are for this node.
+    /// Subscribes to a cluster's datagrams.
     Datagrams {
-        /// Which.
         cluster: ClusterId,
     },
-    /// This node joins a cluster: what proves the port is for it. One node at a time does that.
+    /// Subscribes to the reachability probes of a join. Only one node can join at a time.
     Joining {},
-    /// A datagram of this node.
+    /// Sends a datagram.
     Send {
-        /// For whom.
         to: SocketAddr,
-        /// As it is.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
@@ -46,48 +43,44 @@ pub enum ToHolder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ToNode {
-    /// From now on it is handed what it has asked for.
+    /// The subscription is active.
     Ready {},
-    /// A connection; its descriptor comes with this.
+    /// A connection, whose descriptor is attached.
     Connection {
-        /// Whose.
         from: SocketAddr,
     },
-    /// A datagram.
     Datagram {
-        /// Whose.
         from: SocketAddr,
-        /// As it is.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
 }
 
-/// What has come for a node.
+/// A message from the holder, combined with its descriptor.
 #[derive(Debug)]
 pub enum Arrived {
-    /// From now on it is handed what it has asked for.
+    /// The subscription is active.
     Ready,
-    /// A connection, which does not block.
+    /// A non-blocking connection and its peer.
     Connection(TcpStream, SocketAddr),
-    /// A datagram.
+    /// A datagram and its sender.
     Datagram(Vec<u8>, SocketAddr),
 }
 
-/// Whether somebody holds a port for a node: there is a way to them, though they may not run now.
+/// Whether the node uses a shared port: the link to the holder's socket exists, even if the holder is not running.
 pub fn is_held(way: &Path) -> bool {
     way.symlink_metadata().is_ok()
 }
 
-/// A node's end. Nothing here waits but connecting, for a moment, where many do so at once.
+/// A node's connection to the holder. Only connecting can block, briefly, if many nodes connect simultaneously.
 #[derive(Debug)]
 pub struct SharedPort(Packets);
 
 impl SharedPort {
-    /// Connects to the holder, and says what is to be handed over.
+    /// Connects to the holder and subscribes.
     ///
     /// # Errors
-    /// Nobody holds the port there.
+    /// No holder listens at `path`.
     pub fn open(path: &Path, wanted: &ToHolder) -> io::Result<Self> {
         let port = Self(Packets::connect(path)?);
         port.0.send(&codec::encode(wanted), &[], None, Wait::No)?;
@@ -97,16 +90,16 @@ impl SharedPort {
     /// Sends a datagram.
     ///
     /// # Errors
-    /// As the kernel gives them; the datagram is lost then.
+    /// The send failed, and the datagram is lost.
     pub fn send_to(&self, bytes: &[u8], to: SocketAddr) -> Result<(), Errno> {
         let send = ToHolder::Send { to, bytes: bytes.to_vec() };
         self.0.send(&codec::encode(&send), &[], None, Wait::No)
     }
 
-    /// What has come next; none when the holder has ended.
+    /// The next message, or `None` if the holder has exited.
     ///
     /// # Errors
-    /// EAGAIN if nothing has come; EPROTO for what makes no sense.
+    /// EAGAIN if no message is queued, or EPROTO if it is malformed.
     pub fn receive(&self) -> Result<Option<Arrived>, Errno> {
         let Some(Packet { bytes, fds, .. }) = self.0.receive(Wait::No)? else { return Ok(None) };
         let said = codec::decode(&bytes).map_err(|_| Errno::EPROTO)?;
@@ -136,29 +129,28 @@ impl AsRawFd for SharedPort {
 unsafe impl OwnsDescriptor for SharedPort {}
 unsafe impl OwnsDescriptor for NodeEnd {}
 
-/// The holder's end of a node.
+/// The holder's connection to a node.
 #[derive(Debug)]
 pub struct NodeEnd(Packets);
 
 impl NodeEnd {
-    /// Who has connected.
     pub fn new(packets: Packets) -> Self {
         Self(packets)
     }
 
-    /// What the node says next; none when it has ended.
+    /// The next message, or `None` if the node has disconnected.
     ///
     /// # Errors
-    /// EAGAIN if it has said nothing; EPROTO for what makes no sense.
+    /// EAGAIN if no message is queued, or EPROTO if it is malformed.
     pub fn receive(&self) -> Result<Option<ToHolder>, Errno> {
         let Some(packet) = self.0.receive(Wait::No)? else { return Ok(None) };
         codec::decode(&packet.bytes).map(Some).map_err(|_| Errno::EPROTO)
     }
 
-    /// Tells it something, and hands a connection over with it.
+    /// Sends a message to the node, optionally with a connection's descriptor.
     ///
     /// # Errors
-    /// EAGAIN if it does not read what it is told; what was to be handed over is lost then.
+    /// EAGAIN if the node's queue is full. The message and the connection are then lost.
     pub fn tell(&self, said: &ToNode, connection: Option<OwnedFd>) -> Result<(), Errno> {
         let fds: Vec<BorrowedFd<'_>> = connection.iter().map(AsFd::as_fd).collect();
         self.0.send(&codec::encode(said), &fds, None, Wait::No)

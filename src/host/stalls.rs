@@ -1,5 +1,5 @@
-//! Whether the machine gives its cores to anybody: a thread on each, which comes before every keeper and leash, notes when it is
-//! woken late. Where the kernel refuses it that place, a busy core counts as one that stood still.
+//! Detects stalls of the machine. A thread on each core, with a higher priority than keepers and leashes, notices when
+//! it wakes late. If that priority is denied, a busy core also counts as stalled.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{Builder, JoinHandle};
@@ -10,17 +10,17 @@ use nix::unistd::Pid;
 
 use super::sched::{LEASH_PRIORITY, prefer_fifo};
 
-/// How often each core is asked for.
+/// How often each thread wakes.
 pub const TICK: Duration = Duration::from_millis(10);
 
-/// Threads that watch, until this is dropped.
+/// The watching threads, which stop when this is dropped.
 pub struct CoreWatch {
-    /// A core's thread ends when its sender is gone.
+    /// Each thread exits when its sender is dropped.
     threads: Vec<(Sender<()>, JoinHandle<()>)>,
 }
 
 impl CoreWatch {
-    /// Watches every core; `slept` gets the times between which a thread was not run, by a clock of the caller's.
+    /// Watches every core. `slept` receives the times of a thread's consecutive wake-ups, as returned by `now`.
     pub fn begin<T: Copy + 'static>(
         now: impl Fn() -> T + Clone + Send + 'static,
         slept: impl Fn(T, T) + Clone + Send + 'static,
@@ -55,7 +55,7 @@ fn watch_core<T: Copy>(core: CpuSet, over: &Receiver<()>, now: &impl Fn() -> T, 
     }
 }
 
-/// The cores that this process may use, each by itself.
+/// A single-core set for each core that this process may use.
 fn cores() -> Vec<CpuSet> {
     let Ok(all) = sched_getaffinity(Pid::from_raw(0)) else { return Vec::new() };
     let one = |core| {

@@ -1,5 +1,5 @@
-//! What systemd is told by a process that it started: ready, alive, how it is, going. Nobody ever waits for it: what
-//! finds systemd's queue full is told at a later turn. (The crates for it wait, and cannot reach abstract sockets.)
+//! Non-blocking `sd_notify`: readiness, watchdog, status and stopping. If systemd's queue is full, a later call
+//! retries. The existing crates block and do not support abstract sockets.
 
 use std::env;
 use std::ffi::OsStr;
@@ -13,49 +13,47 @@ use std::time::Duration;
 use super::clock::boot_now;
 use crate::engine::BootTime;
 
-/// What systemd puts into the environment of the process that it talks to, and nobody else may have: a child that was
-/// started with it could speak in this process's name.
+/// systemd's notification variables. Children must not inherit them, or they could notify on this process's behalf.
 pub const ENVIRONMENT: [&str; 3] = [NOTIFY_SOCKET, WATCHDOG_USEC, WATCHDOG_PID];
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 const WATCHDOG_USEC: &str = "WATCHDOG_USEC";
 const WATCHDOG_PID: &str = "WATCHDOG_PID";
 
-/// A part of the watchdog's patience after which it is petted again, so that two pets may be lost.
+/// Pets per watchdog timeout, so that two can be lost.
 const PETS_PER_PATIENCE: u32 = 3;
-/// Longest status line; systemd shows it in one.
+/// The maximum length of the one-line status.
 const STATUS_MAX_CHARS: usize = 300;
-/// Time between two attempts to tell what could not be told.
+/// The delay before retrying a failed notification.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The service manager that started this process, if one did.
 #[derive(Debug, Default)]
 pub struct Systemd {
     line: Option<(UnixDatagram, SocketAddr)>,
-    /// Longest silence that the watchdog bears.
     patience: Option<Duration>,
     words: Mutex<Words>,
 }
 
-/// What is to be told, and what has been.
+/// Pending notifications, and a record of those already sent.
 #[derive(Debug, Default)]
 struct Words {
     /// READY or STOPPING.
     phase: Option<&'static str>,
-    /// A status that has not been told.
+    /// A status that has not been sent yet.
     status: Option<String>,
-    /// The status told last.
+    /// The last status sent.
     shown: String,
     petted: Option<BootTime>,
-    /// After a failure: not before this.
+    /// The earliest time for another attempt after a failure.
     retry_at: Option<BootTime>,
 }
 
 impl Systemd {
-    /// As this process's environment says. Without systemd everything here does nothing.
+    /// Reads the settings from the environment. Without systemd, all methods do nothing.
     pub fn of_environment() -> Self {
         let socket = env::var_os(NOTIFY_SOCKET);
         let number = |name| env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-        // Without a process id the watchdog is meant for whoever reads it.
+        // Without WATCHDOG_PID, the watchdog applies to any process that sees the variable.
         let for_us = number(WATCHDOG_PID).is_none_or(|pid| pid == u64::from(std::process::id()));
         let patience = number(WATCHDOG_USEC).filter(|us| *us > 0 && for_us).map(Duration::from_micros);
         match Self::at(socket.as_deref(), patience) {
@@ -83,23 +81,23 @@ impl Systemd {
         self.patience.map(|patience| patience / PETS_PER_PATIENCE)
     }
 
-    /// The process does what it is there for, from now on.
+    /// Reports that startup is complete.
     pub fn ready(&self) {
         self.tell(|words| words.phase = Some("READY=1"), false);
     }
 
-    /// The process is on its way out.
+    /// Reports that shutdown has begun.
     pub fn stopping(&self) {
         self.tell(|words| words.phase = Some("STOPPING=1"), false);
     }
 
-    /// How it is, in one line for `systemctl status`. What has been said already is not said again.
+    /// Sets the status line for `systemctl status`. An unchanged status is not sent again.
     pub fn status(&self, text: &str) {
         let line: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(STATUS_MAX_CHARS).collect();
         self.tell(|words| words.status = (line != words.shown).then_some(line), false);
     }
 
-    /// To be called by the loop that matters, and by nothing else, each time it has gone round: it lives.
+    /// Pets the watchdog if that is due. Only the main loop may call this, once per iteration.
     pub fn turned(&self) {
         self.tell(|_| {}, true);
     }

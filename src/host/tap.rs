@@ -1,8 +1,8 @@
-//! A packet socket on one interface that hears who claims one address and sends our probes and announcements.
+//! A packet socket that receives claims for one address on one interface, and sends probes and announcements.
 //!
-//! While an address is probed for it is bound to ETH_P_ALL, whose tap comes before the guard's ingress hook: it hears
-//! replies that the guard drops. A filter in the kernel keeps everything else away from us. Announcements go out through a
-//! [`TimedSocket`], so that a thawed keeper cannot announce an address whose lease has ended (rule 23).
+//! During a probe it is bound to ETH_P_ALL, which sees packets before the guard's ingress hook drops them. A BPF filter
+//! discards unrelated packets. Announcements use a [`TimedSocket`], so that a keeper that resumes after a freeze cannot
+//! announce an address whose lease has expired (rule 23).
 
 use std::fmt;
 use std::io;
@@ -16,11 +16,11 @@ use super::timed::TimedSocket;
 use super::{arp, nd};
 use crate::engine::time::BootTime;
 
-/// Longest packet looked at; claims are far shorter.
+/// The receive buffer size. Claims are far shorter.
 pub(super) const PACKET_BYTES: usize = 256;
-/// The protocol number of a socket that is bound to its interface and hears nothing there.
+/// The protocol number for a socket that receives nothing.
 const HEARS_NOTHING: u16 = 0;
-/// Ancillary loads of classic BPF: the packet's protocol, and whether it is our own.
+/// Ancillary loads of classic BPF: the packet's protocol, and its type (such as outgoing).
 const AD_PROTOCOL: u32 = 0xffff_f000;
 const AD_PACKET_TYPE: u32 = 0xffff_f004;
 const PACKET_OUTGOING: u32 = 4;
@@ -33,7 +33,6 @@ pub(super) const RETURN: u16 = 0x06;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mac(pub [u8; 6]);
 
-/// Everyone on the link.
 pub const BROADCAST: Mac = Mac([0xff; 6]);
 
 impl fmt::Display for Mac {
@@ -48,23 +47,22 @@ impl fmt::Display for Mac {
 pub struct Frame {
     /// Ethernet protocol number.
     pub ethertype: u16,
-    /// Where to.
     pub to: Mac,
-    /// From the network header on.
+    /// The packet, starting at the network header.
     pub bytes: Vec<u8>,
 }
 
-/// What a tap hears.
+/// Which claims a tap receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hears {
-    /// Claims, even those that the guard drops; every packet of the interface passes the filter meanwhile.
+    /// All claims, including those that the guard drops. The BPF filter then runs on every packet of the interface.
     BeforeTheGuard,
-    /// Claims in ARP that pass the guard, for as long as the address is up. For IPv6 nothing: its claims cannot be
-    /// picked out without looking at every IPv6 packet.
+    /// ARP claims that pass the guard, for use while the address is up. Nothing for IPv6, where finding claims would
+    /// require examining every packet.
     Later,
 }
 
-/// The socket.
+/// A packet socket for one address on one interface.
 #[derive(Debug)]
 pub struct Tap {
     socket: Socket,
@@ -103,8 +101,8 @@ impl Tap {
         Ok(Self { socket, index, ip })
     }
 
-    /// The interface's hardware address as it is now. Asked for each time: bonds, bridges and virtual machines change theirs,
-    /// and neighbours believe the last that they hear.
+    /// The interface's current hardware address. It is not cached, because bonds, bridges and virtual machines change
+    /// theirs, and neighbours trust the latest announcement.
     fn mac(&self) -> io::Result<Mac> {
         let own = self.socket.local_addr()?;
         // SAFETY: a packet socket's address is a sockaddr_ll, for which the storage behind it has room and alignment.
@@ -114,9 +112,6 @@ impl Tap {
     }
 
     /// Sends the duplicate address probe.
-    ///
-    /// # Errors
-    /// When the interface does not take it.
     pub fn probe(&self) -> io::Result<()> {
         match self.ip {
             IpAddr::V4(ip) => self.send(&arp::probe(self.mac()?, ip)),
@@ -124,10 +119,10 @@ impl Tap {
         }
     }
 
-    /// Tells everyone on the link that the address is here, unless it is later than `until`.
+    /// Announces the address on the link, unless `until` has passed.
     ///
     /// # Errors
-    /// As [`TimedSocket::send_before`], and when the interface does not take it.
+    /// As for [`TimedSocket::send_before`].
     pub fn announce(&self, voice: &mut TimedSocket, until: BootTime) -> io::Result<()> {
         let mac = self.mac()?;
         let frames = match self.ip {
@@ -137,9 +132,8 @@ impl Tap {
         voice.send_before(until, |socket| frames.iter().try_for_each(|frame| self.send_by(socket, frame)))
     }
 
-    /// Someone else who claims the address, if one has been heard since the last call; reads up to `limit` packets.
-    /// `is_ours` says whether another interface of this host has a hardware address: on a network on which the host has
-    /// two, each hears what the other says.
+    /// Reads up to `limit` queued packets and returns the first other host that claims the address. `is_ours`
+    /// recognises this host's other interfaces, whose packets also arrive here if they are on the same network.
     ///
     /// # Errors
     /// When the interface is gone or down.
@@ -171,9 +165,6 @@ impl Tap {
     }
 
     /// Sends any packet on the interface.
-    ///
-    /// # Errors
-    /// When the interface does not take it.
     pub fn send(&self, frame: &Frame) -> io::Result<()> {
         self.send_by(&self.socket, frame)
     }
@@ -193,7 +184,7 @@ impl Tap {
 
 /// A non-blocking packet socket that is bound to an interface and a protocol.
 pub(super) fn packet_socket(index: u32, ethertype: u16, filter: Option<&[SockFilter]>) -> io::Result<Socket> {
-    // Protocol 0 hears nothing until the filter is in place and the socket bound.
+    // With protocol 0, nothing is received until the filter is attached and the socket is bound.
     let socket = Socket::new(Domain::PACKET, Type::DGRAM, Some(Protocol::from(0)))?;
     socket.set_nonblocking(true)?;
     if let Some(filter) = filter {
@@ -217,7 +208,7 @@ fn address(index: u32, ethertype: u16, to: Mac) -> SockAddr {
     unsafe { SockAddr::new(storage, length) }
 }
 
-/// Classic BPF: packets of others that claim `ip`, and nothing else.
+/// A classic BPF filter that accepts only incoming claims for `ip`.
 fn filter(ip: IpAddr) -> Vec<SockFilter> {
     let mut tests = vec![Test { width: Width::Half, offset: AD_PACKET_TYPE, value: PACKET_OUTGOING, wanted: false }];
     let mut must = |width, offset, value| tests.push(Test { width, offset, value, wanted: true });
@@ -261,7 +252,7 @@ fn program(tests: &[Test]) -> Vec<SockFilter> {
             Width::Half => 0x28,
             Width::Word => LOAD_WORD,
         };
-        // Two instructions per later test, then "take it", then "drop it".
+        // Jump over two instructions per remaining test and the accept, to reach the drop.
         let drop = u8::try_from(2 * (tests.len() - at - 1) + 1).unwrap_or(u8::MAX);
         let (if_equal, if_not) = if test.wanted { (0, drop) } else { (drop, 0) };
         program.push(SockFilter::new(load, 0, 0, test.offset));

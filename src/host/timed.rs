@@ -1,8 +1,8 @@
-//! A packet socket that sends nothing after an instant, wherever its thread was paused.
+//! A packet socket that cannot send after a deadline, even if its thread is paused just before sending.
 //!
-//! A frame that leaves through a packet socket passes no hook of nftables' families `inet` and `arp`, so the address guard
-//! does not see it (rule 23). Instead the thread is interrupted at that instant by a timer of its own: a signal comes to it
-//! before it runs on, from a stop or a freeze too, and its handler puts `/dev/null` in the socket's place.
+//! Frames from a packet socket bypass the `inet` and `arp` hooks of nftables, and so the address guard (rule 23).
+//! Instead, a timer signals the thread at the deadline, and the handler replaces the socket with `/dev/null`. The
+//! handler runs before the thread continues, even after a stop or freeze.
 
 use std::ffi::{c_int, c_void};
 use std::fs::File;
@@ -23,12 +23,12 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::clock::boot_now;
 use crate::engine::time::BootTime;
 
-/// Ignored by default, and used by nobody here: it tells of urgent data to whoever asks for that.
+/// Ignored by default, and otherwise unused in pkgctl.
 const SIGNAL: Signal = Signal::SIGURG;
-/// What takes a socket's place.
+/// A descriptor for `/dev/null`.
 static NOWHERE: AtomicI32 = AtomicI32::new(-1);
 
-/// The socket. It works on the thread that opened it.
+/// A socket with a send deadline. Only the thread that opened it may use it.
 #[derive(Debug)]
 pub struct TimedSocket {
     socket: Socket,
@@ -36,14 +36,14 @@ pub struct TimedSocket {
 }
 
 impl TimedSocket {
-    /// Opens it for the calling thread.
+    /// Opens a socket for the calling thread.
     ///
     /// # Errors
     /// When the kernel refuses the socket (it needs CAP_NET_RAW) or a timer.
     pub fn open() -> io::Result<Self> {
         static HANDLER: OnceLock<Result<(), Errno>> = OnceLock::new();
         HANDLER.get_or_init(install).map_err(io::Error::from)?;
-        // Protocol 0 hears nothing.
+        // Protocol 0 receives nothing.
         let socket = Socket::new(Domain::PACKET, Type::DGRAM, Some(Protocol::from(0)))?;
         socket.set_nonblocking(true)?;
         let interrupt = SigEvent::new(SigevNotify::SigevThreadId {
@@ -54,12 +54,13 @@ impl TimedSocket {
         Ok(Self { socket, timer: Timer::new(ClockId::CLOCK_BOOTTIME, interrupt)? })
     }
 
-    /// Lets `send` use the socket until then.
+    /// Calls `send` with a socket that stops working at `until`.
     ///
     /// # Errors
-    /// `TimedOut` when it is too late already; what `send` says, which is ENOTSOCK when it became too late meanwhile.
+    /// `TimedOut` if the deadline has passed. Otherwise the error from `send`, which is ENOTSOCK if it passed during
+    /// the call.
     pub fn send_before(&mut self, until: BootTime, send: impl FnOnce(&Socket) -> io::Result<()>) -> io::Result<()> {
-        // Armed before the clock is read: whatever comes between the reading and the sending, the timer runs.
+        // Arm before reading the clock, so that the timer covers any pause between the check and the send.
         self.arm(until)?;
         let outcome = if boot_now() < until { send(&self.socket) } else { Err(io::ErrorKind::TimedOut.into()) };
         self.arm(BootTime(0))?;
@@ -87,8 +88,8 @@ fn install() -> Result<(), Errno> {
 
 /// The timer's value is the socket's descriptor.
 extern "C" fn take_away(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
-    // SAFETY: the kernel hands over what it says of this signal; only a timer's has a value. The descriptor is open as long
-    // as its timer lives, and a signal of a timer that is gone is not delivered.
+    // SAFETY: the kernel passes a valid siginfo, whose value is read only for a timer's signal. The descriptor stays
+    // open while its timer exists, and a deleted timer's signal is not delivered.
     unsafe {
         if (*info).si_code == libc::SI_TIMER {
             let errno = Errno::last_raw();
@@ -103,7 +104,7 @@ extern "C" fn take_away(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
 mod tests {
     use super::*;
 
-    /// Whether the descriptor still is a socket: nothing has to be sent to know.
+    /// Checks that the descriptor is still a socket, without sending anything.
     fn is_socket(socket: &Socket) -> io::Result<()> {
         socket.r#type().map(drop)
     }
@@ -118,14 +119,14 @@ mod tests {
             let until = BootTime(boot_now().0 + 5_000_000);
             let late = socket.send_before(until, |socket| {
                 is_socket(socket)?;
-                // As a pause between looking at the clock and sending.
+                // Simulate a pause between the clock check and the send.
                 while boot_now().0 < until.0 + 2_000_000 {}
                 is_socket(socket)
             });
             assert_eq!(late.unwrap_err().raw_os_error(), Some(libc::ENOTSOCK));
             let passed = socket.send_before(until, |_| panic!("it is too late already"));
             assert_eq!(passed.unwrap_err().kind(), io::ErrorKind::TimedOut);
-            // And one that is in time has it again.
+            // A later call that is on time gets a new socket.
             socket.send_before(BootTime(boot_now().0 + 60_000_000_000), is_socket).unwrap();
         }
     }

@@ -9,23 +9,21 @@ use crate::resource::Credentials;
 /// Why a user could not be found.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UserError {
-    /// Nobody of that name or number.
     #[error("there is no user \"{user}\" on this node; nothing was started. Create the user, or change `user`")]
     Unknown {
         /// As written in the package.
         user: String,
     },
-    /// The system's user database did not answer.
+    /// The user database could not be queried.
     #[error("user \"{user}\" could not be looked up on this node ({why}); nothing was started. Check nsswitch.conf")]
     Lookup {
         /// As written in the package.
         user: String,
-        /// What the system said.
         why: String,
     },
 }
 
-/// Whom a program runs as: a user by name, or by number if no user has that name.
+/// Looks up a user's credentials by name, or by numeric ID if no user has that name.
 ///
 /// # Errors
 /// [`UserError`] if there is no such user or the database does not answer.

@@ -1,7 +1,7 @@
-//! The machine's watchdog (`/dev/watchdog`): opened, it resets the machine unless it is petted in time.
+//! The watchdog device (`/dev/watchdog`). Once opened, it resets the machine unless it is petted in time.
 //!
-//! Closing it stops it only after the magic letter, and not even then where the driver is built or loaded with `nowayout`.
-//! A process that dies never writes the letter.
+//! Closing it stops the countdown only after the magic character was written, and never if the driver uses `nowayout`.
+//! A process that crashes does not write that character.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -14,44 +14,38 @@ use nix::libc::{self, c_int};
 
 use crate::package::Millis;
 
-/// The shortest timeout that is used: a driver that cannot bear more would reset healthy machines.
+/// The shortest accepted timeout. A shorter one would reset healthy machines.
 pub const TIMEOUT_MIN: Millis = Millis::from_secs(2);
-/// What stops the countdown when the device is closed after it.
+/// Written just before closing, this stops the countdown.
 const MAGIC_CLOSE: &[u8] = b"V";
 /// Anything else only pets.
 const PET: &[u8] = b"\0";
-/// WDIOF_CARDRESET: the machine's last start came from this watchdog.
+/// WDIOF_CARDRESET: this watchdog caused the last reboot.
 const CARD_RESET: c_int = 0x20;
 
-/// Why there is no watchdog. Nothing of it counts down, unless the text says so.
+/// Why the watchdog cannot be used. No countdown is running unless the message says so.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchdogError {
-    /// It cannot be opened.
     #[error("cannot open the watchdog {}: {why}. {}", path.display(), advice(why))]
     Open {
-        /// The device.
         path: PathBuf,
-        /// What the system said.
         why: io::Error,
     },
-    /// It is something else.
+    /// The file is not a watchdog device.
     #[error("{} is not a watchdog device: {}", path.display(), why.desc())]
     NoWatchdog {
-        /// The device.
         path: PathBuf,
-        /// What the system said.
         why: Errno,
     },
-    /// Its driver bears too little.
+    /// The driver's timeout is below [`TIMEOUT_MIN`].
     #[error(
         "cannot use the watchdog {}: its maximum timeout is {took}, and a timeout below {TIMEOUT_MIN} could reset \
          healthy machines",
         path.display()
     )]
     TooShort {
-        /// The device.
         path: PathBuf,
-        /// What its driver took.
+        /// The timeout that the driver applied.
         took: Millis,
     },
 }
@@ -66,27 +60,15 @@ fn advice(why: &io::Error) -> &'static str {
     }
 }
 
-/// What a driver can be asked. Its own trait so that tests can be a driver.
+/// The operations of a watchdog driver, abstracted for tests.
 pub trait Driver {
-    /// Asks for a timeout in seconds; answers what was taken.
-    ///
-    /// # Errors
-    /// As the driver gives them.
+    /// Requests a timeout in seconds, and returns the one that the driver applied.
     fn set_timeout(&mut self, seconds: c_int) -> Result<c_int, Errno>;
     /// The timeout in seconds.
-    ///
-    /// # Errors
-    /// As the driver gives them.
     fn timeout(&mut self) -> Result<c_int, Errno>;
-    /// What the driver knows of the machine's last start, as flags.
-    ///
-    /// # Errors
-    /// As the driver gives them.
+    /// Flags that describe the cause of the last reboot.
     fn boot_status(&mut self) -> Result<c_int, Errno>;
     /// Writes to the device.
-    ///
-    /// # Errors
-    /// As the driver gives them.
     fn put(&mut self, bytes: &[u8]) -> io::Result<()>;
 }
 
@@ -119,7 +101,8 @@ impl Driver for File {
     }
 }
 
-/// A watchdog that counts down. Dropped without [`Dog::disarm`] it goes on to do so, as it does when the process dies.
+/// An armed watchdog. If it is dropped without [`Dog::disarm`], the countdown continues, as it does when the process
+/// dies.
 #[derive(Debug)]
 pub struct Dog<D = File> {
     driver: D,
@@ -128,11 +111,8 @@ pub struct Dog<D = File> {
 }
 
 impl Dog {
-    /// Opens the device, which begins its countdown, and has it bear `wanted` (rounded up to seconds) or what its driver
-    /// makes of that.
-    ///
-    /// # Errors
-    /// It cannot be had; the text says why.
+    /// Opens the device, which starts the countdown, and requests the timeout `wanted`, rounded up to seconds. The
+    /// driver may choose another.
     pub fn open(path: &Path, wanted: Millis) -> Result<Self, WatchdogError> {
         let opened = OpenOptions::new().write(true).custom_flags(libc::O_CLOEXEC | libc::O_NONBLOCK).open(path);
         let file = opened.map_err(|why| WatchdogError::Open { path: path.to_owned(), why })?;
@@ -140,7 +120,7 @@ impl Dog {
     }
 }
 
-/// A driver that cannot be set, or not to this, may still bear something useful.
+/// Requests a timeout. If the driver refuses, returns its current timeout, which may still be usable.
 fn ask(driver: &mut impl Driver, wanted: Millis) -> Result<Millis, Errno> {
     let seconds = c_int::try_from(wanted.0.div_ceil(1000)).unwrap_or(c_int::MAX);
     let took = driver.set_timeout(seconds).or_else(|_refused| driver.timeout())?;
@@ -148,7 +128,7 @@ fn ask(driver: &mut impl Driver, wanted: Millis) -> Result<Millis, Errno> {
 }
 
 impl<D: Driver> Dog<D> {
-    /// Has it bear more; answers what its driver has made of that.
+    /// Requests a longer timeout, and returns the one in effect.
     pub fn stretch(&mut self, wanted: Millis) -> Millis {
         self.timeout = ask(&mut self.driver, wanted).unwrap_or(self.timeout);
         self.timeout
@@ -159,44 +139,43 @@ impl<D: Driver> Dog<D> {
         let reset_before = driver.boot_status().is_ok_and(|flags| flags & CARD_RESET != 0);
         let dog = Self { driver, timeout: took, reset_before };
         if took < TIMEOUT_MIN {
-            // Whether or not it stops, this is all that can be done.
+            // Nothing more can be done if this fails.
             let _ = dog.disarm();
             return Err(WatchdogError::TooShort { path: path.to_owned(), took });
         }
         Ok(dog)
     }
 
-    /// For how long it bears not to be petted.
     pub fn timeout(&self) -> Millis {
         self.timeout
     }
 
-    /// Whether its driver says that it reset this machine last.
+    /// Whether the driver reports that it caused the last reboot.
     pub fn reset_before(&self) -> bool {
         self.reset_before
     }
 
-    /// Starts the countdown anew.
+    /// Restarts the countdown.
     ///
     /// # Errors
-    /// As the driver gives them; it counts on.
+    /// The write failed, and the countdown continues.
     pub fn pet(&mut self) -> io::Result<()> {
         self.driver.put(PET)
     }
 
-    /// Stops it and closes it. With `nowayout` it counts on, and nobody is told.
+    /// Stops and closes the watchdog. With `nowayout`, the countdown continues and no error is reported.
     ///
     /// # Errors
-    /// As the driver gives them; it counts on.
+    /// The write failed, and the countdown continues.
     pub fn disarm(mut self) -> io::Result<()> {
         self.driver.put(MAGIC_CLOSE)
     }
 }
 
-/// Whether stopping it has no effect, where the kernel says so.
+/// Whether the driver uses `nowayout` and so cannot be stopped. `None` if sysfs does not report it.
 pub fn no_way_out(path: &Path) -> Option<bool> {
     let name = path.file_name()?.to_str()?;
-    // The name without a number is that of the first.
+    // `/dev/watchdog` is an alias of the first device.
     let name = if name == "watchdog" { "watchdog0" } else { name };
     let said = std::fs::read_to_string(format!("/sys/class/watchdog/{name}/nowayout")).ok()?;
     Some(said.trim() != "0")
@@ -209,7 +188,7 @@ mod tests {
 
     use super::*;
 
-    /// A driver that bears `least` to `most` seconds; none: it cannot be set at all.
+    /// A driver whose timeout can be set within `limits`, or not at all if that is `None`.
     #[derive(Clone, Debug)]
     struct Fake {
         seconds: c_int,
@@ -260,7 +239,7 @@ mod tests {
             let dog = begin(&Fake::new(60, limits), wanted_ms).unwrap();
             assert_eq!(dog.timeout(), Millis::from_secs(took_s), "{limits:?}");
         }
-        // Out of its range, it stays what it was.
+        // A request below the driver's range leaves the timeout unchanged.
         assert_eq!(begin(&Fake::new(60, Some((20, 600))), 5_000).unwrap().timeout(), Millis::from_secs(60));
     }
 

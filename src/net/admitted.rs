@@ -1,4 +1,4 @@
-//! The API for a caller that proved who it is, as long as the cluster admits it.
+//! Serves the API to an authenticated caller only while the cluster still authorises it.
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -11,8 +11,8 @@ use hyper::body::Body as _;
 use super::identity::Subject;
 use super::listener::{Admits, Standing};
 
-/// The routes as long as their caller is admitted: whoever is removed or revoked loses the connections that are open too,
-/// and answers that are under way.
+/// Checks authorisation on every request, so that removal or revocation also affects open connections and responses in
+/// progress.
 pub(super) fn still_admitted(router: axum::Router, admits: Admits, subject: Subject) -> axum::Router {
     router.layer(middleware::from_fn(move |request: Request, next: Next| {
         let (admits, subject) = (admits.clone(), subject.clone());
@@ -20,7 +20,7 @@ pub(super) fn still_admitted(router: axum::Router, admits: Admits, subject: Subj
             if admits(&subject) != Standing::Known {
                 return not_admitted(&subject);
             }
-            // What changes something was carried out, whoever may ask now, and its answer shows no more than that.
+            // Check reads again afterwards. A write has already taken effect, and its response reveals nothing more.
             let reads = request.method().is_safe();
             let answer = next.run(request).await;
             if reads && admits(&subject) != Standing::Known {
@@ -31,8 +31,8 @@ pub(super) fn still_admitted(router: axum::Router, admits: Admits, subject: Subj
     }))
 }
 
-/// A body of open length, such as a watch, breaks off before the first part that is made when its reader is admitted no
-/// more. Who asks again is told why.
+/// Aborts a streaming body, such as a watch, at the first chunk after the reader loses authorisation. Its next request
+/// gets the reason.
 fn while_admitted(body: Body, admits: Admits, subject: Subject) -> Body {
     if body.size_hint().exact().is_some() {
         return body;
@@ -44,7 +44,7 @@ fn while_admitted(body: Body, admits: Admits, subject: Subject) -> Body {
     Body::from_stream(checked)
 }
 
-/// What a bearer of this cluster's certificate is told whom the replicated state does not know.
+/// The response to a caller that has a valid certificate but is not in the replicated state.
 pub(super) fn not_admitted(subject: &Subject) -> Response {
     let message = format!(
         "{subject} is not authorized in this cluster: it was removed or revoked, or this member does not know it \

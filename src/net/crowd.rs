@@ -1,29 +1,28 @@
-//! A crowd kept within bounds: how many connections one address may have at once.
+//! Limits the number of concurrent connections per source address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Counts per address. Clones count together.
+/// Connection counts by address. Clones share the counts.
 #[derive(Clone, Debug)]
 pub(super) struct Crowd {
     most: usize,
     counts: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
 
-/// One connection's seat; dropping it frees it.
+/// Counts as one connection until it is dropped.
 pub(super) struct Seat {
     crowd: Crowd,
     of: IpAddr,
 }
 
 impl Crowd {
-    /// So many for each address at most.
     pub(super) fn new(most: usize) -> Self {
         Self { most, counts: Arc::default() }
     }
 
-    /// A seat, unless the address has all of its own.
+    /// Returns `None` if the address has reached its limit.
     pub(super) fn enter(&self, of: IpAddr) -> Option<Seat> {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(of).or_default();

@@ -29,8 +29,8 @@ use crate::engine::{ClusterId, NodeId, codec};
 
 /// Largest datagram sent or accepted, in bytes: fits an Ethernet frame with room for a tunnel's headers.
 pub const MAX_BYTES: usize = 1400;
-/// The sender of a joining node's probe, which has no id yet: ids are log indexes and begin at 1. A `Ping` from here is
-/// answered to the address it came from, with a `Pong`; nothing else from here is acted on.
+/// The sender ID of a joining node, which has no ID yet (IDs are log indexes and start at 1). Its `Ping` is answered
+/// with a `Pong` to the source address, and its other messages are ignored.
 pub const JOINER: NodeId = NodeId(0);
 
 const MAGIC: [u8; 4] = *b"PKGD";
@@ -42,18 +42,18 @@ const MAC_BYTES: usize = 16;
 #[derive(Clone)]
 pub struct Keys {
     all: BTreeMap<u32, hmac::Key>,
-    /// Which one seals; none is the largest.
+    /// The ID of the signing key. `None` selects the highest.
     sealing: Option<u32>,
 }
 
 impl Keys {
-    /// Prepares keys by id; the largest id seals, all of them open.
+    /// Prepares the keys. The one with the highest ID signs, and all of them verify.
     pub fn new(keys: &BTreeMap<u32, DatagramKey>) -> Self {
         let all = keys.iter().map(|(id, key)| (*id, hmac::Key::new(hmac::HMAC_SHA256, &key.0))).collect();
         Self { all, sealing: None }
     }
 
-    /// The same keys, of which this one seals; none is the largest.
+    /// Selects the signing key. `None` selects the highest ID.
     #[must_use]
     pub fn sealing(self, sealing: Option<u32>) -> Self {
         Self { sealing, ..self }
@@ -66,7 +66,7 @@ impl Keys {
         }
     }
 
-    /// Whether there is no key: nothing can be sealed or opened then.
+    /// Without keys, no datagram can be signed or verified.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
@@ -78,31 +78,26 @@ impl fmt::Debug for Keys {
     }
 }
 
-/// Why a datagram was not taken.
+/// Why a datagram was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Dropped {
-    /// Not one of ours at all.
     #[error("not a pkgctl datagram")]
     Foreign,
-    /// Cut off.
     #[error("too short")]
     Short,
     /// Larger than [`MAX_BYTES`].
     #[error("larger than {MAX_BYTES} bytes")]
     Long,
-    /// Of a newer format.
     #[error("unknown protocol version")]
     Version,
-    /// Another cluster's.
     #[error("from another cluster")]
     Cluster,
-    /// For another node.
     #[error("for another node")]
     Receiver,
-    /// Sealed with a key that this node does not have (yet, or any more).
+    /// Signed with a key that this node does not have yet, or no longer has.
     #[error("signed with an unknown key")]
     Key,
-    /// Altered, or sealed by somebody without the key.
+    /// Altered or forged.
     #[error("authentication failed")]
     Mac,
     /// Authentic, but not a message that this program knows.
@@ -130,7 +125,6 @@ impl Dropped {
 pub struct Drops([u64; Dropped::ALL.len()]);
 
 impl Drops {
-    /// Counts one.
     pub fn count(&mut self, why: Dropped) {
         self.0[why as usize] = self.0[why as usize].saturating_add(1);
     }
@@ -140,18 +134,17 @@ impl Drops {
         Self(std::array::from_fn(|at| self.0[at].saturating_sub(earlier.0[at])))
     }
 
-    /// All of them.
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
 
-    /// Each reason that occurred, with its number.
+    /// The non-zero counts.
     pub fn counts(&self) -> impl Iterator<Item = (Dropped, u64)> + '_ {
         Dropped::ALL.into_iter().zip(self.0).filter(|(_, n)| *n > 0)
     }
 }
 
-/// Seals a message with the key that is to seal. Empty when there is no key: there is nobody to talk to then.
+/// Encodes and signs a message. Returns no bytes if there is no signing key, in which case the node has no peers.
 ///
 /// Our largest message, an `Ack` with a lease set's members, fits [`MAX_BYTES`] up to some 99 voters (tested); a larger
 /// one would be dropped by every receiver as [`Dropped::Long`].
@@ -171,10 +164,10 @@ pub fn seal(keys: &Keys, cluster: ClusterId, from: NodeId, to: NodeId, message: 
     out
 }
 
-/// Opens a datagram that arrived at node `me`: its sender and message.
+/// Verifies and decodes a datagram received by node `me`. Returns its sender and message.
 ///
 /// # Errors
-/// The reason why it must be ignored. Cheap refusals come before the MAC is computed.
+/// The reason to drop the datagram. Cheap checks precede the MAC.
 pub fn open(keys: &Keys, cluster: ClusterId, me: NodeId, bytes: &[u8]) -> Result<(NodeId, Message), Dropped> {
     if bytes.len() > MAX_BYTES {
         return Err(Dropped::Long);
@@ -205,7 +198,7 @@ pub fn open(keys: &Keys, cluster: ClusterId, me: NodeId, bytes: &[u8]) -> Result
     Ok((NodeId(number(&header[17..25])), message))
 }
 
-/// Which cluster and which of its nodes a datagram is for, as it says itself; none if it is not one of ours.
+/// The unauthenticated cluster and receiver in the header, or `None` if this is not a pkgctl datagram.
 pub fn addressee(bytes: &[u8]) -> Option<(ClusterId, NodeId)> {
     let header = bytes.get(..HEADER_BYTES).filter(|header| header.starts_with(&MAGIC))?;
     Some((ClusterId(number(&header[5..13])), NodeId(number(&header[25..33]))))
@@ -216,7 +209,7 @@ fn number(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }
 
-/// Compares without telling by its duration where the difference is.
+/// Compares in constant time.
 fn same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |sum, (x, y)| sum | (x ^ y)) == 0
 }

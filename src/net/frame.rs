@@ -5,27 +5,22 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 const HEADER_BYTES: usize = 5;
-/// Bodies up to here go out in one write with their header; a buffer for the answer starts no larger than this either,
-/// so that a length alone reserves no memory.
+/// Bodies up to this size are sent in one write with their header. It also caps the initial read buffer, so that a
+/// length field alone cannot reserve much memory.
 const FIRST_BYTES: usize = 16 << 10;
 
 /// What is wrong with a frame.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// Its sender announces more than is accepted; nothing of it was read.
+    /// The declared length exceeds the limit. The body was not read.
     #[error("a frame of kind {kind} has {bytes} bytes, which exceeds the limit of {limit}")]
     TooLarge {
-        /// Its kind.
         kind: u8,
-        /// What it announces.
         bytes: usize,
-        /// What is accepted.
         limit: usize,
     },
-    /// The stream ended in the middle of it.
     #[error("the connection closed in the middle of a frame")]
     CutOff,
-    /// The stream failed.
     #[error("{}", super::tls::explain(.0))]
     Stream(#[from] io::Error),
 }
@@ -33,7 +28,7 @@ pub enum FrameError {
 /// Writes a frame and flushes it.
 ///
 /// # Errors
-/// [`FrameError::TooLarge`] beyond 4 GiB, or the stream's own.
+/// [`FrameError::TooLarge`] beyond 4 GiB, or an I/O error.
 pub async fn write(stream: &mut (impl AsyncWrite + Unpin), kind: u8, body: &[u8]) -> Result<(), FrameError> {
     let too_large = |_| FrameError::TooLarge { kind, bytes: body.len(), limit: u32::MAX as usize };
     let length = u32::try_from(body.len()).map_err(too_large)?;
@@ -47,16 +42,15 @@ pub async fn write(stream: &mut (impl AsyncWrite + Unpin), kind: u8, body: &[u8]
     Ok(stream.flush().await?)
 }
 
-/// The announcement of a frame whose body is still to be read.
+/// The header of a frame whose body has not been read yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What the frame is.
     pub kind: u8,
-    /// How long its body is; within the limit.
+    /// The length of the body, already checked against the limit.
     pub bytes: usize,
 }
 
-/// Reads a frame's header; none when the stream ended in good order before it.
+/// Reads a frame's header. Returns `None` if the stream ended between frames.
 ///
 /// # Errors
 /// [`FrameError::TooLarge`] when it announces more than `limit` allows for its kind.
@@ -71,7 +65,7 @@ pub async fn read_header(
             Ok(0) if have == 0 => return Ok(None),
             Ok(0) => return Err(FrameError::CutOff),
             Ok(n) => have += n,
-            // A peer that was killed sends no TLS goodbye; between frames that is an end like any other.
+            // A killed peer sends no TLS close_notify. Between frames, that is a normal end.
             Err(e) if have == 0 && e.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
             Err(e) => return Err(e.into()),
         }
@@ -84,7 +78,7 @@ pub async fn read_header(
 /// Reads the body that a header announced.
 ///
 /// # Errors
-/// [`FrameError::CutOff`] or the stream's own.
+/// [`FrameError::CutOff`] or an I/O error.
 pub async fn read_body(stream: &mut (impl AsyncRead + Unpin), header: Header) -> Result<Vec<u8>, FrameError> {
     let mut body = Vec::with_capacity(header.bytes.min(FIRST_BYTES));
     let read = stream.take(header.bytes as u64).read_to_end(&mut body).await;
@@ -99,7 +93,7 @@ pub async fn read_body(stream: &mut (impl AsyncRead + Unpin), header: Header) ->
 /// Reads a whole frame of at most `limit` bytes.
 ///
 /// # Errors
-/// As the two halves; an end before the frame is [`FrameError::CutOff`] here.
+/// As for [`read_header`] and [`read_body`]. A stream that ends before the frame also yields [`FrameError::CutOff`].
 pub async fn read(stream: &mut (impl AsyncRead + Unpin), limit: usize) -> Result<(u8, Vec<u8>), FrameError> {
     let header = read_header(stream, |_| limit).await?.ok_or(FrameError::CutOff)?;
     Ok((header.kind, read_body(stream, header).await?))

@@ -1,4 +1,4 @@
-//! Whether a service on the network answers as it should, asked as its clients do.
+//! TCP and HTTP health checks.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -22,18 +22,12 @@ const BODY_MAX_BYTES: usize = 1 << 20;
 const EXPIRY_WARNING: Duration = Duration::from_hours(14 * 24);
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 
-/// Whether a connection is taken there.
-///
-/// # Errors
-/// What was seen instead.
+/// Checks that `address` accepts a connection.
 pub async fn tcp(address: SocketAddr, within: Duration) -> Result<(), String> {
     connect(address, within).await.map(|_| ())
 }
 
-/// Whether a page is answered with its status.
-///
-/// # Errors
-/// What was seen instead.
+/// Checks that a page returns the expected status.
 pub async fn http(page: &Page, within: Duration) -> Result<(), String> {
     request(&page.clone().into(), &BTreeMap::new(), within).await
 }
@@ -156,7 +150,7 @@ fn describe(address: SocketAddr, origin: &str, error: reqwest::Error) -> String 
 
 async fn connect(address: SocketAddr, within: Duration) -> Result<TcpStream, String> {
     match timeout(within, TcpStream::connect(address)).await {
-        // Where nobody listens at a port that the kernel may choose for clients, a connection can meet itself.
+        // A connection to an unused local port in the ephemeral range can connect to itself.
         Ok(Ok(stream)) if stream.local_addr().ok() == Some(address) => {
             Err(format!("nothing is listening on {address}"))
         }

@@ -1,8 +1,8 @@
-//! The node's one tcp port: takes connections in within limits, and leads each to the service it wants.
+//! The node's TCP listener, which limits connections and dispatches each to the requested service.
 //!
-//! Whoever has not proved anything yet gets little: a handshake must be done within [`HANDSHAKE_TIME_MAX`], one address
-//! may have [`HANDSHAKES_PER_SOURCE`] of them under way, and joins without a certificate are few at a time, in all and of one
-//! address; who comes when there is no place is told to ask again.
+//! Unauthenticated clients are tightly limited. A handshake must finish within [`HANDSHAKE_TIME_MAX`], and one address
+//! may have [`HANDSHAKES_PER_SOURCE`] in progress. Joins are limited in total and per address, and a client that finds
+//! no free slot is told to retry.
 //!
 //! A join or a failed proof of the shared secret holds its slot for at least a second, and clients retry a busy member
 //! for about 20 s. The first rejection is logged immediately, and later ones in a summary every ten seconds.
@@ -35,19 +35,20 @@ use super::sockets;
 use super::tls::{Accepted, ServerStream, ServerTls, Service};
 use crate::raft::peers::PeerService;
 
-/// Connections served at once, all services together.
+/// Concurrent connections across all services.
 pub const CONNECTIONS_MAX: usize = 1024;
 /// From the connection to the end of its TLS handshake.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
-/// Handshakes that one address may have under way.
+/// Concurrent handshakes per source address.
 pub const HANDSHAKES_PER_SOURCE: usize = 32;
-/// Joins and introductions served at once.
+/// Concurrent joins and introductions.
 pub const JOINS_MAX: usize = 8;
-/// Joins and introductions of one address served at once: a node that is introduced and joins has two for a moment.
+/// Concurrent joins and introductions per source address. A node briefly needs two when its join follows an
+/// introduction.
 pub const JOINS_PER_SOURCE: usize = 2;
-/// How long a join takes up its place at least; with [`JOINS_MAX`] the bound of joins per second.
+/// The minimum time for which a join occupies its slot. With [`JOINS_MAX`], it limits the rate of joins.
 pub const JOIN_TIME_MIN: Duration = Duration::from_secs(1);
-/// Pause after the system refused to accept (no file descriptors left).
+/// The delay after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BACKLOG: u32 = 256;
 
@@ -59,32 +60,28 @@ const BACKLOG: u32 = 256;
     .address.port()
 )]
 pub struct ListenError {
-    /// Where.
     pub address: SocketAddr,
-    /// What the system said.
     pub source: io::Error,
 }
 
-/// How the bearer of a valid certificate stands to the cluster.
+/// The membership status of a peer with a valid certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// That node is a member, that operator is known.
+    /// A current member or a known operator.
     Known,
-    /// It is not.
     Unknown,
-    /// That node is a member whose program cannot read what the cluster writes; what it is told.
+    /// A member whose version is too old for the cluster's level, with the message to send it.
     TooOld(String),
-    /// That node was a member, and is told that it was removed.
+    /// A former member, which is notified of its removal.
     Removed(Removed),
 }
 
-/// Says whether a bearer of a valid certificate may (still) come in. Asked at every connection, at every request on it, and
-/// before every part of an answer that goes on.
+/// Authorises a peer with a valid certificate. It is called for every connection, request and chunk of a streamed
+/// response.
 pub type Admits = Arc<dyn Fn(&Subject) -> Standing + Send + Sync>;
 
-/// What lies behind the port.
+/// The services offered on the cluster port.
 pub struct PortServices<P, J> {
-    /// Asked anew at every connection and every request.
     pub admits: Admits,
     /// Serves calls between members.
     pub peers: Arc<P>,
@@ -111,7 +108,7 @@ impl<P, J> fmt::Debug for PortServices<P, J> {
     }
 }
 
-/// The port.
+/// The listener on the cluster port.
 #[derive(Debug)]
 pub struct Listener {
     connections: Connections,
@@ -128,10 +125,10 @@ impl Listener {
         bound.map(listener).map_err(|source| ListenError { address, source })
     }
 
-    /// Where it listens.
+    /// The bound address.
     ///
     /// # Errors
-    /// The system's own, or that somebody else holds it.
+    /// `Unsupported` if the port is shared, or an I/O error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.connections {
             Connections::Own(tcp) => tcp.local_addr(),
@@ -139,7 +136,7 @@ impl Listener {
         }
     }
 
-    /// One that somebody else holds for this node, and for others.
+    /// A listener that receives its connections from the process that holds a shared port.
     pub fn shared(shared: Shared) -> Self {
         Self { connections: Connections::Shared(shared) }
     }
@@ -175,7 +172,7 @@ impl Listener {
                 },
                 _ = tell.tick() => port.refusals.tell(TELL_EVERY),
                 _ = tell_removed.tick() => port.removed.tell(TELL_REMOVED_EVERY),
-                // Clears ended tasks away; a panic in one has been reported by the panic hook and ends only that one.
+                // Reap finished tasks. The panic hook reports a panic, which affects only that connection.
                 Some(_) = open.join_next() => {}
             }
         }
@@ -185,22 +182,22 @@ impl Listener {
 struct Port<P, J> {
     tls: ServerTls,
     services: PortServices<P, J>,
-    /// Handshakes under way, by address.
+    /// Handshakes in progress, by address.
     entrance: Crowd,
     refusals: Refusals,
-    /// Removed nodes that try to come in, which they do for as long as they do not listen.
+    /// Refusals of removed nodes, which keep reconnecting until they act on the notification.
     removed: Refusals,
     joins: Places,
 }
 
-/// Places for those who have not proved anything yet: few in all, and fewer for one address. Clones count together.
+/// Limits concurrent joins and introductions, in total and per address. Clones share the limits.
 #[derive(Clone)]
 pub(super) struct Places {
     crowd: Crowd,
     all: Arc<Semaphore>,
 }
 
-/// One of them, until it is dropped.
+/// Occupies one slot until it is dropped.
 pub(super) struct Place {
     _seat: Seat,
     _of_all: OwnedSemaphorePermit,
@@ -213,7 +210,7 @@ impl Default for Places {
 }
 
 impl Places {
-    /// A place, if there is one for that address.
+    /// Returns `None` if either limit has been reached.
     pub(super) fn take(&self, there: IpAddr) -> Option<Place> {
         let seat = self.crowd.enter(there)?;
         Some(Place { _seat: seat, _of_all: self.all.clone().try_acquire_owned().ok()? })
@@ -258,7 +255,7 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         (there, pass): (SocketAddr, Seat),
     ) {
         let subject = bearer.map(|bearer| bearer.subject);
-        // Who proved who it is gives up its seat at the entrance here; who did not, has it until it has a place.
+        // An authenticated client releases its handshake permit now. Any other keeps it until it gets a join slot.
         let pass = subject.is_none().then_some(pass);
         match (service, subject) {
             (Service::Join, _) => self.join(stream, here, (there, pass)).await,
@@ -274,11 +271,11 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
                     let subject = subject.clone();
                     async move || not_admitted(&subject)
                 });
-                // It proved who it is and may be told why; the place is not for staying.
+                // An authenticated client may learn why it is refused, but must not keep the connection.
                 let _ =
                     timeout(HANDSHAKE_TIME_MAX, http::serve_stream(refusing, stream, Caller::Remote(subject))).await;
             }
-            // `ServerTls::accept` gives a bearer for these two.
+            // Unreachable: `ServerTls::accept` requires a certificate for these services.
             (Service::Peer | Service::Http, None) => {}
         }
     }
@@ -317,11 +314,11 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
             return;
         };
         drop(pass);
-        // Held a while even when it is short: the bound on how fast secrets can be tried.
+        // Hold the slot for a minimum time, which limits how fast secrets can be guessed.
         let refusals = self.refusals.clone();
         let work = async move {
             let ended = join::serve(&mut stream, here, there, &*self.services.join).await;
-            // The stream ends here, not with the place: the joiner has its answer.
+            // Close the connection now, although the slot is still held.
             drop(stream);
             ended
         };
@@ -332,9 +329,9 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         drop(place);
     }
 
-    /// Somebody asks for a token by the shared secret. What it tries, it tries few at a time, and slowly.
+    /// Serves a request for a join token with the shared secret, under the same limits as a join.
     async fn introduce(self, mut stream: ServerStream, (there, pass): (SocketAddr, Option<Seat>)) {
-        // Without a secret there is nothing to try: it is refused at its first word, and takes nobody's place.
+        // Without a secret there is nothing to guess. The first message is refused, so no slot is needed.
         let tries = matches!(self.services.join.secret(), Ok(Some(_)));
         let place = if tries { self.joins.take(there.ip()) } else { None };
         if tries && place.is_none() {

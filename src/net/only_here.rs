@@ -1,47 +1,42 @@
-//! Names and addresses at which a machine reaches itself and nobody reaches it. Debian's installer gives a machine's own name
-//! 127.0.1.1 in /etc/hosts: a cluster that is made there can never grow.
+//! Rejects node names and addresses that resolve only to loopback. Debian's installer maps the host name to 127.0.1.1
+//! in /etc/hosts, and a cluster created with that address could never grow.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 /// Where Debian's /etc/hosts puts the machine's own name.
 const DEBIANS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
-/// A node was named so that others cannot reach it.
+/// A node's name or address is not reachable from other machines.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OnlyHere {
-    /// By a name.
     #[error(
         "'{name}' resolves to the loopback address {ip}, which other nodes cannot reach (Debian's installer puts \
          such an entry in /etc/hosts). Replace {ip} there with the node's network address, or specify that address \
          directly"
     )]
     Name {
-        /// Which.
         name: String,
-        /// What it stands for.
         ip: IpAddr,
     },
-    /// By an address.
     #[error("{ip} is a loopback address, which other nodes cannot reach: specify this machine's network address")]
     Address {
-        /// Which.
         ip: IpAddr,
     },
 }
 
 impl OnlyHere {
-    /// What was written, and the address that it stands for.
+    /// The error for the user's input `given`, which resolved to `ip`.
     pub fn of(given: &str, ip: IpAddr) -> Self {
         let host = host_of(given);
         if host.parse::<IpAddr>().is_ok() { Self::Address { ip } } else { Self::Name { name: host.to_owned(), ip } }
     }
 }
 
-/// The addresses of what somebody wrote for a node, less those at which only this machine reaches it. Where this machine is
-/// meant, as `localhost`, an address of its own or a port alone, all of them: a whole cluster may be on one machine.
+/// Removes loopback addresses from those that `given` resolved to. They are kept if `given` explicitly means this
+/// machine (`localhost`, a loopback address or only a port), because a whole cluster may run on one machine.
 ///
 /// # Errors
-/// When none is left.
+/// All addresses are loopback addresses.
 pub fn reachable(given: &str, found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, OnlyHere> {
     if means_this_machine(host_of(given)) {
         return Ok(found);
@@ -53,8 +48,8 @@ pub fn reachable(given: &str, found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>,
     }
 }
 
-/// Whether this machine has an address, so that others can send to it there. A network's broadcast address can be bound, too;
-/// the kernel sends nothing there for who has not asked for it.
+/// Whether `ip` is one of this machine's addresses. A broadcast address can be bound too, but connecting to it fails
+/// without SO_BROADCAST.
 pub fn is_own(ip: IpAddr) -> bool {
     let Ok(socket) = UdpSocket::bind((ip, 0)) else { return false };
     socket.local_addr().is_ok_and(|own| socket.connect(own).is_ok())
@@ -69,13 +64,13 @@ fn means_this_machine(host: &str) -> bool {
     }
 }
 
-/// What is written before the port, if there is one.
+/// Strips an optional port.
 fn host_of(given: &str) -> &str {
     if let Some(rest) = given.strip_prefix('[') {
         return rest.split(']').next().unwrap_or(rest);
     }
     match given.split_once(':') {
-        // An IPv6 address without a port has more of them.
+        // An IPv6 address without a port has several colons.
         Some((host, port)) if !port.contains(':') => host,
         Some(_) | None => given,
     }

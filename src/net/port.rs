@@ -1,4 +1,4 @@
-//! Where a node's connections and datagrams come from: sockets of its own, or who holds a port for it and for others.
+//! The source of a node's connections and datagrams: its own sockets, or the process that holds a shared port.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,21 +8,21 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::sockets;
 
-/// What is handed over to a node that shares its port, and what is sent from there. Clones share it; the last one to go ends it.
+/// Channels to and from a shared port. Forwarding stops when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Shared {
-    /// Connections, each with its other end.
+    /// Accepted connections and their peer addresses.
     pub connections: Receiver<(TcpStream, SocketAddr)>,
     /// Datagrams, each with its sender.
     pub datagrams: Receiver<(Vec<u8>, SocketAddr)>,
-    /// Datagrams of this node, each with its receiver.
+    /// Outgoing datagrams and their destinations.
     pub to_send: Sender<(Vec<u8>, SocketAddr)>,
 }
 
-/// Sockets of this process's own, tcp and udp, at one address; so many connections may wait to be accepted.
+/// Binds a TCP listener and a UDP socket to the same address.
 ///
 /// # Errors
-/// Which of the two cannot be had, and what the system said.
+/// The protocol that could not be bound, and the cause.
 pub fn both(address: SocketAddr, backlog: u32) -> Result<(TcpListener, UdpSocket), (&'static str, io::Error)> {
     let tcp = sockets::listen(address, backlog).map_err(|e| ("tcp", e))?;
     let udp = std::net::UdpSocket::bind(address).and_then(|socket| {
@@ -56,7 +56,7 @@ impl Connections {
 }
 
 impl Datagrams {
-    /// As much of the next datagram as there is room for.
+    /// Receives a datagram, truncated to the buffer's size.
     pub(super) async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         match self {
             Datagrams::Own(socket) => socket.recv_from(buffer).await,

@@ -1,4 +1,5 @@
-//! Whether a member of some cluster is at an address: a machine that answers is not off, whatever is said of it.
+//! Detects whether a cluster member may be running at an address. A machine that answers is not powered off, even if it
+//! was declared to be.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,11 +9,11 @@ use tokio::time::timeout;
 
 use super::tls;
 
-/// How long each step of an answer may take.
+/// The timeout for the connection, and again for the handshake.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// Whether a connection is taken there, by anybody but a node in no cluster that waits for an invitation. One that is
-/// refused proves nothing: a node that has left its cluster does so.
+/// Whether anything accepts a connection, other than a node that is waiting for an invitation. A refused connection
+/// does not count, because a node that has left its cluster also refuses.
 pub async fn answers(address: SocketAddr) -> bool {
     let Ok(Ok(stream)) = timeout(ANSWER_WITHIN, TcpStream::connect(address)).await else { return false };
     !timeout(ANSWER_WITHIN, tls::is_in_no_cluster(stream)).await.unwrap_or(false)

@@ -1,4 +1,4 @@
-//! Numbers that nobody can guess, from the kernel by way of `ring`.
+//! Cryptographically secure random numbers from the kernel, through `ring`.
 
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -8,15 +8,14 @@ use crate::engine::{ClusterId, Nonce};
 /// `N` random bytes.
 ///
 /// # Panics
-/// When the kernel has no random numbers to give (no getrandom and no /dev/urandom): nothing that follows would be
-/// safe, and there is nothing to fall back to.
+/// If neither getrandom nor /dev/urandom is available. There is no safe fallback.
 pub fn bytes<const N: usize>() -> [u8; N] {
     let mut out = [0; N];
     SystemRandom::new().fill(&mut out).expect("the kernel gives random numbers");
     out
 }
 
-/// A nonce for a keeper's life or a request.
+/// A nonce for a keeper's incarnation or a request.
 pub fn nonce() -> Nonce {
     Nonce(u64::from_be_bytes(bytes()))
 }

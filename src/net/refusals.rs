@@ -1,20 +1,20 @@
-//! What is said of strangers: the first refusal at once, all others of an interval in one line. Whoever knocks often
-//! must not fill the log.
+//! Rate-limits the logging of refused connections. The first is logged immediately, and the rest in one summary per
+//! interval.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Time between two lines.
+/// The interval between summaries.
 pub const TELL_EVERY: Duration = Duration::from_secs(10);
-/// Time between two lines about nodes that were removed and try to come in.
+/// The interval between summaries of connections from removed nodes.
 pub const TELL_REMOVED_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Something was said in this interval.
+    /// A line has been logged in this interval.
     said: bool,
-    /// Not said yet: how many, and the last one.
+    /// The number of refusals not yet logged, of which `last` is the most recent.
     unsaid: u64,
     last: String,
 }
@@ -24,14 +24,14 @@ struct State {
 pub struct Refusals(Arc<Mutex<State>>);
 
 impl Refusals {
-    /// Somebody was refused.
+    /// Records a refusal.
     pub fn add(&self, there: SocketAddr, what: &str) {
         if let Some(line) = self.line_of(there, what) {
             tracing::info!("{line}");
         }
     }
 
-    /// An interval has passed.
+    /// Logs the summary. Call it once per `interval`.
     pub fn tell(&self, interval: Duration) {
         if let Some(line) = self.line_of_interval(interval) {
             tracing::info!("{line}");

@@ -1,9 +1,7 @@
-//! The word that a member has for a node which was removed, on the connection that the node made: definite, unlike any
-//! other refusal.
+//! The notification that a member sends when a removed node connects to it. Unlike other refusals, it is final.
 //!
-//! Who says it has proved by its certificate to be a node of the cluster, and one to which the removed node itself
-//! turned. Removals are entries of the log and ids are never used again (rule 18), so the word never becomes untrue; it
-//! names the id, and one about another id says nothing about this node.
+//! It can be trusted because the removed node chose the sender and verified its certificate. It never becomes stale,
+//! because removals are log entries and node IDs are not reused (rule 18). A notification about another ID is ignored.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -13,34 +11,32 @@ use tokio::sync::Notify;
 use super::identity::{Bearer, Subject};
 use crate::engine::{ClusterId, LogIndex, NodeId};
 
-/// A node is a member no more.
+/// Notifies a node of its removal from the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Removed {
-    /// Of which cluster.
     pub cluster: ClusterId,
-    /// Which node.
     pub node: NodeId,
-    /// The entry that removed it, or a later one if the teller's log does not go back so far.
+    /// The entry that removed the node, or a later one if the sender's log no longer has it.
     pub index: LogIndex,
 }
 
 impl Removed {
-    /// As it travels: text, so that a node which does not know this word shows it as a reason to refuse.
+    /// The wire format. It is text, so that an older node displays it as an ordinary refusal.
     pub fn to_text(self) -> String {
         serde_json::to_string(&self).unwrap_or_default()
     }
 
-    /// Reads the word; none unless it is about the bearer of these credentials.
+    /// Parses a notification. Returns `None` unless it is about `bearer`.
     pub fn about(bearer: &Bearer, text: &[u8]) -> Option<Self> {
         let word: Self = serde_json::from_slice(text).ok()?;
         let me = bearer.subject == Subject::Node(word.node) && bearer.cluster == word.cluster;
-        // Nobody is removed by an entry before the one that took it in.
+        // A node's ID is the index of the entry that added it, so its removal must come later.
         (me && word.index.0 > word.node.0).then_some(word)
     }
 }
 
-/// Where the word is left for whoever waits for it; the first one stays.
+/// Stores the first removal notification and wakes the tasks that wait for it.
 #[derive(Debug, Default)]
 pub struct Told {
     word: Mutex<Option<(Removed, NodeId)>>,
@@ -48,13 +44,13 @@ pub struct Told {
 }
 
 impl Told {
-    /// A member has said so.
+    /// Records a notification from member `by`.
     pub fn tell(&self, removed: Removed, by: NodeId) {
         self.word.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert((removed, by));
         self.rung.notify_waiters();
     }
 
-    /// Waits until it is said; answers the word, and whose it is.
+    /// Waits for a notification, and returns it with its sender.
     pub async fn heard(&self) -> (Removed, NodeId) {
         loop {
             let mut rung = std::pin::pin!(self.rung.notified());

@@ -1,4 +1,4 @@
-//! The name of a Unix socket in the file system: which socket it leads to, and whether a live process has it.
+//! Identifies the Unix socket at a path, and detects whether a process has it open.
 //!
 //! The daemons rebind a deleted socket within a second, unless another live process serves the path.
 
@@ -10,7 +10,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 
-/// A file's identity. No other file gets it as long as the socket is open, even after its name is gone.
+/// A socket file's device and inode. They are not reused while the socket is open, even if it is unlinked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketFile {
     device: u64,
@@ -18,25 +18,24 @@ pub struct SocketFile {
 }
 
 impl SocketFile {
-    /// What has that name now.
+    /// Identifies the file at `path`.
     ///
     /// # Errors
-    /// As the system gives them; [`ErrorKind::NotFound`] if nothing has it.
+    /// [`ErrorKind::NotFound`] if there is none, or another I/O error.
     pub fn at(path: &Path) -> io::Result<Self> {
         let found = fs::symlink_metadata(path)?;
         Ok(Self { device: found.dev(), inode: found.ino() })
     }
 
-    /// Whether it has that name, as far as can be seen.
+    /// Whether `path` refers to this file. False if the path cannot be examined.
     pub fn is_at(self, path: &Path) -> bool {
         Self::at(path).is_ok_and(|found| found == self)
     }
 }
 
-/// What has a name that a socket is to get.
+/// The state of a path that a socket is to be bound to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// Nothing.
     Nothing,
     /// A socket that no process has open.
     Dead,
@@ -46,11 +45,8 @@ pub enum Found {
     NotASocket,
 }
 
-/// Looks at a name without disturbing who has it: a stream socket refuses a datagram socket before it hears of it, and
-/// differently from one that nobody has open.
-///
-/// # Errors
-/// As the system gives them.
+/// Examines a path without disturbing its listener. It connects with a datagram socket, which the kernel rejects with
+/// EPROTOTYPE for a live stream socket and ECONNREFUSED for a stale one.
 pub fn look(path: &Path) -> io::Result<Found> {
     match fs::symlink_metadata(path) {
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Found::Nothing),
@@ -67,7 +63,7 @@ pub fn look(path: &Path) -> io::Result<Found> {
     }
 }
 
-/// Waits until nobody has a closed socket open: a process that another test has forked has a copy until its exec.
+/// Waits until a dropped socket is really closed. A process forked by another test has a copy until its exec.
 #[cfg(test)]
 pub(crate) fn until_dead(path: &Path) {
     const TRIES: u32 = 10_000;

@@ -1,4 +1,5 @@
-//! Our tcp sockets, and their options: small writes go out at once, and a connection to a silent node ends within seconds.
+//! TCP sockets and their options: small writes are sent immediately, and connections to unresponsive nodes fail within
+//! seconds.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -7,10 +8,10 @@ use std::time::Duration;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// How long sent bytes may stay unacknowledged before the kernel ends a connection. Retransmissions back off to many
-/// seconds during a cut; ending the connection lets the next call after the heal start with a fresh one.
+/// How long sent bytes may stay unacknowledged. Retransmissions back off to many seconds during a partition, so a new
+/// connection recovers faster afterwards.
 const UNACKED_MAX: Duration = Duration::from_secs(5);
-/// An idle connection is probed this often, and given up after [`PROBES`] without an answer.
+/// The keepalive interval. A connection is closed after [`PROBES`] unanswered probes.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 const PROBES: u32 = 3;
 
@@ -18,11 +19,8 @@ fn of_family(address: SocketAddr) -> io::Result<TcpSocket> {
     if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }
 }
 
-/// Listens, also where the port had connections a moment ago: a join's, or an earlier agent's; and on an address that this
-/// node does not have yet, because a link or a lease of DHCP comes late.
-///
-/// # Errors
-/// The system's own.
+/// Listens with SO_REUSEADDR, because a join or a previous agent may have just used the port, and with IP_FREEBIND,
+/// because a link or DHCP lease may provide the address later.
 pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     let socket = of_family(address)?;
     socket.set_reuseaddr(true)?;
@@ -34,10 +32,7 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     socket.listen(backlog)
 }
 
-/// Connects, from that address if one is given.
-///
-/// # Errors
-/// The system's own.
+/// Connects, optionally from a given source address.
 pub async fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
     let socket = of_family(to)?;
     if let Some(from) = from {
@@ -46,10 +41,7 @@ pub async fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStre
     socket.connect(to).await
 }
 
-/// Sets the options.
-///
-/// # Errors
-/// The system's own.
+/// Sets TCP_NODELAY, the user timeout and keepalive.
 pub fn tune(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);

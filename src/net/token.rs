@@ -1,9 +1,10 @@
-//! A join token: what an operator carries from a member to a node that joins.
+//! Join tokens, which an operator copies from a member to a new node.
 //!
-//! It names the cluster's authority (SHA-256 of its certificate), so that the joiner knows whom it talks to, a
-//! one-time secret, so that the member knows the joiner was invited, and the address of the member that issued it.
-//! Only the secret's digest is stored. Text: `pkgctl1_` and base64url of version, fingerprint (32), secret (16),
-//! address (7 or 19) and a checksum (4), so that a token that was cut or mistyped is told from one that is unknown.
+//! A token has the SHA-256 of the CA certificate, which authenticates the cluster; a one-time secret, which
+//! authenticates the joiner; and the issuing member's address. The cluster stores only the secret's digest.
+//!
+//! The text is `pkgctl1_` and the base64url of the fingerprint (32 bytes), secret (16), address (7 or 19) and checksum
+//! (4). The checksum distinguishes a truncated or mistyped token from an unknown one.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -16,11 +17,10 @@ use ring::digest::{SHA256, digest};
 use super::random;
 use crate::package::pasted;
 
-/// What every token begins with.
 pub const TOKEN_PREFIX: &str = "pkgctl1_";
 const CHECKSUM_BYTES: usize = 4;
 const FIXED_BYTES: usize = 32 + 16;
-/// Longest text looked at.
+/// Further input is ignored.
 const TEXT_MAX_BYTES: usize = 200;
 
 /// The 128-bit secret in a token. Its `Debug` shows nothing.
@@ -33,7 +33,7 @@ impl Secret {
         hex::encode(self.0)
     }
 
-    /// What is stored: the SHA-256 of a secret in hex form, in hex (`Command::IssueToken`, `Command::AddNode`).
+    /// The hex SHA-256 of a hex-encoded secret, as stored by `Command::IssueToken` and `Command::AddNode`.
     pub fn digest_of(secret_hex: &str) -> String {
         hex::encode(digest(&SHA256, secret_hex.as_bytes()).as_ref())
     }
@@ -45,29 +45,26 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A join token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinToken {
-    /// SHA-256 of the authority's certificate.
+    /// SHA-256 of the CA certificate.
     pub authority: [u8; 32],
-    /// Shown once.
+    /// Valid for one join.
     pub secret: Secret,
-    /// A member that can let the node in.
+    /// The member to contact.
     pub address: SocketAddr,
 }
 
 /// Why a text is not a join token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
-    /// It does not begin like one.
+    /// The prefix is missing.
     #[error(
         "this is not a join token: a token begins with {TOKEN_PREFIX}; `pkgctl cluster token` on a member prints one"
     )]
     NotAToken,
-    /// A character that cannot be in one.
     #[error("the join token contains the invalid character '{character}': copy the complete token again")]
     Character {
-        /// Which.
         character: char,
     },
     /// Too short, or bytes are missing or altered.
@@ -84,7 +81,7 @@ impl JoinToken {
         Self { authority, secret: Secret(random::bytes()), address }
     }
 
-    /// What is stored of it.
+    /// The digest of the secret, which the cluster stores.
     pub fn digest(&self) -> String {
         Secret::digest_of(&self.secret.hex())
     }
@@ -121,7 +118,7 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
 impl FromStr for JoinToken {
     type Err = BadToken;
 
-    /// Reads a token; what was pasted around and into it, such as a line's end, is ignored.
+    /// Parses a token, ignoring quotes, line breaks and other characters introduced by pasting.
     fn from_str(text: &str) -> Result<Self, BadToken> {
         let text: String = pasted::word(text).chars().take(TEXT_MAX_BYTES).collect();
         let encoded = text.strip_prefix(TOKEN_PREFIX).ok_or(BadToken::NotAToken)?;

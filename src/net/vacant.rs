@@ -1,9 +1,9 @@
-//! Whether a node's ports can be had, asked before anything is made that needs them.
+//! Checks that a node's ports are free, before anything that needs them is created.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-/// Why one of them cannot.
+/// A port cannot be bound.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cannot listen on {protocol} {address}: {source}. This node needs exclusive use of the port; `{}` shows which \
@@ -11,11 +11,9 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
     who(.protocol, .address.port())
 )]
 pub struct Taken {
-    /// Which of the two.
+    /// `tcp` or `udp`.
     pub protocol: &'static str,
-    /// Which address.
     pub address: SocketAddr,
-    /// What the system said.
     pub source: io::Error,
 }
 
@@ -24,11 +22,10 @@ fn who(protocol: &str, port: u16) -> String {
     format!("ss -l{kind}np 'sport = :{port}'")
 }
 
-/// Binds them all and lets them go again: the cluster's port, for its calls and its datagrams, further addresses for
-/// datagrams, and plain HTTP's.
+/// Binds and releases each port: TCP and UDP for `cluster`, UDP for `links`, and TCP for `http`.
 ///
 /// # Errors
-/// The first that cannot be had.
+/// The first port that cannot be bound.
 pub fn prove(cluster: SocketAddr, links: &[SocketAddr], http: Option<SocketAddr>) -> Result<(), Taken> {
     let tcp = [Some(cluster), http].into_iter().flatten();
     let tcp = tcp.map(|address| ("tcp", address, TcpListener::bind(address).map(drop)));

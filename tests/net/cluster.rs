@@ -1,4 +1,4 @@
-//! Fixtures: an authority with its members, a served port, a raw client that behaves as badly as a test wants.
+//! Fixtures: a CA with members, a running listener, and a raw TLS client that can violate the protocol.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Cluster {
         Arc::new(Credentials::parse(&certificate, &key.pem(), self.authority.certificate_pem()).unwrap())
     }
 
-    /// A certificate of this authority that was valid in 1999.
+    /// A certificate from this CA that expired in 1999.
     pub fn expired_node(&self, id: u64) -> Arc<Credentials> {
         let key = rcgen::KeyPair::generate().unwrap();
         let name = format!("n{id}.{}.pkgctl", self.authority.cluster());
@@ -77,11 +77,11 @@ pub fn peers(credentials: Arc<Credentials>) -> TlsPeers {
     TlsPeers::new(credentials, patience())
 }
 
-/// Answers a call with who asked, the call's byte and the body; some bodies make it do other things.
+/// Replies with the caller's node ID, the call type and the request body.
 pub struct Echo {
     /// Calls whose body is `hold` wait for a permit here.
     pub gate: Semaphore,
-    /// Rings whenever a call with the body `hold` begins to wait.
+    /// Notified whenever a call with the body `hold` starts waiting.
     pub held: Notify,
     pub holding: AtomicUsize,
     /// Calls so far.
@@ -123,7 +123,7 @@ impl Echo {
     }
 }
 
-/// Lets nobody join; gives tokens that are of no use to whoever has its secret, if it has one.
+/// Refuses every join. If it has a shared secret, it issues dummy tokens to peers that prove it.
 #[derive(Default)]
 pub struct NoJoin(pub Option<SharedSecret>);
 
@@ -151,7 +151,7 @@ impl Tokens for NoJoin {
     }
 }
 
-/// Asks a member to be let in; its answer, as it came.
+/// Sends a join request and returns the raw reply.
 pub async fn ask_to_join(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> String {
     let ask = serde_json::json!({"ask": {
         "version": 1, "secret": "", "name": "n3", "address": "127.0.0.1:7447", "csr": "", "request": 1, "proof": 1,
@@ -161,13 +161,13 @@ pub async fn ask_to_join(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> 
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-/// A served port; dropping it ends it.
+/// A running listener, which stops when dropped.
 pub struct Served {
     pub address: SocketAddr,
     pub echo: Arc<Echo>,
-    /// How often it was asked whether somebody may come in: at every connection and every call.
+    /// The number of authorisation checks. Each connection and each call makes one.
     asked: Arc<AtomicUsize>,
-    /// The id of a node that was removed meanwhile.
+    /// The ID of a node to treat as removed.
     pub removed: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
@@ -182,7 +182,7 @@ impl Served {
         Self::serving(credentials, at, join, router())
     }
 
-    /// With other routes than `/who`.
+    /// Like [`Served::with`], with a custom router.
     pub fn serving<J: JoinService + Tokens>(
         credentials: Arc<Credentials>,
         at: &str,
@@ -210,17 +210,17 @@ impl Served {
         Self { address, echo, asked, removed, task: tokio::spawn(listener.serve(tls, doors)) }
     }
 
-    /// How often it was asked whether somebody may (still) come in.
+    /// The number of authorisation checks so far.
     pub fn asked(&self) -> usize {
         self.asked.load(Ordering::SeqCst)
     }
 
-    /// How many connections asked whether they may come in.
+    /// The number of connections that reached the authorisation check.
     pub fn connections(&self) -> usize {
         self.asked.load(Ordering::SeqCst) - self.echo.calls.load(Ordering::SeqCst)
     }
 
-    /// Ends it and waits until every connection is closed.
+    /// Stops the listener and waits until every connection is closed.
     pub async fn stop(mut self) {
         self.task.abort();
         assert!((&mut self.task).await.unwrap_err().is_cancelled());
@@ -233,13 +233,13 @@ impl Drop for Served {
     }
 }
 
-/// `/who` tells who asks.
+/// `/who` returns the caller's identity.
 pub fn router() -> axum::Router {
     let who = |axum::Extension(caller): axum::Extension<Caller>| async move { caller.to_string() };
     axum::Router::new().route("/who", axum::routing::get(who))
 }
 
-/// A TLS client that believes any server, to see what the server does about the client.
+/// A TLS client that trusts any server, for testing the server's checks.
 pub mod raw {
     use super::{Arc, Credentials, SocketAddr};
     use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

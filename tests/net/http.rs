@@ -1,4 +1,4 @@
-//! The API's plumbing: over the Unix socket and over TLS.
+//! The API's HTTP transport, over the Unix socket and over TLS.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ async fn a_local_request_carries_the_user_and_its_body() {
     assert_eq!(local.endpoint.request("GET", "/nowhere", None).await.unwrap().status, 404);
 }
 
-/// Asks until somebody answers; who that is.
+/// Retries `/who` until the server responds, and returns the body.
 async fn answered(endpoint: &Endpoint) -> Vec<u8> {
     loop {
         match endpoint.request("GET", "/who", None).await {
@@ -189,7 +189,7 @@ async fn over_tls_whoever_is_admitted_no_more_hears_nothing_of_answers_under_way
 
     let asked = served.asked();
     let revoked = async {
-        // Three connections, and a request on each, were let in.
+        // Wait until three connections and their three requests have been authorised.
         while served.asked() < asked + 6 {
             tokio::task::yield_now().await;
         }

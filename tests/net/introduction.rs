@@ -1,4 +1,4 @@
-//! The member's port for those who share a secret with it: few at a time from one address, and nobody else is kept out.
+//! Introductions on a member's port, and the per-address limit that keeps one client from blocking others.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn from(last: u8, to: SocketAddr) -> Knock {
     Knock { to, from: Some(IpAddr::from([127, 0, 0, last])) }
 }
 
-/// Says hello, and what it is answered.
+/// Sends `Hello` from 127.0.0.`last` and returns the reply.
 async fn hello(last: u8, to: SocketAddr) -> (ClientStream, ToCaller) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::from(([127, 0, 0, last], 0))).unwrap();
@@ -40,7 +40,7 @@ async fn hello(last: u8, to: SocketAddr) -> (ClientStream, ToCaller) {
     (stream, codec::decode(&answer).unwrap())
 }
 
-/// Hears the challenge, and then says nothing: its place is taken for as long as a word may take.
+/// Receives the challenge and then stalls, which occupies a slot until the message timeout.
 async fn stalls(last: u8, to: SocketAddr) -> ClientStream {
     let (stream, answer) = hello(last, to).await;
     assert!(matches!(answer, ToCaller::Challenge { .. }), "{answer:?}");
@@ -57,7 +57,7 @@ async fn one_address_has_few_places_and_takes_nobody_elses() {
     let (_stream, answer) = hello(9, served.address).await;
     assert!(matches!(answer, ToCaller::Busy {}), "{answer:?}");
     ask_for_token(from(8, served.address), &secret(9)).await.expect("another address is served meanwhile");
-    // Who is put off asks again, and comes in when there is a place.
+    // A client that gets `Busy` retries until a slot is free.
     ask_for_token(from(9, served.address), &secret(9)).await.expect("it is served in its turn");
     drop(stalled);
     let refused = ask_for_token(from(7, served.address), &secret(8)).await.unwrap_err();
@@ -87,7 +87,7 @@ async fn where_there_is_no_secret_introductions_take_no_places() {
         let stream = socket.connect(served.address).await.unwrap();
         held.push(tls::connect(&config, Service::Introduction, stream).await.unwrap());
     }
-    // They say nothing. A join is looked at all the same.
+    // These connections send nothing, but a join is still served.
     let mut join = raw::connect(served.address, &[Service::Join.alpn()], None, &TLS13).await.unwrap();
     assert!(ask_to_join(&mut join).await.contains("nobody joins here"));
 }

@@ -29,13 +29,13 @@ fn keys() -> Keys {
     Keys::new(&BTreeMap::from([(1, DatagramKey([5; 32]))]))
 }
 
-/// A member that lets one token's bearer in as node 12.
+/// A member that admits the holder of one token as node 12.
 struct Desk {
     authority: Authority,
     keeper: SocketAddr,
     digest: Mutex<String>,
     admitted: Mutex<Vec<Nonce>>,
-    /// The authority's certificate in the answer.
+    /// The CA certificate to send in the response.
     shown: Mutex<String>,
 }
 
@@ -115,7 +115,7 @@ async fn scene() -> Scene {
     Scene { served, desk, token, keeper }
 }
 
-/// An address whose tcp and udp port are free, on an address of its own.
+/// A dedicated loopback address with a port that is free for both TCP and UDP.
 async fn free_address() -> SocketAddr {
     loop {
         let tcp = TcpListener::bind("127.0.0.5:0").await.unwrap();
@@ -138,13 +138,13 @@ async fn a_node_joins_and_its_certificate_fits_its_key() {
     let identity = IdentityDir::open(dir.path().join("identity")).unwrap();
     let csr = identity.key().unwrap().request();
     let address = free_address().await;
-    // What is typed is the token's text.
+    // Round-trip the token through its text, as an operator does.
     let token: JoinToken = scene.token.to_string().parse().unwrap();
     let welcome = joiner(&token, address, csr.clone()).join().await.unwrap();
     assert_eq!((welcome.node, welcome.members[0].address), (NodeId(12), address));
     let credentials = identity.store(&welcome.certificate, &welcome.authority).unwrap();
     assert_eq!(credentials.bearer().subject, Subject::Node(NodeId(12)));
-    // Both ports are free again, and asking again with the same nonce shows the same attempt.
+    // Both ports are free again, and the retry carries the same request nonce.
     joiner(&token, address, csr).join().await.unwrap();
     assert_eq!(*scene.desk.admitted.lock().unwrap(), [Nonce(77), Nonce(77)]);
 }

@@ -1,4 +1,4 @@
-//! The port itself: strangers, silence and rubbish.
+//! The listener's handling of unauthenticated clients, idle connections and garbage.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -29,11 +29,11 @@ async fn connections_that_say_nothing_are_closed_and_keep_nobody_out() {
         let mut stream = silent_from(elsewhere, served.address).await;
         silent.spawn(async move {
             let mut byte = [0];
-            // A reset is an end as well.
+            // A reset also counts as closed.
             stream.read(&mut byte).await.unwrap_or(0)
         });
     }
-    // What is over the bound is closed without waiting for the handshake's time to run out.
+    // Connections over the limit are closed before the handshake timeout.
     for _ in 0..HANDSHAKES_PER_SOURCE * 2 {
         let closed = tokio::time::timeout(LONG, silent.join_next()).await.expect("a surplus connection is closed");
         assert_eq!(closed.unwrap().unwrap(), 0);
@@ -79,16 +79,16 @@ async fn joins_without_a_certificate_are_few_at_a_time_and_small() {
     for _ in 0..JOINS_PER_SOURCE {
         waiting.push(join().await);
     }
-    // One more of the same address is told to ask again, or the bound would not hold.
+    // Another join from the same address exceeds the limit and is told to retry.
     assert!(ask_to_join(&mut join().await).await.contains("busy"));
-    // One that announces more than a request may have is closed.
+    // A connection that declares an oversized request is closed.
     let mut first = waiting.remove(0);
     let mut answer = Vec::new();
     first.write_all(&[0x10, 0, 0, 0, 0]).await.unwrap();
     first.flush().await.unwrap();
     let _ = tokio::time::timeout(LONG, first.read_to_end(&mut answer)).await.expect("it is closed");
     assert!(answer.is_empty());
-    // Those within the bound are still being listened to.
+    // The connections within the limit are still served.
     for mut stream in waiting {
         assert!(ask_to_join(&mut stream).await.contains("nobody joins here"));
     }

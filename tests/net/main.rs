@@ -1,4 +1,4 @@
-//! The network layer on real loopback sockets: who gets in, what is answered, and what bad input does.
+//! Tests of the network layer on loopback sockets: authentication, replies and invalid input.
 
 mod cluster;
 mod http;

@@ -79,7 +79,7 @@ async fn a_crowd_of_proposals_does_not_keep_a_heartbeat_from_a_connection() {
     served.echo.until_held(32).await;
     let beat = peers.call(NodeId(2), served.address, PeerCall::Append, vec![], LONG).await;
     assert_eq!(beat.unwrap(), [1, PeerCall::Append as u8]);
-    // The bound of connections holds, and those who waited get their turn.
+    // The connection limit holds, and the queued calls complete afterwards.
     assert_eq!(served.echo.holding.load(Ordering::SeqCst), 32);
     served.echo.gate.add_permits(100);
     for call in crowd {
@@ -116,7 +116,7 @@ async fn a_server_of_another_cluster_under_the_same_authority_is_found_out() {
     let served = Served::node(&restored, 2);
     let refused = why(ask(&peers(ours.node(1)), &served, 2, b"x").await);
     assert!(refused.contains("the peer belongs to cluster 000000000000dead"), "{refused}");
-    // And the other way round, when only the server looks.
+    // The server also rejects such a client, even one that does not verify the server.
     let served = Served::node(&ours, 2);
     assert!(knock(&served, Service::Peer, Some(&restored.node(1))).await.is_err());
     assert_eq!(served.connections(), 0);
@@ -185,7 +185,7 @@ async fn who_is_not_the_member_that_was_meant_cannot_say_that_a_node_was_removed
     }
 }
 
-/// Shakes hands as `credentials` without looking at the server, and reads the first byte of its greeting.
+/// Connects with `credentials` without verifying the server, and reads the first byte of its greeting.
 async fn knock(served: &Served, service: Service, credentials: Option<&Credentials>) -> Result<u8, String> {
     let stream = raw::connect(served.address, &[service.alpn()], credentials, &TLS13).await;
     let mut stream = stream.map_err(|e| e.to_string())?;
@@ -269,7 +269,7 @@ async fn nobody_listening_is_told_at_once_and_nothing_was_sent() {
 #[tokio::test]
 async fn a_silent_node_costs_few_connections_however_many_calls_want_it() {
     let cluster = Cluster::new();
-    // Accepts by way of the kernel's backlog and never says a word.
+    // The kernel's backlog accepts connections, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = silent.local_addr().unwrap();
     let peers = peers(cluster.node(1));
@@ -296,12 +296,12 @@ async fn a_handshake_that_takes_longer_than_a_call_serves_the_next_call() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let peers = peers(cluster.node(1));
-    // The kernel takes the connection in; the handshake waits until this test passes its bytes on.
+    // The kernel accepts the connection, but the handshake waits until this test relays it.
     let slow = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = slow.local_addr().unwrap();
     let hasty = peers.call(NodeId(2), address, PeerCall::Append, vec![], Duration::from_millis(20)).await;
     assert!(why(hasty).contains("no connection within"));
-    // That call has given up; what it began goes on.
+    // The call has timed out, but its connection attempt continues.
     let pass_on = async {
         let mut begun = slow.accept().await.unwrap().0;
         let mut there = TcpStream::connect(served.address).await.unwrap();
@@ -334,7 +334,7 @@ async fn a_connection_without_an_answer_is_given_up_after_its_linger() {
     let short = Patience { linger: Duration::from_millis(10), ..patience() };
     let peers = TlsPeers::new(cluster.node(1), short);
     let within = Duration::from_millis(10);
-    // More calls are held than there may be connections: each is given up, so that the next finds a place.
+    // Hold more calls than the pool has connections. Each must be abandoned to free a slot for the next.
     for held in 1..=12 {
         let call = async {
             loop {
@@ -379,7 +379,7 @@ async fn frames_that_no_client_of_ours_sends_are_refused_in_words() {
         stream.write_all(frame).await.unwrap();
         stream.flush().await.unwrap();
         let mut answer = Vec::new();
-        // Ends without a TLS goodbye or with one; what counts is that it ends, with the reason.
+        // The stream may end with or without close_notify. Only the reason matters.
         let _ = stream.read_to_end(&mut answer).await;
         let answer = String::from_utf8_lossy(&answer).into_owned();
         assert!(answer.contains(expected), "{answer}");

@@ -1,7 +1,7 @@
-//! How much CLOCK_BOOTTIME's rate differs from CLOCK_MONOTONIC_RAW's, over the last few seconds, pure.
+//! Measures the recent difference between the rates of CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW. No I/O.
 //!
-//! CLOCK_BOOTTIME is slewed by NTP and CLOCK_MONOTONIC_RAW is not. The holder counts with the faster one, kernel timers
-//! count with CLOCK_BOOTTIME: if that is the slower one, a timer armed for what is left would fire late.
+//! NTP slews only CLOCK_BOOTTIME. The holder uses the faster clock, but kernel timers use CLOCK_BOOTTIME. If that clock
+//! is slower, a timer armed for the remaining lease time would fire late.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,34 +10,32 @@ use crate::engine::profile::RHO_PERMILLE;
 
 /// Length of a measurement, in nanoseconds: a reading's error of 20 µs is then 0.004 %.
 const WINDOW_NS: u64 = 500_000_000;
-/// How many measurements count; the worst of them does.
+/// The number of measurements kept. The worst one is used.
 const WINDOWS: usize = 8;
 /// Rates that differ by more than rho/2 are a fault that `status` reports (rule 2).
 const SKEW_LIMIT: f64 = RHO_PERMILLE as f64 / 1000.0 / 2.0;
 
-/// The last measurements.
+/// Recent rate measurements.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Rates {
     from: Raw,
-    /// By which part CLOCK_BOOTTIME was slower, per window; a ring.
+    /// A ring buffer with the fraction by which CLOCK_BOOTTIME was slower in each window.
     lags: [f64; WINDOWS],
     next: usize,
 }
 
 impl Rates {
-    /// Begins with nothing measured.
     pub fn start(raw: Raw) -> Self {
         Self { from: raw, lags: [0.0; WINDOWS], next: 0 }
     }
 
-    /// Takes a reading into account.
     pub fn observe(&mut self, raw: Raw) {
         if !raw.tight {
             return;
         }
         let nap = raw.suspended.abs_diff(self.from.suspended) > WINDOW_NS / 500;
         if !self.from.tight || nap {
-            // The error of the first reading, or of the time slept, would be taken for a rate.
+            // Restart the window: an error in its first reading, or a suspend, would look like a rate difference.
             self.from = raw;
             return;
         }
@@ -57,8 +55,8 @@ impl Rates {
         (worst.abs() > SKEW_LIMIT).then_some(worst)
     }
 
-    /// By which part what is left of a lease is shortened for a timer on CLOCK_BOOTTIME. A lag beyond rho/2 counts
-    /// double: something is changing the rate, and may have changed it further since it was measured.
+    /// The fraction by which to shorten the remaining lease time for a CLOCK_BOOTTIME timer. A lag beyond rho/2 counts
+    /// double, because the rate may have changed further since the measurement.
     pub fn shortening(&self) -> f64 {
         let lag = self.lags.iter().copied().fold(0.0, f64::max);
         let counted = if lag > SKEW_LIMIT { 2.0 * lag } else { lag };
@@ -70,7 +68,7 @@ impl Rates {
 mod tests {
     use super::*;
 
-    /// Readings every 20 ms for that long, with CLOCK_BOOTTIME at that rate.
+    /// Feeds a reading every 20 ms for `millis`, with CLOCK_BOOTTIME running at `rate`.
     fn observe(rates: &mut Rates, from: Raw, millis: u64, rate: f64) -> Raw {
         let mut raw = from;
         for _ in 0..millis / 20 {

@@ -1,12 +1,11 @@
-//! One step of the holder's and the voter's clock, pure.
+//! Advances holder time and voter time by one reading. No I/O.
 
 use serde::{Deserialize, Serialize};
 
 use super::{BootTime, HolderTime, VoterTime};
 
-/// Changes of the suspended time up to this are noise of reading two clocks one after the other, in nanoseconds.
-/// Leaving out so little is safe: CLOCK_BOOTTIME, which has it, bounds the holder's time from below, and the voter's
-/// time only gets shorter.
+/// Smaller changes in suspended time are noise from reading two clocks in sequence. Ignoring them is safe:
+/// CLOCK_BOOTTIME includes them and is a lower bound for holder time, and voter time only gets shorter.
 const SUSPEND_NOISE_NS: u64 = 1_000_000;
 
 /// The kernel's clocks as read at one moment, in nanoseconds.
@@ -25,9 +24,9 @@ pub struct Raw {
 /// The same moment on each clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Now {
-    /// For who holds.
+    /// For a lease holder's deadlines.
     pub holder: HolderTime,
-    /// For who waits.
+    /// For a voter that waits for a promise to expire.
     pub voter: VoterTime,
     /// For kernel timers.
     pub boot: BootTime,
@@ -40,12 +39,12 @@ impl Now {
     }
 }
 
-/// The clocks one reading later (rule 2): the holder's advances by the larger of the two elapsed times, the voter's by
-/// the smaller. Returns the times, and what the next reading is to be compared with.
+/// Applies one reading (rule 2): holder time advances by the larger of the two elapsed times, voter time by the
+/// smaller. Returns the new times and the baseline for the next reading.
 ///
-/// Taking the larger one at each step, and not over the whole, keeps the promise for *every* pair of readings: no
-/// kernel clock has advanced more than the holder's, none less than the voter's. A clock that went back counts as
-/// standing still until it has caught up.
+/// Choosing at each step, not over the total, keeps this true for *every* pair of readings: no kernel clock has
+/// advanced more than holder time or less than voter time. A clock that jumped back counts as stopped until it catches
+/// up.
 pub fn advance(now: Now, last: Raw, raw: Raw) -> (Now, Raw) {
     // Suspended time only grows; a loose reading may overstate it.
     let suspended = match raw.tight && raw.suspended > last.suspended.saturating_add(SUSPEND_NOISE_NS) {
@@ -63,8 +62,8 @@ pub fn advance(now: Now, last: Raw, raw: Raw) -> (Now, Raw) {
     (next, kept)
 }
 
-/// When CLOCK_BOOTTIME will say that the holder's deadline has come, if it runs slower than the holder's clock by the
-/// part `shortening` (0 to 1). Being early is safe, being late is not.
+/// Converts a holder deadline to CLOCK_BOOTTIME, assuming that it runs slower than holder time by the fraction
+/// `shortening` (0 to 1). An early result is safe, a late one is not.
 pub fn armed_at(now: Now, deadline: HolderTime, shortening: f64) -> BootTime {
     if deadline <= now.holder {
         return now.boot.back(now.holder - deadline);

@@ -1,4 +1,4 @@
-//! Divides the processes of an instance into those that the lease ends and those that it does not.
+//! Divides the processes of an instance into those that lease expiry would kill and those that would survive it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Verifies on this host that the lease would end every process of a resource. See docs/reference/containment.md.
+//! Verifies that lease expiry would kill every process of a resource on this host. See docs/reference/containment.md.
 //!
 //! A process or unit is attributed to a resource only by evidence of its origin, never because it started at the same
 //! time: a false attribution fails a takeover and stops an unrelated service.
@@ -45,7 +45,7 @@ use crate::blocking;
 use crate::resource::inspector::{Inspection, Inspector, Instances, Listed};
 use crate::resource::instance::{Instance, Observation, service_unit};
 
-/// Time for systemd to answer the questions about one resource.
+/// Timeout for the systemd queries about one resource.
 const SYSTEMD_WITHIN: Duration = Duration::from_secs(3);
 /// Time to read /proc. A process that is blocked on a dead filesystem can block its readers too.
 const PROCFS_WITHIN: Duration = Duration::from_secs(5);

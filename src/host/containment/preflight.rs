@@ -16,7 +16,7 @@ pub(in crate::host) async fn examine(package: &Package) -> Examination {
             let escape = Launch::daemon_client(&program.command).as_deref().map(daemon_problem);
             all.findings.extend(refusal(resource, "command", escape));
         } else if let Some(unit) = hold.unit().filter(|_| resource.kind.container().is_none()) {
-            // The check that the unit exists reports that systemd does not answer.
+            // An unresponsive systemd is already reported by the check for the unit's existence.
             let Some(found) = ask(inspect::preflight(unit, &units)).await else { break };
             all.findings.extend(refusal(resource, "unit", found.escape));
             all.advice.push(Advice {

@@ -21,7 +21,7 @@ pub(super) struct Table {
     namespaces: BTreeMap<PathBuf, Vec<Pid>>,
     /// Processes in the agent's PID namespace, by the fingerprint of their command line.
     commands: BTreeMap<u32, Vec<Pid>>,
-    /// Those of them that have `PKG_*` variables.
+    /// Processes in the agent's PID namespace that have `PKG_*` variables.
     variables: Vec<(Pid, Vec<String>)>,
 }
 

@@ -19,7 +19,8 @@ const INSPECTOR_LIMIT: Duration = Duration::from_secs(60);
 
 type Inspection = Shared<BoxFuture<'static, Option<Vec<Finding>>>>;
 
-/// By definition. On a busy node an inspection outlasts its request, and the next request waits for the same one.
+/// Inspections in progress, keyed by package definition. On a busy node one can outlast its request, and the next
+/// request joins it.
 static RUNNING: Mutex<BTreeMap<String, Inspection>> = Mutex::new(BTreeMap::new());
 
 pub(crate) async fn findings(package: &Package) -> Vec<Finding> {

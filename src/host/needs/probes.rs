@@ -1,4 +1,4 @@
-//! Runs readiness probes. None of pkgctl's own listens, mounts, loads DRBD or changes a provider's routing.
+//! Runs readiness probes. The built-in ones never listen on a port, mount, load DRBD or change a provider's routing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -103,7 +103,8 @@ fn failed(what: String, remedy: &str) -> ProbeOutcome {
     Failed(what, remedy.to_owned())
 }
 
-/// Needs a thread of its own, with which the namespace ends. A mount namespace would briefly keep filesystems in use.
+/// Needs a dedicated thread, whose exit frees the PID namespace. No mount namespace is created, because it would
+/// briefly keep filesystems in use.
 pub(crate) fn namespaces() -> ProbeOutcome {
     if crate::host::loopback_demo::is_node() {
         return Unknown("the loopback demo runs programs without namespaces".to_owned());

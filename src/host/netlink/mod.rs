@@ -1,11 +1,12 @@
-//! Netlink, spoken directly and without an async runtime: links, addresses, nftables, sockets of an address.
+//! Synchronous netlink clients for links, addresses, nftables and socket diagnostics.
 //!
-//! The kernel answers a netlink request inside the `send` that carries it, so a request here is one system call to
-//! send and one or more that find the answers already waiting. Only subscriptions ever wait, in the caller's `poll`.
+//! The kernel processes a request during `send`, so the replies are already queued when it returns. Only subscriptions
+//! wait, in the caller's `poll`.
 //!
 //! - [`socket`]: requests with an acknowledgement, dumps, subscriptions, batches.
-//! - [`route`]: links and addresses. [`subnet`]: the routes that come with them. [`secondaries`]: what must not go with them.
-//! - [`watch`]: what happens to all of these.
+//! - [`route`]: links and addresses. [`subnet`]: their subnet routes.
+//! - [`secondaries`]: keeps secondary addresses when a primary is removed.
+//! - [`watch`]: change notifications.
 //! - [`nft`]: the rules and elements of the address guard.
 //! - [`sock_diag`]: destroys the sockets of an address.
 
@@ -22,38 +23,34 @@ use nix::errno::Errno;
 /// Why a netlink call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NetlinkError {
-    /// The socket could not be made, bound or subscribed.
+    /// The socket could not be created, bound or subscribed.
     #[error("cannot open a netlink socket for {what}: {errno}")]
     Open {
-        /// What it was for.
+        /// The socket's purpose.
         what: &'static str,
-        /// The kernel's answer.
         errno: Errno,
     },
-    /// The request could not be sent, or its answer not be received.
+    /// Sending the request or receiving the reply failed.
     #[error("netlink {what}: cannot {act}: {errno}")]
     Transport {
-        /// What was asked.
+        /// The requested operation.
         what: String,
         /// `send` or `receive`.
         act: &'static str,
-        /// The kernel's answer.
         errno: Errno,
     },
     /// The kernel refused the request; nothing changed.
     #[error("the kernel refused to {what}: {errno}")]
     Refused {
-        /// What was asked.
+        /// The requested operation.
         what: String,
-        /// The kernel's answer.
         errno: Errno,
     },
-    /// An answer that cannot be read, or none although the kernel answers at once.
+    /// The reply is malformed or missing.
     #[error("netlink {what}: {why}")]
     Malformed {
-        /// What was asked.
+        /// The requested operation.
         what: String,
-        /// What is wrong with the answer.
         why: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Links, addresses and routes to subnets of this network namespace: look up, list, add, delete.
+//! Lists links and addresses in this network namespace, and adds and deletes addresses.
 
 use std::net::IpAddr;
 
@@ -14,9 +14,9 @@ use nix::errno::Errno;
 use super::NetlinkError;
 use super::socket::{Protocol, Socket};
 
-/// Marks our addresses (IFA_PROTO, kernel 5.18 and later) and routes in the kernel, so that a later keeper life knows them
-/// even without its record. Any number the kernel and routing daemons do not use. A keeper deletes every route with it that belongs
-/// to no address of its own, so that it is for nothing else.
+/// Marks pkgctl's addresses (IFA_PROTO, Linux 5.18 and later) and routes, so that a restarted keeper recognises them
+/// even without its record. Neither the kernel nor routing daemons use this number. Do not reuse it: a keeper deletes
+/// every marked route that does not belong to one of its addresses.
 pub(super) const PROTOCOL: u8 = 0x70;
 /// `infinity` of address lifetimes.
 const FOREVER: u32 = u32::MAX;
@@ -24,25 +24,22 @@ const FOREVER: u32 = u32::MAX;
 /// A network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Interface index: stays while the name may change.
+    /// The interface index, which survives a rename.
     pub index: u32,
-    /// Interface name.
     pub name: String,
     /// Hardware address; empty when it has none.
     pub mac: Vec<u8>,
-    /// Set up by the administrator.
+    /// Administratively up.
     pub up: bool,
     /// The layer below is up (carrier).
     pub carrier: bool,
-    /// It is `lo`.
     pub loopback: bool,
-    /// It resolves neighbours (ARP, ND) at all.
+    /// The link uses neighbour resolution (ARP or ND).
     pub resolves: bool,
-    /// What made it: `bridge`, `veth`; empty for hardware.
+    /// The link type, such as `bridge` or `veth`; empty for hardware.
     pub kind: String,
-    /// What it is a part of.
     pub master: Option<Master>,
-    /// For a VLAN or a macvlan: the interface by which everything of it goes.
+    /// The parent interface of a VLAN, macvlan or similar link.
     pub below: Option<u32>,
     /// For a VRF: its routing table.
     pub table: Option<u32>,
@@ -55,33 +52,32 @@ impl Link {
         (!self.up, self.index)
     }
 
-    /// Whether it is set up and the layer below is there.
+    /// Whether the link is up and has a carrier.
     pub fn is_lit(&self) -> bool {
         self.up && self.carrier
     }
 
-    /// Whether its neighbours ask and are told who has an address, in Ethernet's way.
+    /// Whether the link uses ARP and neighbour discovery with Ethernet addresses.
     pub fn speaks(&self) -> bool {
         self.resolves && self.mac.len() == 6
     }
 }
 
-/// Kinds of interfaces that are a share of another one.
+/// Link types that are stacked on a parent interface.
 const STACKED: [&str; 4] = ["vlan", "macvlan", "macvtap", "ipvlan"];
 
-/// An interface that others are parts of.
+/// An interface that has other interfaces as ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
-    /// Its index.
     pub index: u32,
-    /// What its driver calls itself: `bridge`, `bond`, `vrf`; empty when it does not say.
+    /// The driver's link type, such as `bridge`, `bond` or `vrf`; empty if not reported.
     pub kind: String,
 }
 
 impl Master {
-    /// Whether everything that arrives at a part of it comes out of it, so that an address on the part is reached by nobody.
-    /// A VRF only chooses another routing table; others take frames of their own kind. Drivers that do not say what they are
-    /// pair a virtual machine's two ways to one network.
+    /// Whether the master takes over all traffic of its ports, which makes an address on a port unreachable. A VRF only
+    /// selects a routing table, and other types take only their own frames. Masters without a type pair a virtual
+    /// machine's two interfaces to one network.
     pub fn takes_all(&self) -> bool {
         ["bridge", "bond", "team", "openvswitch", ""].contains(&self.kind.as_str())
     }
@@ -90,18 +86,17 @@ impl Master {
 /// An address on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
-    /// IPv4 or IPv6.
     pub ip: IpAddr,
     /// Prefix length in bits.
     pub prefix: u8,
     /// Index of its interface.
     pub index: u32,
-    /// It carries our mark.
+    /// The address carries pkgctl's protocol mark.
     pub ours: bool,
 }
 
 impl Address {
-    /// True when `ip` lies in this address's subnet.
+    /// Whether `ip` is in this address's subnet.
     pub fn covers(&self, ip: IpAddr) -> bool {
         fn same<const N: usize>(a: [u8; N], b: [u8; N], prefix: u8) -> bool {
             let bits = usize::from(prefix).min(N * 8);
@@ -115,7 +110,7 @@ impl Address {
     }
 }
 
-/// Asks about and changes links and addresses.
+/// An rtnetlink socket for links, addresses and routes.
 #[derive(Debug)]
 pub struct Route {
     socket: Socket,
@@ -123,32 +118,21 @@ pub struct Route {
 
 impl Route {
     /// Opens the socket in this thread's network namespace.
-    ///
-    /// # Errors
-    /// When the kernel refuses it.
     pub fn open() -> Result<Self, NetlinkError> {
         Ok(Self { socket: Socket::open(Protocol::Route)? })
     }
 
-    /// Port of the socket; what is told of its requests carries it.
+    /// The socket's netlink port ID, which identifies the events that it caused.
     pub fn port(&self) -> u32 {
         self.socket.port()
     }
 
-    /// Every link.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn links(&mut self) -> Result<Vec<Link>, NetlinkError> {
         let ask = RouteNetlinkMessage::GetLink(LinkMessage::default());
         let found = self.socket.dump("list links", &ask)?;
         Ok(found.iter().filter_map(link_of).collect())
     }
 
-    /// The link of that name, if there is one.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn link(&mut self, name: &str) -> Result<Option<Link>, NetlinkError> {
         Ok(self.links()?.into_iter().find(|link| link.name == name))
     }
@@ -167,29 +151,26 @@ impl Route {
         Ok(self.links()?.into_iter().filter(has_one).collect())
     }
 
-    /// Every address of every link.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
+    /// The addresses of all links.
     pub fn addresses(&mut self) -> Result<Vec<Address>, NetlinkError> {
         let ask = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let found = self.socket.dump("list addresses", &ask)?;
         Ok(found.iter().filter_map(address_of).collect())
     }
 
-    /// Adds an address by itself (/32 or /128), marked as ours, without duplicate address detection (the guard is shut, so
-    /// the kernel's own probe could not work anyway, and it takes a second).
+    /// Adds a host address (/32 or /128) with pkgctl's mark. Duplicate address detection is off: it takes a second, and
+    /// the guard would block the kernel's probe.
     ///
-    /// By itself, because Linux ties IPv4 addresses of one subnet and prefix length together: the first is the primary one,
-    /// and when it goes the others go too, unless `promote_secondaries` is set, which any tool may change. An address with no
-    /// subnet is never primary to another and never secondary: nobody's end is another's, whatever came first, whoever
-    /// deletes, and whether we live or not. For IPv6 it is the subnet's route that such a tie keeps or takes away. The route
-    /// that an address in its subnet would bring is [`Route::add_route`]'s.
+    /// The address has no subnet because Linux groups IPv4 addresses with the same subnet and prefix length. Deleting
+    /// the first (primary) one deletes the rest unless `promote_secondaries` is set, which any tool can change. A host
+    /// address is never in such a group, regardless of the order of additions and deletions, and even if pkgctl is not
+    /// running. In IPv6 the shared subnet route causes a similar dependency. [`Route::add_route`] adds the subnet route
+    /// separately.
     ///
     /// IPv6 addresses are deprecated from the start: they answer, but are not chosen as a source.
     ///
     /// # Errors
-    /// `EEXIST` when the link already has the address; ENODEV when it is gone.
+    /// `EEXIST` if the link already has the address, or `ENODEV` if the link does not exist.
     pub fn add_address(&mut self, ip: IpAddr, index: u32) -> Result<(), NetlinkError> {
         self.add_labelled_address(ip, index, None)
     }
@@ -216,10 +197,10 @@ impl Route {
         self.socket.request(&what, RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL)
     }
 
-    /// Deletes an address; that it is already gone, or its link, is no error.
+    /// Deletes an address. A missing address or link is not an error.
     ///
     /// # Errors
-    /// When the kernel refuses for any other reason: the address is still there.
+    /// The kernel refused, and the address remains.
     pub fn delete_address(&mut self, ip: IpAddr, prefix: u8, index: u32) -> Result<(), NetlinkError> {
         let message = address_message(ip, prefix, index);
         match self.socket.request(&format!("delete {ip}/{prefix}"), RouteNetlinkMessage::DelAddress(message), 0) {
@@ -229,9 +210,6 @@ impl Route {
     }
 
     /// Sends any other route request; the lab builds its networks through it.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn request(&mut self, what: &str, message: RouteNetlinkMessage, flags: u16) -> Result<(), NetlinkError> {
         self.socket.request(what, message, flags)
     }
@@ -242,7 +220,7 @@ pub(crate) fn no_interface_on(subnet: IpNet) -> String {
     format!("no interface has an address in {subnet}")
 }
 
-/// The prefix length of an address by itself.
+/// The prefix length of a single address.
 pub fn host_prefix(ip: IpAddr) -> u8 {
     if ip.is_ipv4() { 32 } else { 128 }
 }
@@ -304,7 +282,7 @@ fn parse_link(message: &LinkMessage) -> Option<Link> {
     if let Some(master) = &mut link.master {
         master.kind = kind;
     }
-    // Others say by it who their peer is.
+    // Other link types use this attribute for their peer.
     link.below = link.below.filter(|_| is_here && STACKED.contains(&link.kind.as_str()));
     (!link.name.is_empty()).then_some(link)
 }

@@ -1,5 +1,5 @@
-//! Deleting an IPv4 address to which others are secondary. Linux deletes those along with it, unless it is told to promote
-//! them. Addresses of ours have none ([`Route::add_address`]); what an earlier program or somebody else has set may.
+//! Deletes a primary IPv4 address without its secondaries, which Linux deletes too unless `promote_secondaries` is set.
+//! Addresses from [`Route::add_address`] have no secondaries, but those from an earlier release or another program may.
 
 use std::fs;
 use std::io;
@@ -8,26 +8,23 @@ use std::path::PathBuf;
 use super::NetlinkError;
 use super::route::{Address, Route};
 
-/// Why an address is still there.
+/// Why an address could not be deleted.
 #[derive(Debug, thiserror::Error)]
 pub enum StillThere {
-    /// The kernel refuses.
     #[error("{0}")]
     Netlink(#[from] NetlinkError),
-    /// Others would go with it.
+    /// Its secondary addresses would be deleted too.
     #[error("cannot delete {ip} without also deleting the other addresses in its subnet: {path}: {why}")]
     Others {
-        /// Which address.
         ip: std::net::IpAddr,
-        /// The setting that would keep them.
+        /// The `promote_secondaries` file that could not be set.
         path: String,
-        /// Why it cannot be set.
         why: io::Error,
     },
 }
 
 impl Route {
-    /// Deletes an address and no other; that it is gone is no error. `all` are those of this host, `device` is the name of its
+    /// Deletes only this address, if it exists. `all` lists the host's addresses, and `device` names the address's
     /// interface.
     ///
     /// # Errors
@@ -47,7 +44,7 @@ impl Route {
         let before = fs::read(&path).map_err(fail)?;
         fs::write(&path, "1").map_err(fail)?;
         let deleted = delete();
-        // What was written a moment ago can be written again.
+        // Restore the setting. This should not fail, because the same write has just succeeded.
         let _ = fs::write(&path, before);
         Ok(deleted?)
     }

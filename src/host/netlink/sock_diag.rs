@@ -1,7 +1,6 @@
-//! Destroys the sockets of an address, so that their peers see a reset now instead of silence later.
+//! Destroys the sockets of an address, so that their peers get a reset instead of waiting for a timeout.
 //!
-//! Listening sockets are left alone: they carry no connection, and a program that outlives its address (an address
-//! restarted in place) must go on accepting.
+//! Listening sockets are kept: a program must continue to accept connections after its address is restarted in place.
 
 use std::net::IpAddr;
 
@@ -47,7 +46,7 @@ pub fn destroy_sockets(of: &[IpAddr]) -> Result<Destroyed, NetlinkError> {
             SockDiagDestroy::new(SockDiagMessage::InetRequest(request(family, protocol, StateFlags::all(), id)));
         match socket.request("destroy a socket", message, 0) {
             Ok(()) => done.count += 1,
-            // It ended by itself in the meantime.
+            // The socket has been closed since the listing.
             Err(e) if e.refusal() == Some(Errno::ENOENT) => {}
             Err(e) if e.refusal() == Some(Errno::EOPNOTSUPP) && done.count == 0 => return Err(e),
             Err(_) => done.refused += 1,
@@ -56,13 +55,13 @@ pub fn destroy_sockets(of: &[IpAddr]) -> Result<Destroyed, NetlinkError> {
     Ok(done)
 }
 
-/// Those that carry a connection.
+/// The socket states that have a connection.
 fn connected() -> StateFlags {
     StateFlags::all() - StateFlags::LISTEN - StateFlags::CLOSE - StateFlags::TIME_WAIT
 }
 
-/// Sockets of both families at once: the kernel walks its whole table for each question, which takes milliseconds however few
-/// there are.
+/// Lists both address families in one request. Each request walks the kernel's whole hash table, which takes
+/// milliseconds even with few sockets.
 fn every_tcp(socket: &mut Socket) -> Result<Vec<InetResponse>, NetlinkError> {
     socket.dump_as("list sockets", &EveryTcp, |message| read(message).into_iter().collect())
 }
@@ -73,7 +72,7 @@ fn every_udp(socket: &mut Socket, family: u8) -> Result<Vec<InetResponse>, Netli
     socket.dump_as("list sockets", &ask, |message| read(message).into_iter().collect())
 }
 
-/// An answer to either question: they differ in their message types alone.
+/// Parses a reply to either request format. The replies differ only in their message type.
 fn read(message: &KernelMessage<'_>) -> Option<InetResponse> {
     match (KernelMessage { kind: SOCK_DIAG_BY_FAMILY, ..*message }).value()? {
         SockDiagMessage::InetResponse(response) => Some(*response),
@@ -81,7 +80,7 @@ fn read(message: &KernelMessage<'_>) -> Option<InetResponse> {
     }
 }
 
-/// `TCPDIAG_GETSOCK`, the older question, which is about no family in particular: `struct inet_diag_req`.
+/// The legacy request `TCPDIAG_GETSOCK` (`struct inet_diag_req`), which covers all address families.
 #[derive(Clone, Copy, Debug)]
 struct EveryTcp;
 

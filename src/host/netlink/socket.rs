@@ -1,4 +1,4 @@
-//! One blocking netlink socket: requests, dumps, subscriptions, and raw exchanges for batches.
+//! A synchronous netlink socket: requests, dumps, subscriptions, and raw exchanges for batches.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -13,16 +13,15 @@ use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
 use super::NetlinkError;
 
-/// Largest datagram the kernel builds for us: its dumps stay under 32 KiB.
+/// Enough for any datagram: the kernel's dumps stay under 32 KiB.
 const RECEIVE_BYTES: usize = 64 << 10;
-/// Send and receive buffers asked for. They are limits, not memory in use. What is sent at once cannot be longer than the
-/// one; what it is answered with, and what a subscription has not read yet, must fit the other. An overflow is reported,
-/// never silent. Without CAP_NET_ADMIN on the host (in a user namespace) the kernel gives no more than net.core.wmem_max
-/// and rmem_max allow.
+/// The requested send and receive buffer sizes, which are limits and not allocations. A transaction must fit the send
+/// buffer; its replies and unread events must fit the receive buffer. Overflows are always reported. Without
+/// CAP_NET_ADMIN on the host (in a user namespace), net.core.wmem_max and rmem_max cap the sizes.
 const BUFFER_BYTES: usize = 4 << 20;
-/// What the kernel keeps of the send buffer for itself.
+/// The part of the send buffer that the kernel reserves.
 const SEND_OVERHEAD_BYTES: usize = 32;
-/// A dump interrupted by a change is read again this often at most.
+/// Attempts at a dump that concurrent changes keep interrupting.
 const DUMP_ATTEMPTS_MAX: u32 = 8;
 
 /// Length of a netlink header.
@@ -60,23 +59,20 @@ impl Protocol {
     }
 }
 
-/// One message as it came: its type, the sequence number it answers, who caused it, and its payload.
+/// A received netlink message with an unparsed payload.
 #[derive(Clone, Copy, Debug)]
 pub struct KernelMessage<'a> {
     /// Netlink message type.
     pub kind: u16,
-    /// Header flags.
     pub flags: u16,
-    /// Sequence number.
     pub seq: u32,
-    /// Port of the socket that caused it; zero when the kernel did.
+    /// The port ID of the socket that caused the message, or zero for the kernel.
     pub port: u32,
-    /// What follows the header.
     pub payload: &'a [u8],
 }
 
 impl KernelMessage<'_> {
-    /// For an acknowledgement or error: the error, or none when it is an acknowledgement. Outer none: it is neither.
+    /// `Some(None)` for an acknowledgement, `Some(Some(errno))` for an error, and `None` for any other message.
     pub fn acknowledgement(&self) -> Option<Option<Errno>> {
         if self.kind != NLMSG_ERROR {
             return None;
@@ -85,7 +81,7 @@ impl KernelMessage<'_> {
         Some((code != 0).then(|| Errno::from_raw(code)))
     }
 
-    /// The message as a value of its protocol; none when this program cannot read it.
+    /// Parses the payload, if possible.
     pub fn value<I: NetlinkDeserializable>(&self) -> Option<I> {
         let mut header = NetlinkHeader::default();
         header.message_type = self.kind;
@@ -129,7 +125,7 @@ impl Socket {
         Ok(Self { raw, port, seq: 0, buffer: Vec::with_capacity(RECEIVE_BYTES) })
     }
 
-    /// Opens a socket that hears these multicast groups; wait for it in `poll` and call [`Socket::next_datagram`].
+    /// Opens a socket that subscribes to multicast groups. Wait for it in `poll`, then call [`Socket::next_datagram`].
     ///
     /// # Errors
     /// As [`Socket::open`].
@@ -142,15 +138,12 @@ impl Socket {
     }
 
     /// Joins a multicast group.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn join(&self, group: u32) -> Result<(), NetlinkError> {
         let fail = |e: io::Error| NetlinkError::Open { what: "events", errno: errno(&e) };
         self.raw.add_membership(group).map_err(fail)
     }
 
-    /// Has the kernel leave out of listings what does not match the question, where it can (from 4.20 on).
+    /// Asks the kernel to filter dumps by the request's fields (Linux 4.20 and later).
     pub fn filter_dumps(&self) {
         let _ = self.raw.set_netlink_get_strict_chk(true);
     }
@@ -160,22 +153,22 @@ impl Socket {
         self.port
     }
 
-    /// The longest message, or messages in one piece, that the kernel takes.
+    /// The maximum number of bytes in one send.
     pub fn longest_message(&self) -> usize {
         getsockopt(&self.raw, sockopt::SndBuf).unwrap_or_default().saturating_sub(SEND_OVERHEAD_BYTES)
     }
 
-    /// The next `count` sequence numbers; returns the first.
+    /// Reserves `count` sequence numbers and returns the first.
     pub fn take_seqs(&mut self, count: u32) -> u32 {
         let first = self.seq.wrapping_add(1);
         self.seq = self.seq.wrapping_add(count);
         first
     }
 
-    /// Sends bytes that already are netlink messages.
+    /// Sends encoded netlink messages.
     ///
     /// # Errors
-    /// When the kernel does not take them; nothing was done then.
+    /// The send failed, and nothing was changed.
     pub fn send(&mut self, what: &str, bytes: &[u8]) -> Result<(), NetlinkError> {
         let kernel = SocketAddr::new(0, 0);
         loop {
@@ -187,7 +180,7 @@ impl Socket {
         }
     }
 
-    /// Calls `each` for every message of the next waiting datagram; false when none waits.
+    /// Calls `each` for every message of the next queued datagram. Returns false if the queue is empty.
     ///
     /// # Errors
     /// ENOBUFS when a subscription overflowed: events were lost.
@@ -209,10 +202,10 @@ impl Socket {
         Ok(true)
     }
 
-    /// Asks for a change and takes the acknowledgement.
+    /// Requests a change and reads the acknowledgement.
     ///
     /// # Errors
-    /// [`NetlinkError::Refused`] with the kernel's errno; nothing changed then.
+    /// [`NetlinkError::Refused`] with the kernel's errno, in which case nothing changed.
     pub fn request<I: NetlinkSerializable + Into<NetlinkPayload<I>>>(
         &mut self,
         what: &str,
@@ -238,7 +231,7 @@ impl Socket {
         }
     }
 
-    /// Lists everything of a kind. Messages that this program cannot read are left out.
+    /// Runs a dump request, skipping messages that cannot be parsed.
     ///
     /// # Errors
     /// When the kernel refuses, or changes keep interrupting the listing.
@@ -249,7 +242,7 @@ impl Socket {
         self.dump_as(what, message, |message| message.value().into_iter().collect())
     }
 
-    /// The same, each message read by `read` into any number of things.
+    /// Like [`Socket::dump`], with a parser that returns any number of items per message.
     ///
     /// # Errors
     /// As [`Socket::dump`].
@@ -322,7 +315,7 @@ impl Socket {
     }
 }
 
-/// Gives a socket buffers as large as it may have. With smaller ones it works as well.
+/// Enlarges the socket's buffers as far as permitted. Smaller buffers also work.
 fn enlarge(raw: &RawSocket) {
     if setsockopt(raw, sockopt::SndBufForce, &BUFFER_BYTES).is_err() {
         let _ = setsockopt(raw, sockopt::SndBuf, &BUFFER_BYTES);
@@ -347,7 +340,7 @@ pub fn encode<I: NetlinkSerializable + Into<NetlinkPayload<I>>>(message: I, flag
 /// Calls `each` for every message of a datagram.
 ///
 /// # Errors
-/// A message is cut off, or what `each` says.
+/// A message is truncated, or `each` fails.
 pub fn messages(
     mut rest: &[u8],
     what: &str,

@@ -1,5 +1,4 @@
-//! Routes to the subnets of our addresses. An address of ours stands by itself ([`Route::add_address`]), so what the kernel
-//! would route to its subnet for it is added here.
+//! Subnet routes for floating addresses. The kernel adds none, because [`Route::add_address`] adds host addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -13,21 +12,20 @@ use super::NetlinkError;
 use super::route::{Address, PROTOCOL, Route, host_prefix};
 use super::socket::{Protocol, Socket};
 
-/// Far behind whatever the kernel (0 and 256), DHCP clients and network managers give theirs: a route that comes with an
-/// address of the node's own is always taken before ours.
+/// Far above the metrics of the kernel (0 and 256), DHCP clients and network managers, so that the routes of the node's
+/// own addresses always win.
 const METRIC: u32 = 1_000_000;
 
-/// A subnet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subnet {
-    /// Its first address.
+    /// The network address.
     pub first: IpAddr,
     /// Prefix length in bits.
     pub prefix: u8,
 }
 
 impl Subnet {
-    /// The subnet of an address; none when it has no other.
+    /// The subnet of an address, or `None` for a host prefix.
     pub fn of(ip: IpAddr, prefix: u8) -> Option<Self> {
         let host_bits = u32::from(host_prefix(ip).checked_sub(prefix).filter(|bits| *bits > 0)?);
         let first = match ip {
@@ -37,7 +35,6 @@ impl Subnet {
         Some(Self { first, prefix })
     }
 
-    /// Where IPv4 speaks to everybody in it.
     fn broadcast(&self) -> Option<Ipv4Addr> {
         match self.first {
             IpAddr::V4(first) if self.prefix < 31 => {
@@ -47,27 +44,26 @@ impl Subnet {
         }
     }
 
-    /// Whether an address with its own prefix length is of a larger net around this one.
+    /// Whether this subnet is strictly inside the subnet of `other`.
     pub fn is_inside(&self, other: &Address) -> bool {
         other.prefix < self.prefix && other.covers(self.first)
     }
 }
 
-/// A route to a subnet at an interface.
+/// A direct route to a subnet through an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SubnetRoute {
-    /// Where to.
     pub to: Subnet,
     /// Index of the interface.
     pub index: u32,
     /// The routing table of the interface: its VRF's, or none for the main one.
     pub table: Option<u32>,
-    /// Which address is taken as source when the node speaks by this route. IPv4's routes go with it, by the kernel's hand.
+    /// The preferred source address. The kernel deletes an IPv4 route together with its source address.
     pub source: Option<IpAddr>,
 }
 
 impl SubnetRoute {
-    /// The route itself, and for IPv4 the one to everybody, which the kernel adds with an address too.
+    /// The subnet route and, for IPv4, the broadcast route that the kernel would also add.
     fn messages(&self) -> Vec<RouteMessage> {
         let whole = self.message(self.to.first, self.to.prefix, RouteType::Unicast);
         let all = self.to.broadcast().map(|all| self.message(all.into(), 32, RouteType::Broadcast));
@@ -133,40 +129,34 @@ impl Route {
         self.delete(&format!("delete the route to {}", route.to), route.message())
     }
 
-    /// Adds a route; that it is there is no error.
+    /// Adds a route, unless it exists.
     ///
     /// # Errors
-    /// ENETDOWN when the interface is down; whatever else the kernel says.
+    /// ENETDOWN if the interface is down, or another netlink error.
     pub fn add_route(&mut self, route: &SubnetRoute) -> Result<(), NetlinkError> {
         let what = format!("add a route to {}/{}", route.to.first, route.to.prefix);
         route.messages().into_iter().try_for_each(|message| self.append(&what, message))
     }
 
     fn append(&mut self, what: &str, message: RouteMessage) -> Result<(), NetlinkError> {
-        // Beside one of another source, which is about to go.
+        // Append, because a route with another source, which is about to be deleted, may still exist.
         match self.request(what, RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_APPEND) {
             Err(e) if e.refusal() == Some(Errno::EEXIST) => Ok(()),
             other => other,
         }
     }
 
-    /// Deletes a route; that it is gone is no error.
-    ///
-    /// # Errors
-    /// When the kernel refuses for any other reason.
+    /// Deletes a route, if it exists.
     pub fn delete_route(&mut self, route: &SubnetRoute) -> Result<(), NetlinkError> {
         let what = format!("delete a route to {}/{}", route.to.first, route.to.prefix);
         route.messages().into_iter().try_for_each(|message| self.delete(&what, message))
     }
 
-    /// Deletes every route that carries our mark.
-    ///
-    /// # Errors
-    /// When they cannot be listed or deleted.
+    /// Deletes every route that carries pkgctl's mark.
     pub fn delete_our_routes(&mut self) -> Result<(), NetlinkError> {
         const WHAT: &str = "list routes";
         let mut socket = Socket::open(Protocol::Route)?;
-        // A router may have a million others.
+        // A router may have a million other routes.
         socket.filter_dumps();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
             let mut ask = RouteMessage::default();

@@ -1,4 +1,4 @@
-//! What happens to links, addresses and our routes of this network namespace, as the kernel tells it.
+//! Kernel notifications about links, addresses and pkgctl's routes in this network namespace.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -19,34 +19,31 @@ const RTNLGRP_IPV6_IFADDR: u32 = 9;
 const RTNLGRP_IPV6_ROUTE: u32 = 11;
 const RTM_NEWROUTE: u16 = 24;
 const RTM_DELROUTE: u16 = 25;
-/// Offsets in a message: its type, who made the route that it is about, and whose request it tells of.
+/// The offsets of a message's type, its route's protocol, and the requester's port ID.
 const TYPE_OFFSET: u32 = 4;
 const ROUTE_PROTOCOL_OFFSET: u32 = 16 + 5;
 const PORT_OFFSET: u32 = 12;
 
-/// Something that happened.
+/// A change to a link, address or route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A link is new or changed: name, state, hardware address.
     Link(Link),
-    /// The same, and its neighbours are to be told of its addresses although nothing about it may have changed: a bond uses
-    /// another port now, or this virtual machine has moved.
+    /// The link's addresses must be announced again, even if the link looks unchanged: a bond has failed over, or this
+    /// virtual machine has migrated.
     Moved(Link),
-    /// A link is gone.
     LinkGone {
-        /// Its interface index.
         index: u32,
     },
     /// An address is new or changed.
     AddressNew(Address),
-    /// An address is gone.
     AddressGone(Address),
-    /// A route that carries our mark is gone by somebody else's hand.
+    /// Another program deleted a route that carries pkgctl's mark.
     RouteGone {
         /// Index of its interface.
         index: u32,
     },
-    /// The kernel had to drop events: look at everything again.
+    /// Events were lost, so the caller must read the whole state again.
     Missed,
 }
 
@@ -63,11 +60,8 @@ impl AsFd for RouteWatch {
 }
 
 impl RouteWatch {
-    /// Subscribes in this thread's network namespace; the descriptor is readable when something happened. `own` is what our
-    /// routes are changed through.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
+    /// Subscribes in this thread's network namespace. The descriptor becomes readable on an event. Route changes made
+    /// through `own` are ignored.
     pub fn open(own: &Route) -> Result<Self, NetlinkError> {
         let socket = Socket::subscribe(Protocol::Route, &[])?;
         SockRef::from(&socket).attach_filter(&filter(own.port())).map_err(|e| NetlinkError::Open {
@@ -82,7 +76,7 @@ impl RouteWatch {
     /// Everything that happened since the last call, in order.
     ///
     /// # Errors
-    /// When the socket fails for good.
+    /// The socket has failed permanently.
     pub fn changes(&mut self) -> Result<Vec<Change>, NetlinkError> {
         let mut changes = Vec::new();
         loop {
@@ -100,11 +94,11 @@ impl RouteWatch {
     }
 }
 
-/// What a message of the subscription says; none for what is not asked about.
+/// Parses a notification. Returns `None` if it is irrelevant.
 pub fn change_of(message: &KernelMessage<'_>) -> Option<Change> {
     let message = message.value()?;
     match &message {
-        // What bridges say of their ports: that one is gone means that it has left the bridge.
+        // Ignore bridge port notifications. There, `DelLink` only means that the port left the bridge.
         RouteNetlinkMessage::NewLink(m) | RouteNetlinkMessage::DelLink(m)
             if m.header.interface_family != AddressFamily::Unspec =>
         {
@@ -128,8 +122,8 @@ pub fn change_of(message: &KernelMessage<'_>) -> Option<Change> {
     }
 }
 
-/// Classic BPF: of routes only those that are gone, carry our mark, and were not deleted through this port. A router's own
-/// come and go by the thousand.
+/// A classic BPF filter that drops route events, except deletions of pkgctl's routes through another port. A router's
+/// own routes change by the thousand.
 fn filter(own_port: u32) -> Vec<SockFilter> {
     const LOAD_WORD: u16 = 0x20;
     const LOAD_HALF: u16 = 0x28;
@@ -158,7 +152,7 @@ mod tests {
     use super::*;
     use crate::host::netlink::socket::{encode, messages};
 
-    /// What a message about the link `eth0` says.
+    /// Parses a notification about the link `eth0`.
     fn said(
         make: fn(LinkMessage) -> RouteNetlinkMessage,
         family: AddressFamily,

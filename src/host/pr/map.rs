@@ -1,5 +1,5 @@
-//! Multipath maps, as device-mapper has them: their paths, and which of them are written over. What multipathd does with the
-//! same maps is its own business; it asks the same of the kernel.
+//! Queries and controls the paths of multipath maps through device-mapper ioctls. multipathd uses the same interface
+//! independently.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::fd::AsRawFd;
@@ -11,13 +11,13 @@ use nix::sys::stat::makedev;
 use crate::host::block::DeviceNumber;
 
 const CONTROL: &str = "/dev/mapper/control";
-/// The kind of map that this is about.
+/// The device-mapper target type.
 const MULTIPATH: &str = "multipath";
-/// Room for what a map says of itself; 256 paths need half of it.
+/// The size of the ioctl buffer. The status of 256 paths needs half of it.
 const ANSWER_BYTES: usize = 16 << 10;
-/// "It did not fit."
+/// `DM_BUFFER_FULL_FLAG`.
 const BUFFER_FULL: u32 = 1 << 8;
-/// "Write nothing for it."
+/// `DM_NOFLUSH_FLAG`.
 const NO_FLUSH: u32 = 1 << 11;
 
 /// `struct dm_ioctl`.
@@ -39,9 +39,9 @@ struct Header {
 }
 
 const HEADER_BYTES: usize = size_of::<Header>();
-/// `struct dm_target_spec`, before each target's own words.
+/// The size of `struct dm_target_spec`, which precedes each target's status string.
 const TARGET_BYTES: usize = 40;
-/// Where its type is.
+/// The offset of the target type in that structure.
 const TYPE_AT: usize = 24;
 
 mod call {
@@ -57,17 +57,16 @@ pub struct Map {
     number: DeviceNumber,
 }
 
-/// One of its paths.
+/// One path of a multipath map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapPath {
-    /// The device, by itself.
     pub number: DeviceNumber,
-    /// Whether the map writes over it.
+    /// Whether the path is active, so that the map may send I/O over it.
     pub is_used: bool,
 }
 
 impl Map {
-    /// The map that a device is, if it is one with several paths to one device.
+    /// Returns `None` unless the device is a multipath map.
     pub fn of(number: DeviceNumber) -> Option<Self> {
         let map = Self { number };
         fs::exists(format!("/sys/dev/block/{number}/dm")).unwrap_or(false).then_some(())?;
@@ -75,16 +74,13 @@ impl Map {
         Some(map)
     }
 
-    /// Its name, which multipathd knows it by.
+    /// The name by which multipathd knows the map.
     pub fn name(self) -> Option<String> {
         let name = fs::read_to_string(format!("/sys/dev/block/{}/dm/name", self.number)).ok()?;
         Some(name.trim_end().to_owned())
     }
 
-    /// Its paths by now; none if it is no multipath map.
-    ///
-    /// # Errors
-    /// As device-mapper says.
+    /// The current paths, or `None` if the device is not a multipath map.
     pub fn paths(self) -> Result<Option<Vec<MapPath>>, Errno> {
         let answer = self.ask(&[], NO_FLUSH, |fd, header| {
             // SAFETY: the header begins a buffer of the size that it names, which the kernel reads and writes during the call.
@@ -93,24 +89,18 @@ impl Map {
         Ok(read_paths(&answer))
     }
 
-    /// Keeps the map from writing over a path, until it is told otherwise: here, or by multipathd once the path answers.
-    ///
-    /// # Errors
-    /// As device-mapper says.
+    /// Stops I/O over a path until [`Map::reinstate`] is called, or multipathd reinstates the path because it responds.
     pub fn fail(self, path: DeviceNumber) -> Result<(), Errno> {
         self.tell(&format!("fail_path {path}"))
     }
 
-    /// Has the map write over a path again.
-    ///
-    /// # Errors
-    /// As device-mapper says.
+    /// Lets the map use a failed path again.
     pub fn reinstate(self, path: DeviceNumber) -> Result<(), Errno> {
         self.tell(&format!("reinstate_path {path}"))
     }
 
     fn tell(self, words: &str) -> Result<(), Errno> {
-        // `struct dm_target_msg`: a sector of the target, and the words.
+        // `struct dm_target_msg`: a sector within the target, then the message.
         let mut message = 0_u64.to_ne_bytes().to_vec();
         message.extend(words.bytes());
         message.push(0);
@@ -118,7 +108,7 @@ impl Map {
         self.ask(&message, 0, |fd, header| unsafe { call::target_message(fd, header) }).map(drop)
     }
 
-    /// Gives device-mapper a command with some bytes after the header; answers what it has written there.
+    /// Issues a device-mapper ioctl with `bytes` after the header, and returns the reply's payload.
     fn ask(
         self,
         bytes: &[u8],
@@ -140,7 +130,7 @@ impl Map {
             uuid: [0; 129],
             data: [0; 7],
         };
-        // Eight bytes each, as the header wants to lie.
+        // `u64` elements give the header its alignment.
         let mut buffer = vec![0_u64; ANSWER_BYTES / size_of::<u64>()];
         let start: *mut u8 = buffer.as_mut_ptr().cast();
         // SAFETY: header and bytes fit into the buffer, which is aligned for the header and has no reference to it.
@@ -151,7 +141,7 @@ impl Map {
         call(control.as_raw_fd(), start.cast())?;
         // SAFETY: the buffer still has this many bytes, all of them written.
         let written = unsafe { std::slice::from_raw_parts(start, ANSWER_BYTES) };
-        // SAFETY: a header lies at its start, and any bytes make one.
+        // SAFETY: the buffer starts with a header, for which any bit pattern is valid.
         let header = unsafe { start.cast::<Header>().read() };
         if header.flags & BUFFER_FULL != 0 {
             return Err(Errno::ENOBUFS);
@@ -165,7 +155,7 @@ fn control() -> Result<File, Errno> {
     open.map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)))
 }
 
-/// The paths that a map's first and only target names: `2 0 0 0 1 1 E 0 2 0 8:0 A 0 8:16 F 1`.
+/// Parses the paths in the status of a map's only target: `2 0 0 0 1 1 E 0 2 0 8:0 A 0 8:16 F 1`.
 fn read_paths(answer: &[u8]) -> Option<Vec<MapPath>> {
     let kind = answer.get(TYPE_AT..TARGET_BYTES)?;
     if kind.split(|byte| *byte == 0).next() != Some(MULTIPATH.as_bytes()) {

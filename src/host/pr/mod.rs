@@ -1,10 +1,10 @@
-//! Persistent reservations of a block device, SCSI's, NVMe's or a multipath map's.
+//! Persistent reservations on SCSI devices, NVMe devices and multipath maps.
 //!
-//! A registration is of one path, and the kernel registers a map's paths all or none, and those that are there at that moment
-//! only; unregistering ends at the first that refuses. So each path of a map is spoken to by itself.
+//! Registrations are per path. On a map, the kernel registers either all current paths or none, and stops unregistering
+//! at the first failure. This module therefore addresses each path individually.
 //!
-//! - [`nexus`]: one path, by the kernel's ioctls. [`sg`]: by SCSI commands, where those do not reach.
-//! - [`map`]: multipath maps. [`probe`]: which paths answer. [`multipathd`]: what the daemon is told.
+//! - [`nexus`]: reservation ioctls on one path. [`sg`]: SCSI commands for kernels that lack an ioctl.
+//! - [`map`]: multipath maps. [`probe`]: finds responsive paths. [`multipathd`]: passes the key to the daemon.
 
 pub mod map;
 pub mod multipathd;
@@ -27,17 +27,17 @@ use self::nexus::Nexus;
 use super::block::{self, DeviceNumber};
 use crate::resource::reservation::{Abort, Gated, PrFault, Reservation, ReservationKey, Reservations};
 
-/// How often it is looked whether a barred path has nothing under way, once a millisecond.
+/// How many times a blocked path is polled for in-flight I/O, at 1 ms intervals.
 const LOOKS_MAX: u32 = 1000;
 
-/// A block device, open for commands. May hang in the kernel at any call if its device does.
+/// A block device, open for reservation commands. Any call can hang in the kernel if the device does.
 #[derive(Debug)]
 pub struct BlockDevice {
     path: PathBuf,
     map: Option<Map>,
-    /// Those that answered when it was opened; of a device that is no map, itself.
+    /// The paths that responded when the map was opened, or the device itself if it is not a map.
     paths: Vec<PathOf>,
-    /// Those that did not.
+    /// The paths that did not respond or could not be opened.
     lost: Vec<DeviceNumber>,
 }
 
@@ -45,9 +45,9 @@ pub struct BlockDevice {
 struct PathOf {
     number: DeviceNumber,
     nexus: Nexus,
-    /// Whether it has taken the last registration that was asked of it.
+    /// Whether the last registration on this path succeeded.
     is_registered: bool,
-    /// Held so that nobody puts it into a map meanwhile.
+    /// An exclusive open, which prevents the path from being added to a map.
     claim: Option<File>,
 }
 
@@ -58,10 +58,10 @@ impl PathOf {
 }
 
 impl BlockDevice {
-    /// Opens it, without claiming it: it may be mounted. Of a multipath map those paths that answer.
+    /// Opens a device non-exclusively, so it may be mounted. For a multipath map, opens the paths that respond.
     ///
     /// # Errors
-    /// As the system says; `InvalidInput` if it is no block device; `TimedOut` if no path of a map answers.
+    /// `InvalidInput` if it is not a block device, `TimedOut` if no path of a map responds, or another I/O error.
     pub fn open(path: &Path) -> io::Result<Self> {
         let number = block::number(path)?;
         let Some(map) = Map::of(number) else {
@@ -87,30 +87,23 @@ impl BlockDevice {
         }
     }
 
-    /// One path of a map, or one that is about to be put into it.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Opens a single path that belongs to `map` or is about to be added to it.
     pub fn open_path(map: Map, number: DeviceNumber) -> io::Result<Self> {
         let node = map::node(number).ok_or(io::ErrorKind::NotFound)?;
         let only = PathOf::open(number, &node)?;
         Ok(Self { path: node, map: Some(map), paths: vec![only], lost: Vec::new() })
     }
 
-    /// As it was opened.
+    /// The file name with which the device was opened.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The map that it is, if it is one.
     pub fn map(&self) -> Option<Map> {
         self.map
     }
 
-    /// Whether its first path is registered under a key. Changes nothing, whatever the answer.
-    ///
-    /// # Errors
-    /// As the device says.
+    /// Whether the first path is registered under `key`. This never changes the registration.
     pub fn is_registered(&self, key: ReservationKey) -> Result<bool, PrFault> {
         let first = self.paths.first().ok_or_else(|| gone("check a registration"))?;
         match first.nexus.register_again(key) {
@@ -120,20 +113,20 @@ impl BlockDevice {
         }
     }
 
-    /// The paths of its map that have not taken the registration.
+    /// The paths that are unreachable or not registered.
     pub fn unregistered(&self) -> Vec<DeviceNumber> {
         let refused = self.paths.iter().filter(|path| !path.is_registered).map(|path| path.number);
         self.lost.iter().copied().chain(refused).collect()
     }
 
-    /// Gives a command over one path after the other until one carries it out.
+    /// Tries a command on each path until one succeeds.
     fn over_any<T>(&self, command: impl Fn(&Nexus) -> Result<T, PrFault>) -> Result<T, PrFault> {
         let mut worst = None;
         for path in &self.paths {
             match command(&path.nexus) {
                 Ok(done) => return Ok(done),
                 Err(fault @ PrFault::Unsupported { .. }) => return Err(fault),
-                // It is not registered over this one, or somebody else is in the way, which the next one says too.
+                // Either this path is not registered, or another node conflicts, in which case the next path fails too.
                 Err(fault @ PrFault::Conflict { .. }) => worst = Some(fault),
                 Err(fault) => worst = worst.or(Some(fault)),
             }
@@ -196,7 +189,7 @@ impl Gated for BlockDevice {
         let failed = |why: String| PrFault::Failed { what: WHAT, why };
         let is_in = |map: &Map| map.paths().ok().flatten().unwrap_or_default().iter().any(|p| p.number == path.number);
         let Some(map) = map.filter(is_in) else {
-            // Whoever wants to put it into a map, or to mount it, has to wait.
+            // An exclusive open keeps the path from being mounted or added to a map.
             let node = map::node(path.number).unwrap_or_default();
             let claim = OpenOptions::new().read(true).custom_flags(libc::O_EXCL | libc::O_CLOEXEC).open(node);
             path.claim = Some(claim.map_err(|e| failed(e.to_string()))?);
@@ -207,7 +200,7 @@ impl Gated for BlockDevice {
             if is_idle(path.number) {
                 return Ok(());
             }
-            // Nothing to be woken by.
+            // There is no event to wait for.
             let _ = poll(&mut [], PollTimeout::try_from(Duration::from_millis(1)).unwrap_or(PollTimeout::ZERO));
         }
         Err(failed("I/O in progress on the path did not complete".to_owned()))
@@ -225,7 +218,7 @@ impl Gated for BlockDevice {
     }
 }
 
-/// Whether no command is under way over a path.
+/// Whether a path has no I/O in flight.
 fn is_idle(number: DeviceNumber) -> bool {
     let counts = fs::read_to_string(format!("/sys/dev/block/{number}/inflight")).unwrap_or_default();
     counts.split_whitespace().all(|count| count == "0")

@@ -1,6 +1,6 @@
-//! Telling multipathd under which key a LUN is registered, so that it registers a path that comes back before it uses it.
+//! Passes a LUN's reservation key to multipathd, so that it registers a recovered path before using it.
 //!
-//! It goes by such a key only where multipath.conf has `reservation_key file` (docs/guides/multipath.md).
+//! multipathd uses the key only if multipath.conf has `reservation_key file` (docs/guides/multipath.md).
 
 use std::fs;
 use std::io::Read as _;
@@ -16,17 +16,18 @@ use nix::sys::signal::Signal;
 use super::map::Map;
 use crate::resource::reservation::ReservationKey;
 
-/// Asking starts the daemon where systemd listens for it; so it is asked only where it runs.
+/// Checked first, because a request would start a stopped daemon through socket activation.
 const PID_FILES: [&str; 2] = ["/run/multipathd.pid", "/run/multipathd/multipathd.pid"];
-/// How long it may take; it is busy while paths go and come.
+/// The daemon can be slow while paths fail and recover.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-/// What it says of a map without a key.
+/// The reply for a map without a key.
 const NONE: &str = "none";
 
-/// Whether it goes by the key now; none where it does not run, or does not know the map.
+/// Sets the map's key and returns whether multipathd uses it. `None` if the daemon is not running or does not know the
+/// map.
 pub fn tell(map: Map, key: ReservationKey) -> Option<bool> {
     let name = map.name()?;
-    // The suffix: registrations outlive a power loss of the array, as those of the kernel's ioctl do.
+    // `aptpl` makes registrations survive a power loss of the array, like those made with the kernel's ioctl.
     let given = format!("{key}:aptpl");
     ask(&["setprkey", "map", &name, "key", &given])?;
     let goes_by_it = ask(&["getprkey", "map", &name])?.starts_with(&key.to_string());
@@ -37,7 +38,7 @@ pub fn tell(map: Map, key: ReservationKey) -> Option<bool> {
     Some(goes_by_it)
 }
 
-/// Has it forget a key of this ownership, if it goes by one.
+/// Clears the map's key in multipathd, if it belongs to this ownership.
 pub fn forget(map: Map, key: ReservationKey) {
     let Some(name) = map.name() else { return };
     let told = ask(&["getprkey", "map", &name]).unwrap_or_else(|| NONE.to_owned());
@@ -47,7 +48,7 @@ pub fn forget(map: Map, key: ReservationKey) {
     }
 }
 
-/// What it answers; none if it does not run, refuses or takes too long.
+/// Runs a multipathd command and returns its output. `None` if the daemon is not running, refuses or times out.
 fn ask(words: &[&str]) -> Option<String> {
     let runs = |file: &str| {
         let pid = fs::read_to_string(file).unwrap_or_default();
@@ -67,7 +68,7 @@ fn ask(words: &[&str]) -> Option<String> {
     });
     let read = told.and_then(|mut out| out.read_to_string(&mut said).ok());
     if read.is_none() {
-        // It may have ended meanwhile.
+        // The client may have exited already.
         let _ = child.kill();
     }
     let ended = child.wait().ok()?;

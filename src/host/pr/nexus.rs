@@ -1,11 +1,11 @@
 //! One path to a device: the ioctls of `<linux/pr.h>`.
 //!
-//! Reading back (keys, holder) has ioctls of its own only since Linux 6.19; before that [`sg`] asks SCSI devices
-//! directly. To an ioctl that they do not know, SCSI drivers answer EINVAL and others ENOTTY.
+//! The ioctls that read keys and the reservation need Linux 6.19. On older kernels, [`sg`] queries SCSI devices
+//! directly. For an unknown ioctl, SCSI drivers return EINVAL and others ENOTTY.
 //!
-//! The numbers in this file are the kernel's: type 3 is "write exclusive, registrants only", and a preemption's
-//! `old_key` is one's own key, `new_key` the victim's. Any result but 0 is a failure, positive ones included: those are
-//! SCSI's or NVMe's own words.
+//! This file uses the kernel's conventions: type 3 is "write exclusive, registrants only", and in a preemption
+//! `old_key` is the caller's key and `new_key` the victim's. Any non-zero result is a failure. Positive results are
+//! SCSI or NVMe status codes.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -19,16 +19,15 @@ use nix::libc;
 use super::sg;
 use crate::resource::reservation::{Abort, PrFault, Reservation, ReservationKey, ReservationKind};
 
-/// Keys that are read at one time; a LUN of a cluster has one per node and path.
+/// The maximum number of keys to read. A cluster's LUN has one per node and path.
 const KEYS_MAX: usize = 1024;
-/// How often a command is repeated that the device answered with "check condition": after a preemption or a reset it
-/// first says what has happened ("unit attention"), once, and does nothing.
+/// Retries after CHECK CONDITION. After a preemption or reset, a device rejects one command with UNIT ATTENTION.
 const ATTENTION_RETRIES: u32 = 3;
 
 pub(super) const NO_RESERVATIONS: &str = "this device or its driver has no persistent reservations, so a previous owner cannot be fenced from it. Use a \
      LUN from a storage array that supports them, or a filesystem with unfenced = true";
 
-/// `PR_FL_IGNORE_KEY`: whatever this node is registered under.
+/// `PR_FL_IGNORE_KEY`: replace any existing key of this path.
 const IGNORE_KEY: u32 = 1;
 /// SCSI status "check condition".
 const CHECK_CONDITION: i32 = 0x02;
@@ -93,7 +92,7 @@ mod call {
     ioctl_read!(read_reservation, b'p', 207, super::ReadReservation);
 }
 
-/// A path, open for commands. May hang in the kernel at any call if its device does.
+/// An open path. Any call can hang in the kernel if the device does.
 #[derive(Debug)]
 pub(super) struct Nexus {
     file: File,
@@ -101,7 +100,7 @@ pub(super) struct Nexus {
 
 impl Nexus {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        // Without O_NONBLOCK a device whose medium is gone says so now.
+        // Without O_NONBLOCK, the open fails if the medium is missing.
         let file = OpenOptions::new().read(true).custom_flags(libc::O_CLOEXEC).open(path)?;
         if !file.metadata()?.file_type().is_block_device() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a block device"));
@@ -109,7 +108,7 @@ impl Nexus {
         Ok(Self { file })
     }
 
-    /// Gives a command until the device does more than to call for attention.
+    /// Issues a command, retrying after CHECK CONDITION.
     fn command(&self, what: &'static str, call: impl Fn(RawFd) -> nix::Result<i32>) -> Result<(), PrFault> {
         let mut result = call(self.file.as_raw_fd());
         for _ in 0..ATTENTION_RETRIES {
@@ -127,7 +126,7 @@ impl Nexus {
         self.command("register", |fd| unsafe { call::register(fd, &registration) })
     }
 
-    /// Succeeds only if it is registered under that key, and changes nothing.
+    /// Succeeds only if the path is registered under `key`, and changes nothing.
     pub(super) fn register_again(&self, key: ReservationKey) -> Result<(), PrFault> {
         let registration = Registration { old_key: key.0, new_key: key.0, flags: 0, pad: 0 };
         // SAFETY: as above.
@@ -195,7 +194,7 @@ impl Nexus {
     }
 }
 
-/// What a result of the kernel means.
+/// Interprets the result of an ioctl.
 fn judge(what: &'static str, result: nix::Result<i32>) -> Result<(), PrFault> {
     let failed = |why: String| Err(PrFault::Failed { what, why });
     let unsupported = |why: &str| Err(PrFault::Unsupported { what, why: why.to_owned() });
@@ -211,7 +210,7 @@ fn judge(what: &'static str, result: nix::Result<i32>) -> Result<(), PrFault> {
             "not permitted (EPERM): persistent reservations require a whole device and a keeper that runs as root. \
              Specify the LUN itself, not a partition",
         ),
-        // What older kernels make of a conflict.
+        // Older kernels report a conflict as EBADE.
         Err(Errno::EBADE) => Err(PrFault::Conflict { what }),
         Err(errno) => failed(errno.desc().to_owned()),
     }

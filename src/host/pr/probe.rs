@@ -1,5 +1,5 @@
-//! Whether a path answers, asked by a process of its own: a path that has just died may hold whoever asks for half a minute,
-//! and another path is needed now.
+//! Tests whether a path responds. A child process does this, because a path that has just failed can block the caller
+//! for half a minute while another path is needed immediately.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -16,15 +16,14 @@ use nix::unistd::{ForkResult, Pid, fork, pipe2};
 
 use super::sg::PathQuestion;
 
-/// A time in which nothing is heard.
 const SILENCE: Duration = Duration::from_millis(100);
-/// How many of them the others are waited for once one path has answered.
+/// Idle poll intervals to wait for the other paths once one has responded.
 const SILENCES_AFTER_ONE: u32 = 10;
-/// How many of them the first one is waited for.
+/// Idle poll intervals to wait for the first response.
 const SILENCES_MAX: u32 = 100;
 const ALIVE: u8 = 1;
 
-/// A question under way.
+/// A probe in progress.
 #[derive(Debug)]
 pub struct PathProbe {
     child: Pid,
@@ -32,15 +31,12 @@ pub struct PathProbe {
 }
 
 impl PathProbe {
-    /// Asks.
-    ///
-    /// # Errors
-    /// As the system says.
+    /// Forks a child that probes `path`.
     pub fn begin(path: &Path) -> Result<Self, Errno> {
-        // Everything that the child needs is made before it is.
+        // Allocate everything that the child needs before the fork.
         let mut question = PathQuestion::new(path).ok_or(Errno::EINVAL)?;
         let (answer, to_parent) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
-        // SAFETY: the child makes system calls only, with what lies ready, until it ends.
+        // SAFETY: the child only makes system calls on prepared buffers, and then exits.
         match unsafe { fork() }? {
             ForkResult::Child => {
                 let said = [u8::from(question.is_answered())];
@@ -54,19 +50,19 @@ impl PathProbe {
         }
     }
 
-    /// Whether the path answers, if that is known by now.
+    /// Whether the path responds, or `None` while the probe is running.
     pub fn answer(&self) -> Option<bool> {
         let mut said = [0];
         match (&self.answer).read(&mut said) {
             Ok(1) => Some(said[0] == ALIVE),
-            // It was killed.
+            // The child was killed.
             Ok(_) => Some(false),
             Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => None,
             Err(_) => Some(false),
         }
     }
 
-    /// As [`PathProbe::answer`], after some time at most.
+    /// Like [`PathProbe::answer`], but waits up to `time`.
     pub fn within(&self, time: Duration) -> Option<bool> {
         let _ = poll(
             &mut [PollFd::new(self.fd(), PollFlags::POLLIN)],
@@ -82,12 +78,12 @@ impl PathProbe {
 
 impl Drop for PathProbe {
     fn drop(&mut self) {
-        // One that still hangs ends by itself when its call returns; whoever outlives this process reaps it.
+        // A hung child exits when its call returns, and is reaped by its new parent after this process exits.
         let _ = waitpid(self.child, Some(WaitPidFlag::WNOHANG));
     }
 }
 
-/// Which of these paths answer: all that do so at once, and however slow the first one is.
+/// Whether each path responds. Waits about 10 s for the first response, and 1 s more for the others.
 pub fn answering(paths: &[&Path]) -> Vec<bool> {
     let probes: Vec<Option<PathProbe>> = paths.iter().map(|path| PathProbe::begin(path).ok()).collect();
     let mut answers: Vec<Option<bool>> =

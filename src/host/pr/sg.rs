@@ -1,5 +1,5 @@
-//! PERSISTENT RESERVE IN through SG_IO, for kernels before 6.19, which have no ioctl to read keys and holder. It serves
-//! SCSI devices and multipath maps of them; for NVMe there is nothing like it.
+//! PERSISTENT RESERVE IN through SG_IO, for kernels before 6.19, which have no ioctl to read keys and reservations. It
+//! works for SCSI devices and their multipath maps, but not for NVMe.
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -19,15 +19,14 @@ use crate::resource::reservation::{PrFault, Reservation, ReservationKey, Reserva
 const PERSISTENT_RESERVE_IN: u8 = 0x5E;
 const READ_KEYS: u8 = 0x00;
 const READ_RESERVATION: u8 = 0x01;
-/// Generation and length, before every answer's list.
+/// The generation and length fields that start every response.
 const HEADER_BYTES: usize = 8;
-/// One reservation in an answer.
+/// The size of a reservation descriptor.
 const DESCRIPTOR_BYTES: usize = 16;
-/// Where its scope and type are.
+/// The offset of the reservation's scope and type.
 const TYPE_AT: usize = HEADER_BYTES + 13;
-/// How long the device may take, in milliseconds.
 const TIMEOUT_MS: c_uint = 10_000;
-/// "Unit attention": the device says what has happened to it, once, and does nothing else.
+/// The sense key with which a device reports an event, once, instead of executing the command.
 const UNIT_ATTENTION: u8 = 6;
 const ATTENTION_RETRIES: u32 = 3;
 const FROM_DEVICE: c_int = -3;
@@ -79,7 +78,7 @@ pub(super) fn reservation(device: &File) -> Result<Option<Reservation>, PrFault>
     read_reservation(&answer)
 }
 
-/// How many bytes follow the header, as the answer says.
+/// The response's additional length: the number of bytes after the header.
 fn list_of(answer: &[u8]) -> usize {
     number(&answer[4..HEADER_BYTES]) as usize
 }
@@ -113,7 +112,7 @@ fn ask(device: &File, what: &'static str, action: u8, bytes: usize) -> Result<Ve
     Err(PrFault::Failed { what, why: "the device keeps reporting UNIT ATTENTION".to_owned() })
 }
 
-/// Whether a path answers at all: a command that changes nothing, ready to be given by a child that may only make system calls.
+/// A read-only command that tests a path. It is prepared in advance, because a forked child may only make system calls.
 pub(super) struct PathQuestion {
     path: CString,
     answer: [u8; HEADER_BYTES],
@@ -121,22 +120,22 @@ pub(super) struct PathQuestion {
 }
 
 impl PathQuestion {
-    /// None for a path that the system could not take.
+    /// Returns `None` if the path contains a NUL byte.
     pub(super) fn new(path: &Path) -> Option<Self> {
         let path = CString::new(path.as_os_str().as_bytes()).ok()?;
         Some(Self { path, answer: [0; HEADER_BYTES], sense: [0; SENSE_BYTES] })
     }
 
-    /// Opens the device and asks. What has no SCSI commands is not doubted.
+    /// Opens the device and sends the command. A non-SCSI device counts as responsive.
     pub(super) fn is_answered(&mut self) -> bool {
-        // SAFETY: the path ends with a zero.
+        // SAFETY: the path is NUL-terminated.
         let fd = unsafe { libc::open(self.path.as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC | libc::O_NONBLOCK) };
         if fd < 0 {
             return false;
         }
         let mut command = [PERSISTENT_RESERVE_IN, READ_KEYS, 0, 0, 0, 0, 0, 0, HEADER_BYTES as u8, 0];
         let mut io = read_command(&mut command, &mut self.answer, &mut self.sense);
-        // SAFETY: every pointer is to a buffer of the length beside it, which outlives the call.
+        // SAFETY: each pointer refers to a buffer of the stated length, which outlives the call.
         match unsafe { sg_io(fd, &mut io) } {
             Ok(_) => io.host_status == 0,
             Err(errno) => matches!(errno, Errno::ENOTTY | Errno::EOPNOTSUPP | Errno::EINVAL),
@@ -144,7 +143,7 @@ impl PathQuestion {
     }
 }
 
-/// A command that reads.
+/// Builds the SG_IO header for a command that reads from the device.
 fn read_command(command: &mut [u8; 10], answer: &mut [u8], sense: &mut [u8; SENSE_BYTES]) -> SgIo {
     // SAFETY: all zeroes is a valid value of this plain structure.
     let mut io: SgIo = unsafe { std::mem::zeroed() };
@@ -170,7 +169,7 @@ fn ask_once(device: &File, what: &'static str, action: u8, answer: &mut [u8]) ->
     let mut command = [PERSISTENT_RESERVE_IN, action, 0, 0, 0, 0, 0, length[0], length[1], 0];
     let mut sense = [0_u8; SENSE_BYTES];
     let mut io = read_command(&mut command, answer, &mut sense);
-    // SAFETY: every pointer is to a buffer of the length beside it, which outlives the call.
+    // SAFETY: each pointer refers to a buffer of the stated length, which outlives the call.
     let done = unsafe { sg_io(device.as_raw_fd(), &mut io) };
     let failed = |why: String| Err(PrFault::Failed { what, why });
     match done {
@@ -200,7 +199,7 @@ fn is_nvme(device: &File) -> bool {
     fs::read_link(link).is_ok_and(|path| path.to_string_lossy().contains("/nvme"))
 }
 
-/// What a failed command is about, in either of the two formats.
+/// The sense key, from fixed-format or descriptor-format sense data.
 fn sense_key(sense: &[u8; SENSE_BYTES]) -> u8 {
     match sense[0] & 0x7F {
         0x70 | 0x71 => sense[2] & 0x0F,
@@ -213,7 +212,7 @@ fn sense_key(sense: &[u8; SENSE_BYTES]) -> u8 {
 mod tests {
     use super::*;
 
-    /// Answers as SPC prints them: generation, additional length, then the list.
+    /// A response in SPC's format: generation, additional length, then the list.
     fn answer(list: &[u8]) -> Vec<u8> {
         let mut all = vec![0, 0, 0, 7];
         all.extend((list.len() as u32).to_be_bytes());

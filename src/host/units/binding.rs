@@ -35,7 +35,7 @@ impl Services {
             let loaded = self.bus().await?.unit(unit).await?;
             if !existing.contains_key(unit) {
                 if before.contains(unit) {
-                    // Stopping it is intended here: the package may be running on another node.
+                    // The reload may stop the unit, which is intended: the package may be running on another node.
                     tracing::warn!(
                         "the drop-in {} was removed; restoring it so that {unit} runs only on its package's owner",
                         bond::path(unit).display()

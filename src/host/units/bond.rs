@@ -1,4 +1,4 @@
-//! What binds a service to its lease: a setting of ours in a directory of the administrator's.
+//! Reads and writes the systemd drop-in that binds a service to its lease.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 use super::container;
 use crate::host::units::tag::Tag;
 
-/// Where an administrator's settings of units lie; those in /run would be gone at the next boot, and the service with it free.
+/// Not /run: the drop-in must survive a reboot, or the service could start without a lease.
 const UNITS: &str = "/etc/systemd/system";
-/// Ours there.
 pub(crate) const DROP_IN: &str = "60-pkgctl.conf";
-/// What a service needs that belongs to a package.
+/// The template of the lease unit to which a package's service is bound.
 const LEASE: &str = "pkgctl-lease@";
 const SERVICE: &str = ".service";
 /// The owner of a drop-in that names none, as those of 0.2.0 do: the system's own agent.
@@ -91,7 +90,7 @@ fn replace(path: &Path, new: &str) -> Result<bool, String> {
     Ok(true)
 }
 
-/// Sets it free.
+/// Unbinds a service, and removes its unit file if pkgctl generated it.
 pub(crate) fn remove(unit: &str) -> Result<(), String> {
     if container::is_generated(unit) {
         let _ = fs::remove_file(Path::new(UNITS).join(unit));
@@ -99,7 +98,7 @@ pub(crate) fn remove(unit: &str) -> Result<(), String> {
     }
     let path = path(unit);
     fs::remove_file(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    // Somebody else's settings may lie there too.
+    // Fails if the directory has other drop-ins.
     let _ = path.parent().map(fs::remove_dir);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The connection to systemd: it keeps what was asked for over it in systemd's memory, and hears how every job ends.
+//! The D-Bus connection to systemd. It pins the units that it loads in systemd's memory, and receives job results.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +12,7 @@ use zbus::{Connection, OwnedObjectPath, Variant, proxy};
 
 use crate::package::parse::resource::TIMEOUT_MAX;
 
-/// Ends of jobs that may wait to be heard: a machine that boots has some hundreds.
+/// The capacity of the queue of job results. A boot produces several hundred.
 const JOBS_MAX: usize = 1024;
 
 #[proxy(
@@ -97,7 +97,7 @@ type ExecCommand = (String, Vec<String>, bool, u64, u64, u64, u64, u32, i32, i32
 
 pub(super) type UnitResult<T> = Result<T, String>;
 
-/// A service as systemd has it.
+/// D-Bus proxies for a loaded service.
 #[derive(Clone)]
 pub(super) struct Loaded {
     pub unit: UnitProxy<'static>,
@@ -125,13 +125,12 @@ impl Loaded {
     }
 }
 
-/// A connection.
 #[derive(Clone)]
 pub(super) struct Bus {
     connection: Connection,
     pub manager: UnitsProxy<'static>,
     jobs: Arc<Jobs>,
-    /// What systemd has been asked to keep in its memory.
+    /// The units that are pinned in systemd's memory.
     kept: Arc<Mutex<BTreeMap<String, Loaded>>>,
 }
 
@@ -141,13 +140,13 @@ impl Bus {
         let connection = Connection::system().await.map_err(none)?;
         let manager = UnitsProxy::builder(&connection).cache_properties(CacheProperties::No);
         let manager = manager.build().await.map_err(none)?;
-        // Or it says nothing of its jobs.
+        // systemd sends job signals only to subscribers.
         manager.subscribe().await.map_err(said)?;
         let jobs = Arc::new(Jobs::of(&manager).await?);
         Ok(Self { connection, manager, jobs, kept: Arc::default() })
     }
 
-    /// Whether it still leads anywhere: systemd's bus may have been restarted.
+    /// False once the connection is lost, for example because D-Bus restarted.
     pub fn is_open(&self) -> bool {
         !self.jobs.hears.is_finished()
     }
@@ -156,7 +155,7 @@ impl Bus {
         if let Some(known) = self.kept().get(name) {
             return Ok(known.clone());
         }
-        // One that is not there is told by its state.
+        // Ignore errors: the load state reveals a missing unit.
         let is_kept = self.manager.ref_unit(name).await.is_ok();
         let loaded = self.peek(name).await?;
         if is_kept {
@@ -168,7 +167,7 @@ impl Bus {
     /// Loads a unit without pinning it in systemd's memory, which would prevent the reuse of a transient unit's name.
     pub async fn peek(&self, name: &str) -> UnitResult<Loaded> {
         let path = self.manager.load_unit(name).await.map_err(said)?;
-        // Whoever keeps properties asks for all of them first, which are hundreds.
+        // A caching proxy would first fetch hundreds of properties.
         let unit = UnitProxy::builder(&self.connection).path(path.clone());
         let service = ServiceProxy::builder(&self.connection).path(path);
         let unit = unit.cache_properties(CacheProperties::No).build().await.map_err(said)?;
@@ -185,9 +184,9 @@ impl Bus {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has a unit started or stopped; how the job ended, in systemd's word.
+    /// Starts or stops a unit, and returns systemd's job result, such as `done`.
     pub async fn job(&self, unit: &str, wanted: Wanted) -> UnitResult<String> {
-        // From before it begins, so that its end is not missed.
+        // Subscribe first, so that the result cannot be missed.
         let mut ended = self.jobs.ended.resubscribe();
         let begun = match wanted {
             Wanted::Up => self.manager.start_unit(unit, "replace").await,
@@ -213,7 +212,7 @@ pub(super) enum Wanted {
     DownUnordered,
 }
 
-/// Hears the ends of all jobs, for as long as the connection is in use: to ask for them anew each time takes milliseconds.
+/// Receives all job results for the connection's lifetime. Subscribing per job would take milliseconds.
 struct Jobs {
     ended: Receiver<(OwnedObjectPath, String)>,
     hears: JoinHandle<()>,

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::Pid;
 
-/// Where services are, the likeliest place first: version 2, then what version 1 has for systemd alone.
+/// The hierarchies to search, most likely first: cgroup v2, then systemd's own hierarchy in v1.
 const ROOTS: [&str; 4] =
     ["/sys/fs/cgroup/system.slice", "/sys/fs/cgroup/unified", "/sys/fs/cgroup/systemd", "/sys/fs/cgroup"];
-/// Slices lie in slices, not deeper.
+/// The maximum nesting of slices.
 const DEPTH_MAX: usize = 8;
 
 /// The service's cgroup; none while it has none.
@@ -32,7 +32,7 @@ fn directories(of: &Path) -> impl Iterator<Item = PathBuf> {
     entries.filter(|entry| entry.file_type().is_ok_and(|of| of.is_dir())).map(|entry| entry.path())
 }
 
-/// Every process in it and in those below.
+/// The processes in a cgroup and its descendants.
 pub fn processes(cgroup: &Path) -> Vec<Pid> {
     let listed = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
     let mut all: Vec<Pid> = listed.lines().filter_map(|line| line.parse().ok().map(Pid::from_raw)).collect();

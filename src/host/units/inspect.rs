@@ -1,4 +1,4 @@
-//! Read-only questions about units: their effective configuration, and whether they run outside a lease.
+//! Read-only queries about units: their effective configuration, and whether they run outside a lease.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -19,7 +19,7 @@ const PREEXISTING_MAX: usize = 4096;
 pub(crate) struct Preflight {
     /// The unit's `TimeoutStopSec`.
     pub stop_timeout: Millis,
-    /// Why the lease could not end the service, and the remedy.
+    /// Why lease expiry would not stop the service, and the remedy.
     pub escape: Option<(String, String)>,
 }
 

@@ -1,6 +1,7 @@
-//! Services of systemd, over the system's bus: bound to their leases, started, stopped and asked.
+//! Binds systemd services to their leases, and starts, stops and checks them over D-Bus.
 //!
-//! - `bus`: the connection. `bond`: what binds a service to its lease. `binding`: when that is written and removed.
+//! - `bus`: the connection. `bond`: the drop-in that binds a service to its lease. `binding`: when it is written and
+//!   removed.
 //! - `container`: the units that pkgctl generates for containers.
 //! - `sessions`: the shutdown order of servers started through `su`.
 //! - `stop`: graceful stops. `inspect`, `dependencies`: facts for containment checks.
@@ -27,12 +28,12 @@ use self::bus::{Bus, Loaded, UnitResult, Wanted, said};
 use crate::resource::Trouble;
 use crate::resource::unit::describe;
 
-/// The services that packages name, and the way to them.
+/// Controls the systemd services that packages use.
 #[derive(Default)]
 pub struct Services {
-    /// While it is open, systemd keeps in memory what was asked for over it: to read a service again takes it ten milliseconds.
+    /// Kept open so that units stay pinned in systemd's memory. Loading a service again takes about 10 ms.
     bus: Mutex<Option<Bus>>,
-    /// Those that were bound when it was last looked at.
+    /// The units that were bound at the last `prepare`.
     bound: Mutex<BTreeSet<String>>,
     /// Units of resources that set `unfenced = true`.
     unfenced: std::sync::Mutex<BTreeSet<String>>,
@@ -49,7 +50,7 @@ impl Services {
         Self { owner: Some(path.to_string_lossy().escape_debug().to_string()), ..Self::default() }
     }
 
-    /// The way to systemd; one that was restarted is found again.
+    /// The connection to systemd, which is reopened if it was lost.
     async fn bus(&self) -> UnitResult<Bus> {
         let mut kept = self.bus.lock().await;
         if let Some(bus) = kept.as_ref().filter(|bus| bus.is_open()) {
@@ -60,10 +61,10 @@ impl Services {
         Ok(bus)
     }
 
-    /// Starts a service once the leash is open that holds its lease; answers what to show.
+    /// Starts a service once the leash that holds its lease is open. Returns the status detail to display.
     ///
     /// # Errors
-    /// Why it does not run, and what to do.
+    /// Why the service did not start, and the remedy.
     pub async fn start(
         &self,
         unit: &str,
@@ -73,7 +74,7 @@ impl Services {
         let late = |_| Err(format!("the unit did not start within {within:?}; see `systemctl status {unit}`"));
         let (say, open) = oneshot::channel();
         let leash = async { leash.await.map(|()| say.send(())) };
-        // What systemd is asked before takes about as long as the leash.
+        // Prepare the unit concurrently, because that takes about as long as opening the leash.
         let begin = async {
             let bus = self.bus().await?;
             let loaded = bus.unit(unit).await?;
@@ -89,10 +90,10 @@ impl Services {
         opened.and_then(|_| begun.unwrap_or_else(late).map_err(Trouble::Failed))
     }
 
-    /// Asks how a service is.
+    /// Checks that a service is running.
     ///
     /// # Errors
-    /// What is wrong.
+    /// A description of the unit's state.
     pub async fn ask(&self, unit: &str, within: Duration) -> Result<(), String> {
         let asked = async {
             let loaded = self.bus().await?.unit(unit).await?;
@@ -125,7 +126,7 @@ async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
         return Ok("active".to_owned());
     }
     let how = match result.as_str() {
-        // Its start has succeeded, and with it everything that it does.
+        // The start job succeeded, but the service has already exited.
         "done" => {
             how(loaded, "it exited immediately with exit code 0, but a package needs a service that keeps running")
                 .await
@@ -138,10 +139,10 @@ async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
     }
 }
 
-/// Whether a package could hold a service here.
+/// Checks that a package can control this service on this host.
 ///
 /// # Errors
-/// What is in the way, and what to do.
+/// The problem and its remedy.
 pub async fn examine(unit: &str) -> Result<(), (String, String)> {
     let asked = |why: String| (why, "run the agent on a host with systemd".to_owned());
     let bus = Bus::open().await.map_err(asked)?;
@@ -198,7 +199,7 @@ fn unit_with_alias(alias: &str) -> Option<String> {
     files.find(|file| std::fs::read_to_string(file.path()).is_ok_and(declares))?.file_name().into_string().ok()
 }
 
-/// How it ended, as systemd has it, or else these words.
+/// Why the service failed according to systemd, or `otherwise`.
 async fn how(loaded: &Loaded, otherwise: &str) -> String {
     match (loaded.service.result().await, loaded.service.exec_main_status().await) {
         (Ok(result), Ok(status)) if result == "exit-code" => format!("exit code {status}"),

@@ -1,4 +1,4 @@
-//! Requests to an agent: over its Unix socket, over TLS to another machine's, or in plain HTTP where it serves that.
+//! An HTTP client for an agent's Unix socket, TLS port or plain HTTP listener.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,32 +24,31 @@ use crate::net::tls::{self, Expect, Service};
 
 /// How long connecting may take, TLS included.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long a whole answer may take where the caller names no other time. Some requests wait for an outcome.
+/// The default timeout for a complete response. Some requests wait for an operation to finish.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(120);
-/// Largest answer read as a whole, in bytes.
+/// The size limit of a buffered response.
 pub const ANSWER_MAX_BYTES: usize = 16 << 20;
-/// Longest line of an answer read as lines, in bytes.
+/// The size limit of one line in a streamed response.
 pub const LINE_MAX_BYTES: usize = 1 << 20;
 
-/// A request as its sender means it.
+/// An HTTP request and its timeouts.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// What is done.
     pub method: Method,
-    /// To what, with the query.
+    /// The path and query string.
     pub path: String,
     /// Further headers.
     pub headers: Vec<(&'static str, String)>,
-    /// What is sent with it: JSON, unless the headers say otherwise.
+    /// JSON, unless the headers specify another type.
     pub body: Option<Vec<u8>>,
     /// How long connecting may take, TLS included.
     pub connect_within: Duration,
-    /// How long the whole answer may take.
+    /// The timeout for the complete response.
     pub within: Duration,
 }
 
 impl Call {
-    /// A request without a body, patient as usual.
+    /// A request with no body and the default timeouts.
     pub fn new(method: Method, path: impl Into<String>) -> Self {
         let (connect_within, within) = (CONNECT_TIME_MAX, ANSWER_TIME_MAX);
         Self { method, path: path.into(), headers: Vec::new(), body: None, connect_within, within }
@@ -71,72 +70,63 @@ impl Call {
     }
 }
 
-/// Where an agent answers. Every request is a connection of its own.
+/// How to reach an agent. Each request opens a new connection.
 #[derive(Clone, Debug)]
 pub enum Endpoint {
     /// This machine's agent.
     Unix(PathBuf),
-    /// Where an agent serves plain HTTP; nothing is proved there.
+    /// An unauthenticated plain HTTP listener.
     Plain(SocketAddr),
-    /// An agent elsewhere.
+    /// A remote agent.
     Tls {
-        /// Its address.
         address: SocketAddr,
-        /// Whom it must prove to be.
+        /// The identity that the server must prove.
         expect: Expect,
         /// A member's or an operator's certificate.
         credentials: Arc<Credentials>,
     },
 }
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpError {
     /// The request was not sent; nothing was changed.
     #[error("{why}")]
     Unreachable {
-        /// What happened and what to look at.
         why: String,
     },
-    /// The request was sent and no whole answer came.
+    /// The request was sent, but no complete response arrived.
     #[error("{why}. The request may or may not have been carried out; check with `pkgctl status`")]
     Lost {
-        /// What happened.
         why: String,
     },
 }
 
-/// A whole answer.
+/// A complete response.
 #[derive(Clone, Debug)]
 pub struct HttpResponse {
-    /// The HTTP status.
     pub status: u16,
-    /// Its headers.
     pub headers: HeaderMap,
-    /// The body.
     pub body: Vec<u8>,
 }
 
 impl HttpResponse {
-    /// A header's value; none when there is none, or it is no text.
+    /// A header's value, or `None` if it is missing or not text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 }
 
 impl Endpoint {
-    /// Sends a request, JSON if it has a body, and reads the whole answer within [`ANSWER_TIME_MAX`].
+    /// Sends a request with an optional JSON body, and reads the response within [`ANSWER_TIME_MAX`].
     ///
     /// # Errors
-    /// [`HttpError`]; a refusal is an answer, not an error.
+    /// [`HttpError`]. An HTTP error status is returned as a response.
     pub async fn request(&self, method: &str, path: &str, body: Option<Vec<u8>>) -> Result<HttpResponse, HttpError> {
         self.request_within(ANSWER_TIME_MAX, method, path, body).await
     }
 
-    /// As [`Self::request`], within a time of the caller's.
-    ///
-    /// # Errors
-    /// As there.
+    /// Like [`Self::request`], with a custom timeout.
     pub async fn request_within(
         &self,
         within: Duration,
@@ -149,7 +139,7 @@ impl Endpoint {
         self.call(&call).await
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request and reads the complete response.
     ///
     /// # Errors
     /// As for [`Self::request`].
@@ -166,11 +156,10 @@ impl Endpoint {
         timeout(within, work).await.map_err(late)?
     }
 
-    /// Sends a request and reads the answer line by line as it comes, for as long as it goes on. The status is the
-    /// caller's to look at.
+    /// Sends a request and streams the response line by line, without a time limit. The caller must check the status.
     ///
     /// # Errors
-    /// [`HttpError`], when not even the answer's head came within the call's time.
+    /// [`HttpError`] if the response headers do not arrive within the call's timeout.
     pub async fn lines(&self, call: &Call) -> Result<(u16, Lines), HttpError> {
         let late = |_| HttpError::Lost { why: format!("{} did not answer within {:?}", self.name(), call.within) };
         let asking = self.exchange_within(call.connect_within, call.request()?);
@@ -179,8 +168,8 @@ impl Endpoint {
         Ok((status, Lines { body: answer.into_body(), have: Vec::new(), ended: false }))
     }
 
-    /// Sends a request as it is, with a `Host` header if it has none; the answer's body is still to come. For a
-    /// follower that passes a request on to the leader.
+    /// Sends a request unchanged, except for a default `Host` header, and leaves the response body unread. Followers
+    /// use this to forward requests to the leader.
     ///
     /// # Errors
     /// [`HttpError`].
@@ -200,7 +189,8 @@ impl Endpoint {
         let lost =
             |e: hyper::Error| HttpError::Lost { why: format!("lost the connection to {}: {}", self.name(), cause(&e)) };
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
-        // Ends by itself with the answer's body or when both are dropped; its error comes out of the sender too.
+        // The task ends with the response body, or when body and sender are dropped. The sender also reports its
+        // errors.
         tokio::spawn(connection);
         sender.send_request(request).await.map_err(lost)
     }
@@ -242,7 +232,7 @@ impl Endpoint {
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// The innermost reason, which says most: a TLS alert rather than "connection error".
+/// The innermost cause, which is the most specific: a TLS alert rather than "connection error".
 fn cause(error: &hyper::Error) -> String {
     let mut at: &dyn std::error::Error = error;
     loop {
@@ -267,7 +257,7 @@ fn no_socket(path: &std::path::Path, error: &io::Error) -> String {
     }
 }
 
-/// An answer that goes on, as lines.
+/// A streamed response, read line by line.
 #[derive(Debug)]
 pub struct Lines {
     body: Incoming,
@@ -276,11 +266,11 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// The next line, without its end; none when the answer has ended. Waits as long as it takes. Dropping the future
-    /// loses nothing.
+    /// The next line without its terminator, or `None` at the end of the response. It has no timeout and is
+    /// cancel-safe.
     ///
     /// # Errors
-    /// [`HttpError::Lost`] when the answer broke off or a line exceeds [`LINE_MAX_BYTES`].
+    /// [`HttpError::Lost`] if the response was interrupted or a line exceeds [`LINE_MAX_BYTES`].
     pub async fn next(&mut self) -> Result<Option<String>, HttpError> {
         loop {
             if let Some(end) = self.have.iter().position(|b| *b == b'\n') {

@@ -1,10 +1,10 @@
-//! HTTP/1.1 over the agent's Unix socket and over TLS: plumbing on both sides; the routes are `api`'s.
+//! HTTP/1.1 clients and servers over Unix sockets, TCP and TLS. The routes are in `api`.
 //!
-//! - `client`: requests, JSON in and out, and answers that go on as lines.
-//! - `server`: serves a router on a stream or a Unix socket, and tells it who asks.
-//! - `plain`: HTTP for whoever reaches the port, where it is switched on.
+//! - `client`: JSON requests and streamed responses.
+//! - `server`: serves a router on a stream or Unix socket, and identifies the caller.
+//! - `plain`: the optional unauthenticated listeners.
 //! - `outbound`: the client for servers outside the cluster. `webhook`: posts notifications with it.
-//! - `unix`: the agent's socket: who may use it, and replacing one that a dead agent left behind.
+//! - `unix`: the permissions of the agent's socket, and replacement of a stale one.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -26,19 +26,18 @@ pub use plain::serve_plain;
 pub use server::{serve_stream, serve_unix};
 pub use unix::{ApiSocket, GROUP, SocketError};
 
-/// Who asks; every request carries it as an extension.
+/// The caller's identity, attached to every request as an extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Somebody on this machine, who could open the agent's socket.
+    /// A local process with access to the agent's socket.
     Local {
         /// The effective user of the process that connected.
         uid: u32,
     },
-    /// A member or an operator, proved by certificate.
+    /// A member or operator, authenticated by certificate.
     Remote(Subject),
-    /// Whoever reaches the port of plain HTTP.
+    /// An unauthenticated client of a plain HTTP listener.
     Plain {
-        /// From where.
         from: SocketAddr,
     },
 }

@@ -1,4 +1,4 @@
-//! Plain HTTP for whoever reaches the port (`http_listen`): nobody proves anything here, so little is given to anybody.
+//! The plain HTTP listeners (`http_listen`, `status_listen`). Clients are unauthenticated, so their access is limited.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,17 +12,16 @@ use super::{Caller, serve_stream};
 use crate::net::crowd::{Crowd, Seat};
 use crate::net::sockets;
 
-/// Connections served at once.
 const CONNECTIONS_MAX: usize = 512;
-/// Connections of one address at once.
+/// Concurrent connections per source address.
 const PER_SOURCE_MAX: usize = 256;
-/// Pause after the system refused to accept.
+/// The delay after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Pause before the port is tried again.
+/// The delay after a failed bind.
 const BIND_PAUSE: Duration = Duration::from_secs(5);
 
-/// Serves until the future is dropped, which ends every connection. A port that cannot be had is tried again: packages
-/// do not depend on it.
+/// Serves until the future is dropped, which closes every connection. A failed bind is retried and is not fatal,
+/// because packages do not depend on this port.
 pub async fn serve_plain(address: SocketAddr, router: axum::Router) {
     let listener = bound(address).await;
     let (mut open, sources) = (JoinSet::new(), Crowd::new(PER_SOURCE_MAX));
@@ -30,7 +29,7 @@ pub async fn serve_plain(address: SocketAddr, router: axum::Router) {
         tokio::select! {
             accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, from)) => {
-                    // Whoever has too many is hung up on.
+                    // Close the connection if its source is at the limit.
                     let Some(seat) = sources.enter(from.ip()) else { continue };
                     open.spawn(serve(stream, from, router.clone(), seat));
                 }

@@ -1,4 +1,4 @@
-//! Serves an axum router on streams that somebody else accepted, and on the agent's Unix socket.
+//! Serves an axum router on accepted streams and on the agent's Unix socket.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::{ApiSocket, Caller};
 
-/// How long a request's head may take, waiting for it on an idle connection included.
+/// The timeout for a request's headers, including idle time before the request.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
-/// Largest head of a request, in bytes.
+/// The size limit of the request line and headers.
 const HEAD_MAX_BYTES: usize = 64 << 10;
-/// Connections on the Unix socket served at once.
+/// Concurrent connections on the Unix socket.
 const LOCAL_MAX: usize = 256;
-/// Time between two looks whether the Unix socket still has its name.
+/// How often to check that the socket file still exists.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Pause after the system refused to accept.
+/// The delay after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves one connection until it ends.
@@ -33,7 +33,7 @@ pub async fn serve_stream(router: axum::Router, stream: impl AsyncRead + AsyncWr
         router.call(request)
     });
     let mut builder = http1::Builder::new();
-    // The buffer's limit is looked at only where a head is not complete yet.
+    // `max_buf_size` applies only while the headers are incomplete, so `max_header_size` is needed too.
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX).max_buf_size(HEAD_MAX_BYTES);
     builder.max_header_size(HEAD_MAX_BYTES);
     if let Err(e) = builder.serve_connection(TokioIo::new(stream), service).await {
@@ -41,8 +41,8 @@ pub async fn serve_stream(router: axum::Router, stream: impl AsyncRead + AsyncWr
     }
 }
 
-/// Serves the agent's socket until the future is dropped, which ends every connection. If its name is taken away, it is
-/// bound again, unless another live process has the name.
+/// Serves the agent's socket until the future is dropped, which closes every connection. A deleted socket file is
+/// recreated, unless another process is listening at its path.
 pub async fn serve_unix(mut api_socket: ApiSocket, router: axum::Router) {
     let mut open = JoinSet::new();
     let mut look = interval(LOOK_EVERY);
@@ -68,7 +68,7 @@ pub async fn serve_unix(mut api_socket: ApiSocket, router: axum::Router) {
     }
 }
 
-/// Answers the api_socket, or another one where it has lost its name. Why that is not possible is said once in a row.
+/// Returns the socket, or a new one if its file was removed. Consecutive identical errors are logged once.
 fn keep_name(api_socket: ApiSocket, lost: &mut Option<String>) -> ApiSocket {
     if api_socket.has_its_name() {
         *lost = None;

@@ -1,7 +1,7 @@
-//! The agent's Unix socket: 0660 for the group `pkgctl` where there is one, 0600 otherwise.
+//! The agent's Unix socket. Its mode is 0660 if the group `pkgctl` exists, and otherwise 0600.
 //!
-//! It is made in a fresh private directory, given mode 0600 there, and renamed into place: at no moment can
-//! anybody connect whom the mode keeps out. A socket that a dead agent left behind is replaced; a live one is not.
+//! It is created in a private directory, set to 0600 and renamed into place, so unauthorised users can never connect. A
+//! stale socket is replaced, but a live one is not.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -15,7 +15,7 @@ use tokio::net::UnixListener;
 
 use crate::net::socket_path::{Found, SocketFile, look};
 
-/// The group whose members may use the socket. Membership is as good as root: a package file is a program run as root.
+/// The group that may use the socket. Membership is equivalent to root access, because packages run programs as root.
 pub const GROUP: &str = "pkgctl";
 
 /// How long binding waits for the group lookup, which may go to LDAP. A later answer is applied when it arrives.
@@ -24,31 +24,24 @@ const GROUP_WAIT: Duration = Duration::from_secs(1);
 /// Why the socket cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// Somebody serves it.
     #[error("{path} is in use by a running agent; stop that agent first, or use a different --root")]
     InUse {
-        /// The socket.
         path: PathBuf,
     },
-    /// Something that is no socket has its name.
     #[error("{path} exists and is not a socket; move it away")]
     NotASocket {
-        /// Its name.
         path: PathBuf,
     },
-    /// The system refused.
     #[error("cannot {what} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// On what.
         path: PathBuf,
-        /// What the system said.
         source: io::Error,
     },
 }
 
-/// The bound socket; dropping it takes its name away, unless another agent has taken it over.
+/// The bound socket. Dropping it removes the socket file, unless another agent has replaced that.
 #[derive(Debug)]
 pub struct ApiSocket {
     listener: UnixListener,
@@ -57,7 +50,7 @@ pub struct ApiSocket {
 }
 
 impl ApiSocket {
-    /// Binds the socket for the group [`GROUP`]. Lives inside a tokio runtime.
+    /// Binds the socket for the group [`GROUP`]. Requires a tokio runtime.
     ///
     /// # Errors
     /// [`SocketError`].
@@ -73,7 +66,7 @@ impl ApiSocket {
             move |source| SocketError::Io { what, path, source }
         };
         let dir = path.parent().unwrap_or(Path::new("/"));
-        // Mode 0700, by tempfile's word.
+        // The directory must have mode 0700, so that no other user can connect before the socket's mode is set.
         let private =
             tempfile::Builder::new().prefix(".api.").tempdir_in(dir).map_err(fail("create a directory for"))?;
         let fresh = private.path().join("sock");
@@ -100,18 +93,18 @@ impl ApiSocket {
         Ok(Self { listener, path, file })
     }
 
-    /// Whether its name still leads to it. Whatever cleans the directory may have taken the name away.
+    /// Whether the path still refers to this socket. A cleanup of the directory may have removed it.
     pub(super) fn has_its_name(&self) -> bool {
         self.file.is_at(&self.path)
     }
 
-    /// Binds another socket under the same name, for a api_socket that has lost it. Connections to this one go on.
+    /// Binds a new socket at the same path. Existing connections are unaffected.
     ///
     /// # Errors
-    /// [`SocketError`]; [`SocketError::InUse`] if another process has the name.
+    /// [`SocketError`], in particular [`SocketError::InUse`] if another process is listening there.
     pub(super) fn bind_again(&self) -> Result<Self, SocketError> {
         if let Some(dir) = self.path.parent() {
-            // Whoever took the name may have taken the directory too; if it cannot be made, binding says why.
+            // The directory may have been removed too. If it cannot be created, binding reports the error.
             let _ = DirBuilder::new().recursive(true).mode(0o755).create(dir);
         }
         Self::bind(&self.path)
@@ -129,7 +122,7 @@ impl ApiSocket {
 impl Drop for ApiSocket {
     fn drop(&mut self) {
         if self.file.is_at(&self.path) {
-            // A name that stays behind is replaced at the next start.
+            // A leftover file is replaced at the next start.
             let _ = fs::remove_file(&self.path);
         }
     }

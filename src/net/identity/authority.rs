@@ -1,8 +1,8 @@
-//! The cluster's authority: made once at `cluster init`, kept in the replicated state, used by any member.
+//! The cluster's CA. It is created by `cluster init`, stored in the replicated state, and used by any member.
 //!
-//! What it signs is valid from 1970 to 9999. A node's clock may be years off when it boots without a battery or a time
-//! server, and it must still be able to rejoin its quorum; nobody is kept out by a date here. Who is a member is what
-//! the replicated state says, asked anew at every connection, and that also keeps out a removed node.
+//! Certificates are valid from 1970 to 9999, because a node that boots with a clock that is years off must still rejoin
+//! its quorum. Instead, membership is checked against the replicated state on every connection, which also excludes
+//! removed nodes.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
@@ -15,7 +15,7 @@ use super::{Bearer, ClientName, IdentityError, Subject};
 use crate::engine::{ClusterId, NodeId};
 use crate::package::NodeName;
 
-/// Largest certificate request looked at, in bytes; ours have about 400.
+/// The size limit of a certificate request. pkgctl's own have about 400 bytes.
 pub const REQUEST_MAX_BYTES: usize = 8 << 10;
 
 /// Signs the certificates of one cluster. Its `Debug` shows no key.
@@ -32,10 +32,10 @@ impl std::fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// Makes the authority of a new cluster. `name` is for people who look at certificates.
+    /// Creates the CA of a new cluster. `name` is only informational.
     ///
     /// # Errors
-    /// [`IdentityError::Certificate`] when the name cannot stand in one.
+    /// [`IdentityError::Certificate`] if the name is not valid in a certificate.
     pub fn create(cluster: ClusterId, name: &str) -> Result<Self, IdentityError> {
         let bad = |e: rcgen::Error| IdentityError::Certificate { which: "CA certificate", why: e.to_string() };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(bad)?;
@@ -46,10 +46,10 @@ impl Authority {
         Ok(Self { cluster, certificate, issuer: Issuer::new(params, key) })
     }
 
-    /// Takes the authority out of the replicated state.
+    /// Loads the CA from the PEM strings in the replicated state.
     ///
     /// # Errors
-    /// When certificate or key do not read, or do not belong together.
+    /// The certificate or key is malformed, or they do not match.
     pub fn load(cluster: ClusterId, certificate_pem: &str, key_pem: &str) -> Result<Self, IdentityError> {
         let bad = |why: String| IdentityError::Certificate { which: "CA certificate", why };
         let key = KeyPair::from_pem(key_pem).map_err(|e| IdentityError::Key { why: e.to_string() })?;
@@ -62,32 +62,31 @@ impl Authority {
         Ok(Self { cluster, certificate: certificate_pem.into(), issuer })
     }
 
-    /// Whose authority this is.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// Its certificate, for `Cluster::ca_certificate` and join answers.
+    /// The CA certificate, for `Cluster::ca_certificate` and join responses.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate
     }
 
-    /// Its key, for `Cluster::ca_key` and nothing else.
+    /// The CA's private key, only for `Cluster::ca_key`.
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// Signs a node's request: client and server of this cluster, as node `id`. Of the request only its key is used;
-    /// whatever names it asks for are ignored.
+    /// Issues a client and server certificate for node `id`. Only the request's public key is used, and its names are
+    /// ignored.
     ///
     /// # Errors
-    /// [`IdentityError::Request`] when it does not read or its signature does not prove possession of the key.
+    /// [`IdentityError::Request`] if the request is malformed or its signature is invalid.
     pub fn sign(&self, csr_pem: &str, id: NodeId, name: &NodeName) -> Result<String, IdentityError> {
         let both = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.sign_as(csr_pem, Subject::Node(id), name.as_str(), both.to_vec())
     }
 
-    /// Signs an operator's request: a client of the API, never a server.
+    /// Issues a client-only certificate for an operator.
     ///
     /// # Errors
     /// As for [`Self::sign`].

@@ -1,4 +1,4 @@
-//! A private key, its certificate and the authority's certificate, checked against each other once and then trusted.
+//! A private key, its certificate and the CA certificate, which are validated together once.
 
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use ring::digest::{SHA256, digest};
@@ -33,7 +33,7 @@ impl PrivateKey {
     /// Reads a key.
     ///
     /// # Errors
-    /// [`IdentityError::Key`] when it is none, or not an ECDSA P-256 key.
+    /// [`IdentityError::Key`] if the text is not an ECDSA P-256 key.
     pub fn parse(pem: &str) -> Result<Self, IdentityError> {
         let key = KeyPair::from_pem_and_sign_algo(pem, &PKCS_ECDSA_P256_SHA256);
         key.map(Self).map_err(|e| IdentityError::Key { why: e.to_string() })
@@ -44,10 +44,10 @@ impl PrivateKey {
         self.0.serialize_pem()
     }
 
-    /// A certificate request for this key, PEM. It carries no names: the authority decides them.
+    /// A certificate request for this key, in PEM. It has no names, because the CA assigns them.
     ///
     /// # Panics
-    /// Never: signing with a key of ours does not fail.
+    /// Never: signing with a P-256 key does not fail.
     pub fn request(&self) -> String {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -55,7 +55,7 @@ impl PrivateKey {
     }
 }
 
-/// What somebody proves itself with, and what it holds others against. Its `Debug` shows no key.
+/// The key and certificate of a node or operator, and the CA that verifies its peers. `Debug` omits the key.
 pub struct Credentials {
     bearer: Bearer,
     chain: Vec<CertificateDer<'static>>,
@@ -70,8 +70,8 @@ impl std::fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Reads and checks the three parts: the certificate is for this key, is signed by this authority and says who it
-    /// is for. Dates are left to the peers.
+    /// Parses the three parts, and checks that the certificate matches the key, is signed by the CA and has a pkgctl
+    /// name. Peers check the validity dates.
     ///
     /// # Errors
     /// Which part is not usable and why.
@@ -93,17 +93,17 @@ impl Credentials {
         Ok(Self { bearer, chain: vec![certificate, authority.clone()], authority, key })
     }
 
-    /// Who this is.
+    /// The identity in the certificate.
     pub fn bearer(&self) -> &Bearer {
         &self.bearer
     }
 
-    /// The certificate and the authority's, as sent to peers.
+    /// The certificate and the CA certificate, as sent to peers.
     pub fn chain(&self) -> Vec<CertificateDer<'static>> {
         self.chain.clone()
     }
 
-    /// The authority's certificate: the only anchor of trust.
+    /// The CA certificate, which is the only trust anchor.
     pub fn authority(&self) -> &CertificateDer<'static> {
         &self.authority
     }
@@ -114,7 +114,7 @@ impl Credentials {
     }
 }
 
-/// A certificate's SHA-256, by which a join token names the authority.
+/// A certificate's SHA-256, which identifies the CA in a join token.
 pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     let mut out = [0; 32];
     out.copy_from_slice(digest(&SHA256, certificate).as_ref());
@@ -124,14 +124,14 @@ pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
 /// A certificate's SHA-256 from its PEM.
 ///
 /// # Errors
-/// [`IdentityError::Certificate`] when it does not read.
+/// [`IdentityError::Certificate`] if the PEM is malformed.
 pub fn fingerprint_pem(pem: &str) -> Result<[u8; 32], IdentityError> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes())
         .map_err(|e| IdentityError::Certificate { which: "CA certificate", why: e.to_string() })?;
     Ok(fingerprint(&certificate))
 }
 
-/// Checks the chain as of the certificate's own first day: what the wall clock says is no question of ours here.
+/// Verifies the chain at the certificate's `notBefore` time, so that the wall clock does not matter.
 fn check_signature(
     certificate: &CertificateDer<'_>,
     authority: &CertificateDer<'_>,

@@ -1,7 +1,7 @@
 //! Where a node keeps its identity: a 0700 directory with `node.key` (0600), `node.crt` and `ca.crt`.
 //!
-//! The key is written before a certificate is asked for, the node's certificate last: whoever finds `node.crt` finds
-//! the rest. Every write is a new file, synced, renamed into place, and the directory synced.
+//! The key is written before a certificate is requested, and `node.crt` last, so its presence implies the other files.
+//! Each write syncs a new file, renames it into place and syncs the directory.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
@@ -17,7 +17,7 @@ use crate::bounded::{self, Limit};
 pub const DIR_MODE: u32 = 0o700;
 /// Mode of the key.
 pub const KEY_MODE: u32 = 0o600;
-/// How much is read of a file that holds a key, certificates or a secret.
+/// The size limit for a file with a key, certificates or a secret.
 pub const PEM_LIMIT: Limit = Limit { of: "the file", bytes: 64 << 10 };
 const CERTIFICATE_MODE: u32 = 0o644;
 
@@ -28,10 +28,10 @@ pub struct IdentityDir {
 }
 
 impl IdentityDir {
-    /// Makes the directory, or checks that only its owner, the user of this process, can enter it.
+    /// Creates the directory, or checks that only this user can access it.
     ///
     /// # Errors
-    /// [`IdentityError::Exposed`], [`IdentityError::Owner`] or the system's own.
+    /// [`IdentityError::Exposed`], [`IdentityError::Owner`] or [`IdentityError::Io`].
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, IdentityError> {
         let dir = dir.into();
         private_dir(&dir)?;
@@ -50,10 +50,10 @@ impl IdentityDir {
         self.dir.join("ca.crt")
     }
 
-    /// The node's key: the one that is there, so that a repeated join shows the same one, or a new one.
+    /// Loads the node's key, or creates it if there is none. A repeated join therefore uses the same key.
     ///
     /// # Errors
-    /// When it cannot be read, written or trusted to be private.
+    /// The key cannot be read or written, or other users can access it.
     pub fn key(&self) -> Result<PrivateKey, IdentityError> {
         if let Some(pem) = read_private(&self.key_file())? {
             return PrivateKey::parse(&pem);
@@ -63,10 +63,10 @@ impl IdentityDir {
         Ok(key)
     }
 
-    /// Stores what the authority answered, after checking that it fits the key.
+    /// Stores the issued certificate and the CA certificate.
     ///
     /// # Errors
-    /// When it does not, or cannot be written.
+    /// They do not match the key or cannot be written.
     pub fn store(&self, certificate_pem: &str, authority_pem: &str) -> Result<Credentials, IdentityError> {
         let key = self.key()?;
         let credentials = Credentials::parse(certificate_pem, &key.pem(), authority_pem)?;
@@ -78,7 +78,7 @@ impl IdentityDir {
     /// The node's identity, or none when it has not joined yet.
     ///
     /// # Errors
-    /// When a part is missing, readable by others, or does not fit the rest.
+    /// A file is missing, is readable by other users, or does not match the rest.
     pub fn load(&self) -> Result<Option<Credentials>, IdentityError> {
         let Some(certificate) = read(&self.certificate_file())? else { return Ok(None) };
         let missing = |path| IdentityError::Incomplete { present: self.certificate_file(), missing: path };
@@ -87,7 +87,7 @@ impl IdentityDir {
         Credentials::parse(&certificate, &key, &authority).map(Some)
     }
 
-    /// Forgets the identity, so that the node can join again under a new one.
+    /// Deletes the identity, so that the node can join again with a new one.
     ///
     /// # Errors
     /// When a file cannot be removed.
@@ -103,10 +103,10 @@ impl IdentityDir {
     }
 }
 
-/// Makes a directory that only this user can enter, or checks that an existing one is so.
+/// Creates a directory, or checks that only this user can access it.
 ///
 /// # Errors
-/// [`IdentityError::Exposed`], [`IdentityError::Owner`] or the system's own.
+/// [`IdentityError::Exposed`], [`IdentityError::Owner`] or [`IdentityError::Io`].
 pub fn private_dir(dir: &Path) -> Result<(), IdentityError> {
     let made = DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir);
     made.map_err(|source| IdentityError::Io { what: "create", path: dir.into(), source })?;
@@ -135,7 +135,7 @@ fn read(path: &Path) -> Result<Option<String>, IdentityError> {
     }
 }
 
-/// Reads a file that only this user may read. The open file is checked, not its name.
+/// Reads a file that must be private to this user. Permissions are checked on the open file, which avoids a race.
 pub(in crate::net) fn read_private(path: &Path) -> Result<Option<String>, IdentityError> {
     let fail = |what| move |source| IdentityError::Io { what, path: path.into(), source };
     let file = match File::open(path) {

@@ -1,12 +1,12 @@
-//! Who somebody is, as a certificate of the cluster's authority says it.
+//! The identities of nodes and operators, as certified by the cluster's CA.
 //!
-//! A certificate carries exactly one name of ours, a DNS subject alternative name: `n7.<cluster>.pkgctl` for node 7,
-//! `client-alice.<cluster>.pkgctl` for an operator. It is proved by TLS and is the only thing that is believed; the
-//! common name is for people.
+//! A certificate has exactly one DNS subject alternative name: `n7.<cluster>.pkgctl` for node 7, or
+//! `client-alice.<cluster>.pkgctl` for an operator. Only this name is used for authentication. The common name is
+//! informational.
 //!
-//! - `authority`: makes the cluster's authority and signs requests.
-//! - `credentials`: a key, its certificate and the authority's, checked against each other.
-//! - `files`: where a node keeps them, and who may read them.
+//! - `authority`: creates the CA and signs requests.
+//! - `credentials`: a validated key, certificate and CA certificate.
+//! - `files`: their storage and permissions on a node.
 
 use std::fmt;
 use std::io;
@@ -35,74 +35,63 @@ pub enum IdentityError {
     /// A file could not be read or written.
     #[error("cannot {what} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// On which file.
         path: PathBuf,
-        /// What the system said.
         source: io::Error,
     },
-    /// Others may read what must be private.
+    /// Other users can access a private file or directory.
     #[error(
         "{path} has mode {mode:04o}, which lets other users access the node's private key; nothing was started. Run \
          `chmod {wanted:04o} {path}`; if the key may have been read, remove this node from the cluster and join it \
          again"
     )]
     Exposed {
-        /// Which file or directory.
         path: PathBuf,
-        /// Its mode.
         mode: u32,
-        /// What it should be.
+        /// The required mode.
         wanted: u32,
     },
-    /// Somebody else owns it.
+    /// Another user owns the file or directory.
     #[error(
         "{path} belongs to user {owner}, but pkgctl is running as user {me}; nothing was started. Run `chown {me} \
          {path}`"
     )]
     Owner {
-        /// Which file or directory.
         path: PathBuf,
-        /// Its owner.
         owner: u32,
         /// The effective user.
         me: u32,
     },
-    /// Some of the node's identity is there and some is not.
+    /// Only some of the identity files exist.
     #[error(
         "{missing} is missing although {present} exists; restore the missing file. Otherwise move the state directory \
          away, run `pkgctl cluster remove` for this node on another member, and join this node again"
     )]
     Incomplete {
-        /// What is there.
         present: PathBuf,
-        /// What is not.
         missing: PathBuf,
     },
-    /// A certificate is not one of ours.
+    /// A certificate is malformed or does not match the key or CA.
     #[error("the {which} is not usable: {why}")]
     Certificate {
-        /// Which one.
         which: &'static str,
-        /// What is wrong.
         why: String,
     },
-    /// A key does not read.
+    /// A private key is malformed.
     #[error("the private key is not usable: {why}")]
     Key {
-        /// What is wrong; never the key.
+        /// Never contains the key.
         why: String,
     },
     /// A certificate request is not acceptable.
     #[error("the certificate request is not usable: {why}")]
     Request {
-        /// What is wrong.
         why: String,
     },
 }
 
-/// Whom a certificate is for.
+/// The node or operator that a certificate identifies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// A member.
@@ -120,12 +109,10 @@ impl fmt::Display for Subject {
     }
 }
 
-/// Whom a certificate is for, and in which cluster.
+/// The identity in a certificate: a subject and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bearer {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// Who in it.
     pub subject: Subject,
 }
 
@@ -138,7 +125,7 @@ impl Bearer {
         }
     }
 
-    /// Reads a name; only the one way in which [`Self::dns_name`] writes it.
+    /// Parses a name, accepting only the exact form that [`Self::dns_name`] produces.
     fn parse(name: &str) -> Option<Self> {
         let mut labels = name.split('.');
         let (label, cluster, suffix) = (labels.next()?, labels.next()?, labels.next()?);
@@ -151,10 +138,10 @@ impl Bearer {
         (suffix == SUFFIX && labels.next().is_none() && bearer.dns_name() == name).then_some(bearer)
     }
 
-    /// Reads whom a certificate is for. Says nothing about who signed it: TLS does.
+    /// Reads the identity from a certificate, without verifying its signature. TLS does that.
     ///
     /// # Errors
-    /// [`IdentityError::Certificate`] unless it carries exactly one name of ours.
+    /// [`IdentityError::Certificate`] unless the certificate has exactly one name, in pkgctl's format.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         let bad = |why: String| IdentityError::Certificate { which: "certificate", why };
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|e| bad(e.to_string()))?;

@@ -1,4 +1,5 @@
-//! The side that connects: a node that asks a member for a token, or an operator's command on a member that invites.
+//! The connecting side of an introduction: a node that requests a join token, or a command on a member that invites a
+//! node.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,88 +18,71 @@ use crate::net::tls::{self, ClientStream, Service, TlsError};
 use crate::net::token::{BadToken, JoinToken};
 use crate::net::{random, sockets};
 
-/// How long connecting may take, and then shaking hands.
+/// The timeout for the TCP connection, and again for the TLS handshake.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Why two nodes were not introduced. Nothing was changed unless it says so.
+/// Why an introduction failed. Nothing was changed unless the message says so.
 #[derive(Debug, thiserror::Error)]
 pub enum IntroductionError {
-    /// Nothing is known of whoever may be there.
+    /// The connection failed, so the peer's state is unknown.
     #[error("cannot reach {address}: {why}")]
     Unreachable {
-        /// Where.
         address: SocketAddr,
-        /// Why not.
         why: String,
     },
-    /// The machine there refuses the connection.
+    /// The connection was refused.
     #[error("nothing is listening on {address}")]
     NobodyListens {
-        /// Where.
         address: SocketAddr,
     },
-    /// Its kernel takes the connection, and then nothing is heard: it may be frozen.
+    /// The TCP connection succeeded, but the handshake timed out. The peer may be frozen.
     #[error("{address} is unresponsive: no handshake within {CONNECT_TIME_MAX:?}")]
     Silent {
-        /// Where.
         address: SocketAddr,
     },
-    /// It is a node, and says that it is in no cluster.
+    /// The peer is a node that is not in a cluster.
     #[error("{address} refused: {IN_NO_CLUSTER}")]
     InNoCluster {
-        /// Where.
         address: SocketAddr,
     },
-    /// Something answers there that is no cluster port.
+    /// Another service uses the port.
     #[error("{address} is not a pkgctl cluster port: {why}")]
     NotOurs {
-        /// Where.
         address: SocketAddr,
-        /// What it said.
         why: String,
     },
-    /// It has another secret, or somebody stands in between.
+    /// The peer has a different secret, or the connection is being intercepted.
     #[error(
         "the peer at {address} did not prove that it has this node's secret, so neither the secret nor a join token was sent to it: compare \
          the output of `pkgctl cluster secret` on both nodes; if it matches, another host is impersonating the peer"
     )]
     Unproved {
-        /// Where.
         address: SocketAddr,
     },
-    /// It serves as many others as it can, again and again.
+    /// The peer had no free slot on any attempt.
     #[error("{address} is busy with other joining nodes: try again in a moment")]
     Busy {
-        /// Where.
         address: SocketAddr,
     },
-    /// It said no; its words.
     #[error("{address} refused: {why}")]
     Refused {
-        /// Where.
         address: SocketAddr,
-        /// Its sentence.
         why: String,
     },
-    /// It answered and then fell silent or made no sense.
+    /// The peer stopped responding or sent an invalid message.
     #[error("the exchange with {address} was interrupted: {why}")]
     BrokeOff {
-        /// Where.
         address: SocketAddr,
-        /// Why.
         why: TalkError,
     },
-    /// The token that it gave is none.
     #[error("{address} returned an invalid join token: {why}")]
     Token {
-        /// Where.
         address: SocketAddr,
-        /// What is wrong with it.
         why: BadToken,
     },
 }
 
-/// An address to call, and the address of this machine to call from, if that matters.
+/// The destination of an introduction, and optionally its source address.
 #[derive(Clone, Copy, Debug)]
 pub struct Knock {
     /// The other node's cluster port.
@@ -107,7 +91,7 @@ pub struct Knock {
     pub from: Option<IpAddr>,
 }
 
-/// Asks a member for a join token; again, while that is busy with others.
+/// Requests a join token from a member, retrying while the member is busy.
 ///
 /// # Errors
 /// [`IntroductionError`].
@@ -142,11 +126,11 @@ async fn ask_once(knock: Knock, secret: &SharedSecret) -> Result<JoinToken, Intr
     talk.await.unwrap_or_else(|why| Err(IntroductionError::BrokeOff { address, why }))
 }
 
-/// Invites a node that is in no cluster, once it has proved the secret; `token` is asked for only then. Answers what it is
-/// in the cluster.
+/// Invites a node that is not in a cluster, and returns its new identity. `invitation` is called only after the node
+/// has proved the secret.
 ///
 /// # Errors
-/// [`IntroductionError`]; after the invitation was sent, the node may have come in all the same.
+/// [`IntroductionError`]. If the invitation was already sent, the node may have joined anyway.
 pub async fn invite<E>(
     knock: Knock,
     secret: &SharedSecret,
@@ -227,7 +211,7 @@ pub(super) enum Proved {
     Busy,
 }
 
-/// Both proofs, ours first.
+/// Exchanges proofs. The caller sends its proof first.
 pub(super) async fn prove(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     channel: [u8; BYTES],

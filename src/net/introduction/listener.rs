@@ -1,5 +1,5 @@
-//! The side that listens: a member that is asked for a token, or a node in no cluster that is invited. Generic over the
-//! stream; `channel` is what its TLS connection exports.
+//! The listening side of an introduction: a member that issues a token, or a node that is invited. `channel` is the
+//! keying material exported by the stream's TLS connection.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -15,25 +15,25 @@ use super::{
 use crate::net::join::{TalkError, hear, say};
 use crate::net::random;
 
-/// A member's part in introductions; the agent implements it.
+/// Supplies a member's shared secret and join tokens. The agent implements it.
 pub trait Tokens: Send + Sync + 'static {
-    /// The secret of this node; none where nobody put one.
+    /// This node's shared secret, if one is configured.
     ///
     /// # Errors
-    /// It cannot be used; the sentence for this node's log.
+    /// Why the secret is unusable, for this node's log.
     fn secret(&self) -> Result<Option<SharedSecret>, String>;
 
-    /// An ordinary join token, for somebody at that address who has proved the secret.
+    /// Issues an ordinary join token to a peer that has proved the secret.
     ///
     /// # Errors
-    /// The sentence for the operator there.
+    /// A message for the peer's operator.
     fn token(&self, there: SocketAddr) -> impl Future<Output = Result<String, String>> + Send;
 }
 
-/// Serves one who asks to join.
+/// Serves a request for a join token. If the request is refused, returns the reason for the log.
 ///
 /// # Errors
-/// When the talk ended without an answer; a refusal is an answer, and its sentence is returned for the log.
+/// The exchange ended without a reply.
 pub async fn serve_asker<T: Tokens>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     channel: [u8; BYTES],
@@ -53,28 +53,25 @@ pub async fn serve_asker<T: Tokens>(
     Ok(refused)
 }
 
-/// Tells a caller to ask again, once it has spoken.
-///
-/// # Errors
-/// It said nothing, or the stream's own.
+/// Reads the caller's first message and replies `Busy`, so that it retries.
 pub async fn put_off(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), TalkError> {
     hear::<ToListener>(stream, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await?;
     say(stream, &ToCaller::Busy {}).await
 }
 
-/// What came of an invitation's beginning.
+/// The result of authenticating an inviter.
 #[derive(Debug)]
 pub enum Invited {
-    /// The caller has proved the secret and sent this; it is to be told what came of it.
+    /// The caller proved the secret and sent this invitation. It is waiting for the result.
     Here(Invitation),
-    /// It was refused, for this reason.
+    /// The caller was refused for this reason.
     Not(String),
 }
 
-/// Hears one who invites, as far as the invitation.
+/// Authenticates an inviter and receives its invitation.
 ///
 /// # Errors
-/// When the talk ended without an answer.
+/// The exchange ended without a reply.
 pub async fn serve_inviter(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     channel: [u8; BYTES],
@@ -89,10 +86,7 @@ pub async fn serve_inviter(
     }
 }
 
-/// Tells the inviter what came of it.
-///
-/// # Errors
-/// The stream's own.
+/// Sends the result of the join to the inviter.
 pub(super) async fn tell(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     outcome: Result<Newcomer, String>,
@@ -100,7 +94,7 @@ pub(super) async fn tell(
     say(stream, &outcome.map_or_else(|why| ToCaller::Refused { why }, ToCaller::Joined)).await
 }
 
-/// Both proofs, the caller's first. Answers why there are none, which the caller has been told.
+/// Exchanges proofs, starting with the caller's. On failure, sends a refusal and returns the reason.
 async fn prove(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     channel: [u8; BYTES],
@@ -131,7 +125,7 @@ async fn prove(
     Ok(None)
 }
 
-/// The secret, or what the caller is told and what is said here.
+/// Validates the hello and returns the secret. An error has one message for the caller and one for the local log.
 fn usable(
     version: u32,
     purpose: Purpose,

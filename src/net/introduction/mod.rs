@@ -1,15 +1,15 @@
-//! How two nodes that share a secret, and know nothing else of each other, come to one cluster (docs/reference/security.md).
+//! Introduction: delivers a join token between two nodes that have only a secret in common
+//! (docs/reference/security.md).
 //!
-//! A node that knows a member's address asks it for a join token; or, from a member's machine, a node that is in no cluster
-//! is invited and sent one. With the token it joins as every node does (`net::join`). Over TLS whose certificate nobody
-//! knows yet:
+//! Either a new node requests a token from a member, or a member invites the node and sends one. A normal join
+//! (`net::join`) follows. The exchange uses TLS with a certificate that is not yet trusted:
 //!
-//! 1. The caller says what it is for and a nonce; the listener answers with a nonce.
-//! 2. The caller proves the secret, and gets nothing but a refusal if it does not.
-//! 3. The listener proves it. From here on the connection is as good as one between members.
-//! 4. The token: from the member to the one who asked, or to the one who is invited, who says what came of it.
+//! 1. The caller sends its purpose and a nonce, and the listener replies with a nonce.
+//! 2. The caller proves the secret. If that fails, it receives only a refusal.
+//! 3. The listener proves the secret. The connection is now as trusted as one between members.
+//! 4. The member sends the token. An invited node then reports the result of its join.
 //!
-//! - `secret`: the file. `proof`: what is proved, as pure functions.
+//! - `secret`: the secret file. `proof`: computes and verifies proofs.
 //! - `caller`, `listener`: the two sides. `waiting`: the port of a node that may be invited.
 
 use std::time::Duration;
@@ -36,15 +36,15 @@ pub use waiting::{Invitee, Waiting};
 
 /// Version of this protocol.
 pub const VERSION: u32 = 1;
-/// What the TLS connection's keying material is exported under.
+/// The TLS exporter label.
 pub const EXPORTER: &[u8] = b"EXPORTER-pkgctl-introduction-1";
-/// What a node says that is asked for a token and has none to give.
+/// The refusal from a node that cannot issue a token because it is not in a cluster.
 pub const IN_NO_CLUSTER: &str = "that node is in no cluster itself";
-/// How long an introduction takes up its place at least.
+/// The minimum time for which an introduction occupies its slot.
 pub const TIME_MIN: Duration = super::listener::JOIN_TIME_MIN;
-/// Largest message, in bytes; a token and a name.
+/// The message size limit. The largest message has a token and a name.
 const MESSAGE_MAX_BYTES: usize = 4 << 10;
-/// How long either side may take for its next word.
+/// How long either side waits for the next message.
 const WORD_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a member may take to put a token into the log.
 const TOKEN_TIME_MAX: Duration = Duration::from_secs(20);
@@ -59,14 +59,11 @@ pub enum ToListener {
     Hello {
         /// Version of the protocol.
         version: u32,
-        /// What it is for.
         purpose: Purpose,
-        /// Never used before.
         nonce: [u8; BYTES],
     },
-    /// That the caller has the secret.
+    /// Proves that the caller has the secret.
     Proof {
-        /// The MAC.
         mac: [u8; BYTES],
     },
     /// Join with this token.
@@ -77,36 +74,31 @@ pub enum ToListener {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ToCaller {
-    /// Prove it over this.
+    /// The listener's nonce, which the proofs must cover.
     Challenge {
-        /// Never used before.
         nonce: [u8; BYTES],
     },
-    /// That the listener has the secret too.
+    /// Proves that the listener has the secret.
     Proof {
-        /// The MAC.
         mac: [u8; BYTES],
     },
-    /// What was asked for.
+    /// The requested join token.
     Token {
-        /// A join token.
         token: String,
     },
-    /// Too many are introduced at this moment; nothing was looked at.
+    /// Too many introductions are in progress. The request was not examined.
     Busy {},
-    /// The invited node is in.
+    /// The invited node has joined.
     Joined(Newcomer),
-    /// It comes to nothing.
     Refused {
-        /// The sentence for the operator.
+        /// A message for the operator.
         why: String,
     },
 }
 
-/// What a node is invited with.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
-    /// Who is meant; another node refuses.
+    /// The invited node. Any other node refuses the invitation.
     pub name: NodeName,
     /// A join token.
     pub token: String,
@@ -118,28 +110,26 @@ impl std::fmt::Debug for Invitation {
     }
 }
 
-/// A node that came in by an invitation.
+/// A node that has joined by invitation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Newcomer {
-    /// Where it is now.
     pub cluster: ClusterId,
-    /// Its id.
     pub node: NodeId,
 }
 
-/// Who connects shows neither more nor less than this when the secret is another one.
+/// The only response to a caller with a different secret.
 const OTHER_SECRET: &str = "the two nodes do not have the same secret: compare the output of `pkgctl cluster secret` on both, and copy the \
      file from one to the other";
 
-/// What the TLS connection exports; one of its two ends.
+/// Exports the keying material that binds proofs to this TLS connection. Both ends get the same value.
 ///
 /// # Errors
-/// rustls's own: the handshake is not over.
+/// The handshake is not complete.
 pub fn channel<D>(connection: &rustls::ConnectionCommon<D>) -> Result<[u8; BYTES], rustls::Error> {
     connection.export_keying_material([0; BYTES], EXPORTER, None)
 }
 
-/// How a talk ends in which something else was said than was to come.
+/// The error for an unexpected message.
 fn out_of_turn<T>() -> Result<T, TalkError> {
     Err(TalkError::OutOfTurn)
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::secret::SharedSecret;
 
-/// Length of a nonce, of a proof and of what a TLS connection exports.
+/// The length of a nonce, a proof and the exported keying material.
 pub const BYTES: usize = 32;
 
 /// What an introduction is for.
@@ -24,25 +24,23 @@ pub const BYTES: usize = 32;
 pub enum Purpose {
     /// A node that is in no cluster asks a member for a join token.
     Join,
-    /// From a member's machine a node that is in no cluster is invited, and sent a join token.
+    /// A member invites a node that is not in a cluster, and sends it a join token.
     Invite,
 }
 
 /// Which end of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// The one who connects, and proves first.
+    /// The client, which proves first.
     Caller,
-    /// The one who listens.
     Listener,
 }
 
-/// Everything that a proof is about.
+/// The values that a proof covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transcript {
-    /// What it is for.
     pub purpose: Purpose,
-    /// What the TLS connection exports under [`super::EXPORTER`].
+    /// The keying material exported with the label [`super::EXPORTER`].
     pub channel: [u8; BYTES],
     /// The caller's nonce.
     pub caller: [u8; BYTES],
@@ -58,12 +56,12 @@ impl Transcript {
         out
     }
 
-    /// Whether `proof` is that side's; takes the same time for every wrong one.
+    /// Verifies one side's proof in constant time.
     pub fn proves(&self, secret: &SharedSecret, side: Side, proof: &[u8]) -> bool {
         hmac::verify(&secret.key(), &self.message(side), proof).is_ok()
     }
 
-    /// The label ends in a byte that is in no label; all that follows has a fixed length.
+    /// The encoding is unambiguous: a label ends at its only newline, and the other parts have fixed lengths.
     fn message(&self, side: Side) -> Vec<u8> {
         let label: &[u8] = match (self.purpose, side) {
             (Purpose::Join, Side::Caller) => b"pkgctl introduction 1: who asks to join\n",
@@ -117,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_proof_from_another_connection_or_an_earlier_talk_proves_nothing() {
-        // Another certificate makes another handshake, and so another exporter.
+        // A different certificate changes the handshake, and so the exported keying material.
         let others = [
             Transcript { channel: [7; BYTES], ..transcript() },
             Transcript { caller: [7; BYTES], ..transcript() },

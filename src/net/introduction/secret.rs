@@ -1,8 +1,8 @@
-//! The secret that the nodes of one cluster share, so that they can be introduced to each other: a file that an operator
-//! carries to each of them.
+//! The shared secret for introductions. An operator copies its file to each node.
 //!
-//! It is 256 random bits, never words: a proof made with it can be shown to anybody. Text: `pkgctl-secret1_` and
-//! base64url of the bytes and a checksum, so that a file that somebody wrote, or copied half, is told from another one.
+//! The secret is 256 random bits and never a password, so a proof cannot be used to guess it. The file contains
+//! `pkgctl-secret1_`, then the bytes and a checksum in base64url. The checksum distinguishes a truncated or
+//! hand-written file from a different secret.
 
 use std::fmt;
 use std::fs::{DirBuilder, File};
@@ -23,7 +23,6 @@ use crate::package::pasted;
 
 const PREFIX: &str = "pkgctl-secret1_";
 const CHECKSUM_BYTES: usize = 4;
-/// Longest text looked at.
 const TEXT_MAX_BYTES: usize = 200;
 /// Mode of the file.
 pub const SECRET_MODE: u32 = files::KEY_MODE;
@@ -32,44 +31,37 @@ pub const SECRET_MODE: u32 = files::KEY_MODE;
 #[derive(Clone, PartialEq, Eq)]
 pub struct SharedSecret([u8; BYTES]);
 
-/// Why there is no secret to use.
+/// Why the secret file is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
-    /// Others can read the file, or it is another user's.
+    /// Another user can read the file or owns it.
     #[error(
         "{path} is not private: {why}. The secret was not used. Run `chmod 0600 {path}`, and `chown` it to the user \
          that runs pkgctl; if it may have been read, create a new one with `pkgctl cluster secret --renew` and copy it \
          to every node"
     )]
     Exposed {
-        /// Which file.
         path: PathBuf,
-        /// What is wrong with it.
         why: String,
     },
-    /// It holds something else.
     #[error(
         "{path} does not contain a complete pkgctl secret: copy the file again from the node where `pkgctl cluster \
          secret` created it"
     )]
     Damaged {
-        /// Which file.
         path: PathBuf,
     },
-    /// The system's own.
     #[error("cannot {what} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// On which file.
         path: PathBuf,
-        /// What the system said.
         source: io::Error,
     },
 }
 
 impl SharedSecret {
-    /// A new one.
+    /// Generates a random secret.
     ///
     /// # Panics
     /// When the kernel gives no random numbers.
@@ -77,7 +69,6 @@ impl SharedSecret {
         Self(random::bytes())
     }
 
-    /// These bytes.
     pub fn of(bytes: [u8; BYTES]) -> Self {
         Self(bytes)
     }
@@ -86,19 +77,19 @@ impl SharedSecret {
         hmac::Key::new(hmac::HMAC_SHA256, &self.0)
     }
 
-    /// Eight digits by which people see whether two nodes have the same one.
+    /// A fingerprint of eight hex digits, with which operators compare the secrets of two nodes.
     pub fn mark(&self) -> String {
         let mark = hmac::sign(&self.key(), b"pkgctl secret: its mark for people");
         hex::encode(&mark.as_ref()[..4])
     }
 
-    /// The text of its file.
+    /// The content of the secret file.
     pub fn text(&self) -> String {
         let bytes = [&self.0[..], &checksum(&self.0)].concat();
         format!("{PREFIX}{}\n", URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// The one in that file; none where there is no file. The open file is checked, not its name.
+    /// Reads the secret, or returns `None` if the file does not exist. Permissions are checked on the open file.
     ///
     /// # Errors
     /// [`SecretError`].
@@ -109,7 +100,7 @@ impl SharedSecret {
         }
     }
 
-    /// Makes a new one in that file, which may be there already, and its directory if there is none.
+    /// Generates a secret and writes it to `path`, replacing any existing file.
     ///
     /// # Errors
     /// [`SecretError::Io`].
@@ -119,7 +110,7 @@ impl SharedSecret {
         Ok(secret)
     }
 
-    /// Writes it into that file, whole or not at all.
+    /// Writes the secret atomically, creating the directory if necessary.
     ///
     /// # Errors
     /// [`SecretError::Io`].
@@ -148,7 +139,7 @@ fn of_file(path: &Path, error: IdentityError) -> SecretError {
     }
 }
 
-/// Whether a file under that name can be opened at all, for those who only want to know whether there is one.
+/// Whether the secret file exists. An unreadable file counts as existing.
 pub fn is_there(path: &Path) -> bool {
     match File::open(path) {
         Ok(_) => true,
@@ -162,7 +153,7 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     sum
 }
 
-/// A text that is no secret.
+/// The text is not a valid secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotASecret;
 

@@ -1,4 +1,4 @@
-//! Introductions as they are, and as somebody without the secret, or in between, would have them.
+//! Tests of introductions, including peers without the secret and intercepted connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn token() -> JoinToken {
     JoinToken::issue([1; 32], "127.0.0.1:7420".parse().unwrap())
 }
 
-/// A member with a secret, or none, that counts the tokens it gives away.
+/// A member that counts the tokens it issues.
 #[derive(Clone)]
 struct Member {
     secret: Option<SharedSecret>,
@@ -58,7 +58,7 @@ fn there() -> SocketAddr {
     "10.0.0.9:5000".parse().unwrap()
 }
 
-/// The caller's proof towards a member, each on its own view of the connection.
+/// Runs the proofs between a caller and a member whose exported keying material is `theirs`.
 async fn between(member: &Member, ours: SharedSecret, theirs: [u8; BYTES]) -> (Proved, Option<String>) {
     let (mut a, mut b): (DuplexStream, DuplexStream) = duplex(1 << 16);
     let (proved, served) =
@@ -91,7 +91,7 @@ async fn another_secret_another_connection_or_none_gets_no_token_and_no_proof() 
 
 #[tokio::test]
 async fn a_listener_without_the_secret_learns_nothing_that_helps_it() {
-    // It sends the caller's own proof back, and one that it heard on an earlier connection.
+    // The listener either reflects the caller's proof or replays one from an earlier connection.
     for reflected in [true, false] {
         let (mut caller, mut listener) = duplex(1 << 16);
         let listening = async {
@@ -99,7 +99,7 @@ async fn a_listener_without_the_secret_learns_nothing_that_helps_it() {
             else {
                 panic!("no hello")
             };
-            // Even the caller's own nonce does not make its own proof one of the listener's.
+            // Even with identical nonces, the caller's proof is not valid for the listener.
             say(&mut listener, &ToCaller::Challenge { nonce }).await.unwrap();
             let ToListener::Proof { mac } = hear(&mut listener, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await.unwrap() else {
                 panic!("no proof")
@@ -155,7 +155,7 @@ async fn words_out_of_turn_another_version_and_another_purpose_end_the_talk() {
     assert_eq!(member.given(), 0);
 }
 
-/// Accepts one TLS connection with a certificate of its own, as a node does that is in no cluster.
+/// Accepts one TLS connection with a self-signed certificate, like a node that is not in a cluster.
 async fn accept(listener: &TcpListener) -> tls::ServerStream {
     let (stream, _) = listener.accept().await.unwrap();
     TlsAcceptor::from(tls::introduction_server().unwrap()).accept(stream).await.unwrap()
@@ -178,7 +178,7 @@ async fn who_stands_in_between_with_a_certificate_of_its_own_gets_neither_proof_
         let stream = TcpStream::connect(to_real).await.unwrap();
         let config = tls::introduction_client().unwrap();
         let mut outer = tls::connect(&config, Service::Introduction, stream).await.unwrap();
-        // Every byte goes both ways as it comes.
+        // Relay all bytes unchanged.
         let _ = tokio::io::copy_bidirectional(&mut inner, &mut outer).await;
     };
     let ours = secret();
@@ -189,7 +189,7 @@ async fn who_stands_in_between_with_a_certificate_of_its_own_gets_neither_proof_
     };
     assert!(matches!(refused, IntroductionError::Refused { .. }), "{refused}");
     assert_eq!(member.given(), 0);
-    // Without anybody in between the same two understand each other.
+    // Without the relay, the same peers succeed.
     let serving = async {
         let mut stream = accept(&real).await;
         let channel = channel(stream.get_ref().1).unwrap();
@@ -240,7 +240,7 @@ async fn invited(guest: Guest, ours: &SharedSecret) -> Result<Newcomer, Introduc
     let serving = tokio::spawn(async move { waiting.serve(address, guest).await });
     let invitation = async || Ok::<_, ()>(Invitation { name: NodeName::new("n9").unwrap(), token: token_text() });
     let outcome = loop {
-        // Its listener may still be about to open.
+        // The listener may not be open yet.
         match invite(Knock { to: address, from: None }, ours, invitation).await.unwrap() {
             Err(IntroductionError::NobodyListens { .. }) => tokio::task::yield_now().await,
             outcome => break outcome,
@@ -282,7 +282,7 @@ async fn whoever_wants_the_port_has_it_however_often_and_whenever() {
         async move { waiting.serve(address, guest).await }
     });
     for round in 0..300 {
-        // Sometimes in the middle of its opening, sometimes while it listens.
+        // Vary the timing, so that the listener is sometimes opening and sometimes open.
         for _ in 0..round % 7 {
             tokio::task::yield_now().await;
         }

@@ -1,7 +1,6 @@
-//! The port of a node that is in no cluster and has the secret: it listens for an invitation and for nothing else.
+//! Listens for an invitation on a node that has the shared secret but is not in a cluster.
 //!
-//! A join needs the port for itself, to prove that it works: whoever joins takes it with [`Waiting::free`], and the
-//! listener gives way.
+//! A join needs the same port for its reachability probes. [`Waiting::free`] closes the listener for that time.
 
 use std::future::{Future, pending};
 use std::net::SocketAddr;
@@ -23,43 +22,41 @@ use crate::net::refusals::{Refusals, TELL_EVERY};
 use crate::net::sockets;
 use crate::net::tls::{self, ServerStream};
 
-/// How often it is looked whether there is a secret now, and how long a port that is taken is left alone.
+/// How often to check for the secret, and to retry a port that is in use.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Connections that may be open.
 const CONNECTIONS_MAX: usize = 256;
-/// Connections that may wait to be accepted.
 const BACKLOG: u32 = 16;
 
-/// What a node does that may be invited; the agent implements it.
+/// The operations of a node that can be invited. The agent implements it.
 pub trait Invitee: Send + Sync + 'static {
-    /// What joining leaves to be done once the inviter has been told.
+    /// State that `join` passes to `joined`.
     type Done: Send;
 
-    /// The secret; none where nobody put one.
+    /// This node's shared secret, if one is configured.
     ///
     /// # Errors
-    /// It cannot be used; the sentence for this node's log.
+    /// Why the secret is unusable, for this node's log.
     fn secret(&self) -> Result<Option<SharedSecret>, String>;
 
-    /// Joins.
+    /// Joins the cluster with the invitation's token.
     ///
     /// # Errors
-    /// The sentence for the operator who invited.
+    /// A message for the inviting operator.
     fn join(&self, invitation: Invitation) -> impl Future<Output = Result<(Newcomer, Self::Done), String>> + Send;
 
-    /// The inviter knows; now this node is a member.
+    /// Completes the join after the result has been sent to the inviter.
     fn joined(&self, done: Self::Done) -> impl Future<Output = ()> + Send;
 }
 
-/// The port's two users, the listener and a join.
+/// Shares the port between the invitation listener and joins.
 #[derive(Clone, Debug, Default)]
 pub struct Waiting {
     port: Arc<Mutex<()>>,
-    /// How many want the port for themselves, or have it: nobody listens while that is not none.
+    /// The number of joins that hold or are waiting for the port. The listener runs only while it is zero.
     wanted: Arc<watch::Sender<usize>>,
 }
 
-/// The port, free for a join until this is dropped.
+/// Reserves the port for a join until it is dropped.
 #[derive(Debug)]
 pub struct Free {
     _wanted: Wanted,
@@ -83,7 +80,7 @@ impl Drop for Wanted {
 }
 
 impl Waiting {
-    /// Waits until nobody listens on the port; nobody does as long as the answer is held.
+    /// Waits for the listener to close, and keeps it closed until the result is dropped.
     pub async fn free(&self) -> Free {
         let wanted = Wanted::by_one_more(&self.wanted);
         Free { _wanted: wanted, _port: self.port.clone().lock_owned().await }
@@ -112,7 +109,7 @@ impl Waiting {
             return Ok(());
         }
         let mut wanted = self.wanted.subscribe();
-        // Its sender lives as long as `self`.
+        // Cannot fail: `self` owns the sender.
         let _ = wanted.wait_for(|wanted| *wanted == 0).await;
         let port = self.port.lock().await;
         let listener = sockets::listen(address, BACKLOG).map_err(|e| format!("cannot listen on tcp {address}: {e}"))?;
@@ -152,7 +149,7 @@ async fn until_no_secret<I: Invitee>(invitee: &I) {
     }
 }
 
-/// Serves whoever connects until one of them has proved the secret and sent an invitation.
+/// Serves connections until a caller has proved the secret and sent an invitation.
 async fn invitation<I: Invitee>(
     listener: &TcpListener,
     tls: Arc<ServerConfig>,
@@ -176,7 +173,7 @@ async fn invitation<I: Invitee>(
             Some(ended) = open.join_next() => match ended {
                 Ok((Ok((stream, invitation)), there)) => return (stream, there, invitation),
                 Ok((Err(why), there)) => refusals.add(there, &format!("invitation rejected: {why}")),
-                // A panic in one has been reported by the panic hook and ends only that one.
+                // The panic hook has reported the panic, which affects only that connection.
                 Err(_) => {}
             },
             _ = tell.tick() => refusals.tell(TELL_EVERY),
@@ -184,7 +181,7 @@ async fn invitation<I: Invitee>(
     }
 }
 
-/// One connection; it has a seat at the entrance until it has a place, or was told that there is none.
+/// Serves one connection. It counts against the handshake limit until it gets a join slot or is told to retry.
 async fn hear(
     (stream, there, pass): (TcpStream, SocketAddr, Seat),
     tls: Arc<ServerConfig>,
@@ -206,7 +203,7 @@ async fn hear(
         Ok(Invited::Not(why)) => why,
         Err(e) => e.to_string(),
     };
-    // The caller has its answer; its place is held on, which bounds how fast secrets can be tried.
+    // Close the connection but keep the slot, which limits how fast secrets can be guessed.
     drop(stream);
     sleep(TIME_MIN).await;
     Err(why)

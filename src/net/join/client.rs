@@ -22,96 +22,86 @@ use crate::net::token::JoinToken;
 use crate::net::{random, sockets};
 use crate::package::NodeName;
 
-/// How long connecting and shaking hands may take.
+/// The timeout for the TCP connection and TLS handshake together.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long the member may take for its first answer.
 const FIRST_ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Probes of the joiner's port that may wait.
+/// The listen backlog for the member's probes.
 const BACKLOG: u32 = 8;
 
-/// Why a join did not come about. Nothing was changed unless it says so.
+/// Why a join failed. Nothing was changed unless the message says so.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// This node's own port is not free.
     #[error("cannot listen on {protocol} {address}: {source}. Choose an address of this node and a free port")]
     Port {
-        /// Which of the two.
+        /// `tcp` or `udp`.
         protocol: &'static str,
-        /// Which address.
         address: SocketAddr,
-        /// What the system said.
         source: io::Error,
     },
-    /// The member does not answer, or is another one.
+    /// The member is unreachable or failed authentication.
     #[error(
         "cannot contact the member at {address}: {why}. Check that pkgctl-agent is running there and that tcp {} is \
          open between the two nodes",
         .address.port()
     )]
     Member {
-        /// Its address, from the token.
         address: SocketAddr,
-        /// Why not.
         why: String,
     },
-    /// The member answered and then fell silent or made no sense.
+    /// The member stopped responding or sent an invalid message.
     #[error(
         "the exchange with the member at {address} was interrupted: {why}. Join again with the same token: if this \
          node was already added, it gets the same id"
     )]
     BrokeOff {
-        /// Its address, from the token.
         address: SocketAddr,
-        /// Why.
         why: TalkError,
     },
-    /// The member has no place for one more join, again and again.
+    /// The member had no free join slot on any attempt.
     #[error("the member at {address} is busy with other joining nodes: join again with the same token")]
     Busy {
-        /// Its address, from the token.
         address: SocketAddr,
     },
-    /// The member said no; its words.
+    /// The member's reason for refusing.
     #[error("{0}")]
     Refused(String),
-    /// The answer does not fit the token.
+    /// The response does not match the token.
     #[error("the member's response is invalid: {0}. Create a new token with `pkgctl cluster token` and join again")]
     Answer(String),
 }
 
-/// A member's no.
+/// Why the member did not accept the request.
 enum No {
     Busy,
     Why(String),
 }
 
-/// What a node joins with.
+/// The parameters of a join.
 #[derive(Debug)]
 pub struct Joiner {
     /// The operator's token.
     pub token: JoinToken,
     /// This node's name.
     pub name: NodeName,
-    /// The address announced, where its agent and keeper will answer; both ports must be free.
+    /// The address that this node's agent and keeper will use. Its TCP and UDP ports must be free.
     pub address: SocketAddr,
     /// Further datagram addresses.
     pub links: Vec<SocketAddr>,
-    /// Whether it is to vote only.
+    /// Whether to join as a witness.
     pub witness: bool,
     /// Certificate request, PEM.
     pub csr: String,
-    /// Names this attempt. Keep it with the key, and use it again until the join has succeeded.
+    /// Identifies this attempt. Store it with the key, and reuse it until the join succeeds.
     pub request: Nonce,
-    /// What is handed over, where the port is held for this node and for others.
+    /// Set if another process holds the port and forwards its traffic.
     pub shared: Option<Shared>,
 }
 
 impl Joiner {
-    /// Asks to be let in, answering the member's probes meanwhile. Both ports are free again when it returns.
-    ///
-    /// # Errors
-    /// Why not, in words for the operator.
+    /// Requests to join, and answers the member's probes meanwhile. Both ports are free again when it returns.
     pub async fn join(self) -> Result<Welcome, JoinError> {
         for _ in 0..ASK_AGAIN_MAX {
             match self.join_once().await {
@@ -204,7 +194,7 @@ impl Joiner {
         }
     }
 
-    /// The answer must be of the authority in the token, and of the cluster that the member proved to be of.
+    /// Checks that the response has the token's CA and the cluster in the member's certificate.
     fn check(&self, welcome: &Welcome, stream: &ClientStream) -> Result<(), String> {
         if fingerprint_pem(&welcome.authority).map_err(|e| e.to_string())? != self.token.authority {
             return Err("its CA does not match the join token".into());
@@ -221,13 +211,13 @@ impl Joiner {
     }
 }
 
-/// Sends the sealed ping until the keeper answers, answering the member's probes meanwhile.
+/// Sends the signed ping until the keeper replies, and answers the member's probes meanwhile.
 async fn ask_keeper(socket: &Datagrams, keeper: SocketAddr, ping: &[u8], proof: Nonce) -> io::Result<Vec<u8>> {
     let mut repeat = interval(REPEAT_EVERY);
     let sending = async {
         loop {
             repeat.tick().await;
-            // What the network says about one datagram is no answer; the next one may get through.
+            // Ignore send errors: the next datagram may get through.
             let _ = socket.send_to(ping, keeper).await;
         }
     };

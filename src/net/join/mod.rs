@@ -1,19 +1,19 @@
-//! How a node asks a member to be let in, and proves beforehand that both of its ports work in both directions.
+//! The join protocol. Before a member admits a node, they verify that TCP and UDP work in both directions.
 //!
-//! On a TLS connection without a client certificate (the joiner knows the authority's fingerprint from the token):
+//! The joiner connects over TLS without a client certificate, and verifies the CA by the fingerprint in the token:
 //!
-//! 1. The joiner sends [`JoinRequest`] with the token's secret. A wrong secret ends it here: nobody can use a member
-//!    to probe other machines.
-//! 2. The member sends a `Probe`, connects to the joiner's tcp port and sends datagrams to its udp port, both at the
-//!    address the request came from; each must be answered with a proof that only this joiner can compute. Meanwhile
-//!    the joiner sends the sealed ping from the `Probe` to the udp port of the member's keeper and returns its answer.
-//! 3. The member says which direction of which port failed and what to open, or lets the node in: [`Welcome`].
+//! 1. The joiner sends a [`JoinRequest`] with the token's secret. A wrong secret ends the exchange, so that a member
+//!    cannot be abused to probe other machines.
+//! 2. The member sends a `Probe`, and probes the joiner's TCP and UDP ports at the request's source address. Each reply
+//!    must carry a proof that only this joiner can compute. Meanwhile, the joiner sends the signed ping from the
+//!    `Probe` to the member's keeper over UDP, and returns the reply.
+//! 3. The member either reports which ports must be opened in which direction, or admits the node with a [`Welcome`].
 //!
-//! Asking again with the same request nonce and key is safe: the log gives the same node id.
+//! A retry with the same request nonce and key is safe, and yields the same node ID.
 //!
 //! - `client`: the joiner's side. `server`: the member's. `ports`: the proofs.
 //!
-//! The member's agent signs the ping as the reserved node 0. Of the certificate request, it uses only the public key.
+//! The member's agent signs the ping as the reserved node 0. It uses only the public key from the certificate request.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,13 +34,14 @@ mod server;
 pub use client::{JoinError, Joiner};
 pub use server::{put_off, serve};
 
-/// How often somebody who was put off asks again before it says so, and with which pause.
+/// The number of attempts while a member is busy, and the delay between them.
 pub(in crate::net) const ASK_AGAIN_MAX: u32 = 40;
 pub(in crate::net) const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// Version of this protocol.
 pub const VERSION: u32 = 1;
-/// The same for a witness: members that do not know of any would take it in as a node that may own packages.
+/// The version that a witness sends. Members without witness support reject it, instead of admitting a node that may
+/// own packages.
 pub const VERSION_WITNESS: u32 = 2;
 /// Further addresses a node may announce.
 pub const LINKS_MAX: usize = 4;
@@ -48,41 +49,39 @@ pub const LINKS_MAX: usize = 4;
 const ASK_MAX_BYTES: usize = 16 << 10;
 /// Largest message of a member, in bytes; a `Welcome` lists every member.
 const ANSWER_MAX_BYTES: usize = 1 << 20;
-/// How long a port has to prove that it works.
+/// The timeout for a port probe.
 const PROOF_TIME_MAX: Duration = Duration::from_secs(3);
-/// How long the cluster may take to let a node in once its ports are proved.
+/// How long the cluster may take to add a node after the probes.
 const ADMIT_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// What a joiner says about itself.
+/// The joiner's first message.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     /// Version of the protocol.
     pub version: u32,
     /// The token's secret, hex.
     pub secret: String,
-    /// Its name.
     pub name: NodeName,
-    /// Where its agent (tcp) and keeper (udp) answer.
+    /// The address of its agent (TCP) and keeper (UDP).
     pub address: SocketAddr,
     /// Further datagram addresses.
     #[serde(default)]
     pub links: Vec<SocketAddr>,
     /// Certificate request, PEM.
     pub csr: String,
-    /// Names this attempt, so that a repeated one finds the id it was given.
+    /// Identifies this attempt, so that a retry gets the same node ID.
     pub request: Nonce,
-    /// Keys the answers of its ports.
+    /// The key that authenticates replies to the port probes.
     pub proof: Nonce,
-    /// What its program can read; nothing from the first release.
+    /// The cluster level that the joiner supports. The first release omits it.
     #[serde(default)]
     pub level: Level,
-    /// Whether it only votes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
 }
 
 impl JoinRequest {
-    /// The version that says what it asks for.
+    /// The protocol version for this kind of node.
     fn version(witness: bool) -> u32 {
         if witness { VERSION_WITNESS } else { VERSION }
     }
@@ -96,58 +95,53 @@ impl std::fmt::Debug for JoinRequest {
     }
 }
 
-/// A member, as a new one learns of it.
+/// A member as listed in a [`Welcome`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
     pub id: NodeId,
-    /// Its name.
     pub name: NodeName,
-    /// Where its agent and keeper answer.
+    /// The address of its agent and keeper.
     pub address: SocketAddr,
     /// Its further datagram addresses.
     #[serde(default)]
     pub links: Vec<SocketAddr>,
-    /// Whether it only votes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
 }
 
-/// What a node that was let in needs to begin; everything else comes with the log.
+/// The data that an admitted node needs in order to start. Everything else comes from the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// Its id, for ever.
+    /// The new node's permanent ID.
     pub node: NodeId,
-    /// The cluster.
     pub cluster: ClusterId,
     /// The cluster's profile.
     pub profile: Profile,
-    /// Its certificate, PEM.
+    /// The new node's certificate, in PEM.
     pub certificate: String,
-    /// The authority's certificate, PEM.
+    /// The CA certificate, in PEM.
     pub authority: String,
-    /// Everyone in the cluster, itself included.
+    /// All members, including the new node.
     pub members: Vec<Member>,
 }
 
 impl Welcome {
-    /// Whether the node was taken in as a witness.
+    /// Whether the node joined as a witness.
     pub fn is_witness(&self) -> bool {
         self.members.iter().any(|member| member.id == self.node && member.witness)
     }
 
-    /// Whether anybody was.
+    /// Whether any member is a witness.
     pub fn has_witness(&self) -> bool {
         self.members.iter().any(|member| member.witness)
     }
 }
 
-/// The member's keeper as the joiner's datagrams must reach it, and how to read its answer.
+/// The address and keys with which to ping the member's keeper and verify its reply.
 #[derive(Clone, Debug)]
 pub struct KeeperPort {
     /// The cluster's datagram keys.
     pub keys: Keys,
-    /// The cluster.
     pub cluster: ClusterId,
     /// The member's id.
     pub node: NodeId,
@@ -155,24 +149,24 @@ pub struct KeeperPort {
     pub address: SocketAddr,
 }
 
-/// What a member does about a join; the agent implements it.
+/// A member's operations during a join. The agent implements it.
 pub trait JoinService: Send + Sync + 'static {
-    /// Looks at the token and at what is asked before any port is probed.
+    /// Validates the token and the request before any port is probed.
     ///
     /// # Errors
-    /// The sentence for the operator at the joiner.
+    /// A message for the joiner's operator.
     fn check(&self, token_digest: &str, ask: &JoinRequest) -> impl Future<Output = Result<(), String>> + Send;
 
     /// The port of this member's keeper.
     ///
     /// # Errors
-    /// The sentence for the operator at the joiner, when there is no keeper to answer.
+    /// A message for the joiner's operator, if no keeper is available.
     fn keeper(&self) -> Result<KeeperPort, String>;
 
-    /// Takes the node in: `Command::AddNode`, a certificate for its id.
+    /// Commits `Command::AddNode` and issues a certificate for the new node ID.
     ///
     /// # Errors
-    /// The sentence for the operator at the joiner (`Rejected`'s text).
+    /// A message for the joiner's operator (the text of `Rejected`).
     fn admit(&self, token_digest: String, ask: JoinRequest) -> impl Future<Output = Result<Welcome, String>> + Send;
 }
 
@@ -182,9 +176,9 @@ pub trait JoinService: Send + Sync + 'static {
 pub enum ToMember {
     /// The first message.
     Ask(JoinRequest),
-    /// The keeper's answer to the sealed ping, if any came.
+    /// The keeper's reply to the signed ping, if one arrived.
     Seen {
-        /// As it came.
+        /// The unmodified datagram.
         pong: Option<Vec<u8>>,
     },
 }
@@ -193,40 +187,35 @@ pub enum ToMember {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ToJoiner {
-    /// Your ports are being probed; send `ping` to `keeper` by udp, from your own port, and return the answer.
+    /// The port probes have started. The joiner must send `ping` to `keeper` from its own UDP port, and return the
+    /// reply.
     Probe {
-        /// Where the member's keeper answers.
         keeper: SocketAddr,
-        /// As it is to be sent.
+        /// A signed datagram.
         ping: Vec<u8>,
     },
-    /// It does not come in.
     Refused {
-        /// The sentence for the operator.
+        /// A message for the operator.
         why: String,
     },
-    /// Too many join at this moment; nothing was looked at.
+    /// Too many joins are in progress. The request was not examined.
     Busy {},
-    /// It is in.
+    /// The node has joined.
     Welcome(Welcome),
 }
 
-/// Why the talk ended without an answer.
+/// Why a join or introduction exchange was interrupted.
 #[derive(Debug, thiserror::Error)]
 pub enum TalkError {
     /// The stream failed or a frame was not acceptable.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// A message does not decode.
     #[error("cannot decode a join protocol message: {0}")]
     Form(#[from] codec::DecodeError),
-    /// A message out of turn.
     #[error("unexpected join protocol message")]
     OutOfTurn,
-    /// Nothing came in time.
     #[error("no message received within {within:?}")]
     Silent {
-        /// How long was waited.
         within: Duration,
     },
 }
@@ -248,9 +237,9 @@ pub(in crate::net) async fn hear<T: DeserializeOwned>(
     Ok(codec::decode(&body)?)
 }
 
-/// First bytes of a probe of a joiner's port and of its answer.
+/// The first bytes of a port probe and of its reply.
 const PROBE_MAGIC: [u8; 4] = *b"PKGJ";
-/// Length of both. They are equally long, so that a joiner's port amplifies nothing.
+/// Probe and reply have the same length, which prevents traffic amplification.
 const PROBE_BYTES: usize = 20;
 
 /// A probe: magic, nonce, padding.
@@ -261,12 +250,12 @@ fn probe(nonce: Nonce) -> [u8; PROBE_BYTES] {
     out
 }
 
-/// Whether that begins like a probe of a joiner's port.
+/// Whether `bytes` starts like a port probe.
 pub fn is_probe(bytes: &[u8]) -> bool {
     bytes.starts_with(&PROBE_MAGIC)
 }
 
-/// The answer to a probe: magic and a MAC of the probe under the joiner's proof nonce; none if it is no probe.
+/// The reply to a probe: the magic bytes and a MAC of the probe, keyed with `proof`. `None` if it is not a valid probe.
 pub fn answer_to(probe: &[u8], proof: Nonce) -> Option<[u8; PROBE_BYTES]> {
     if probe.len() != PROBE_BYTES || !is_probe(probe) {
         return None;

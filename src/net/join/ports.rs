@@ -1,4 +1,4 @@
-//! The proofs that a joiner's ports work: what the member sends, and what the joiner's ports answer until it is in.
+//! The probes with which a member verifies a joiner's ports, and the joiner's replies.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,10 +16,10 @@ use crate::net::{random, sockets};
 
 /// Datagrams are repeated this often until they are answered.
 pub(super) const REPEAT_EVERY: Duration = Duration::from_millis(100);
-/// How long one connection to a joiner's tcp port may hold it.
+/// How long one connection may occupy the joiner's TCP port.
 const PROBED_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// From the member: does the joiner's tcp port answer, and is it this joiner?
+/// On the member: verifies that this joiner answers on its TCP port.
 pub(super) async fn prove_tcp(from: IpAddr, to: SocketAddr, proof: Nonce) -> Result<(), String> {
     let probe = probe(random::nonce());
     let work = async {
@@ -40,7 +40,7 @@ pub(super) async fn prove_tcp(from: IpAddr, to: SocketAddr, proof: Nonce) -> Res
     }
 }
 
-/// From the member: does the joiner's udp port answer, and is it this joiner?
+/// On the member: verifies that this joiner answers on its UDP port.
 pub(super) async fn prove_udp(from: IpAddr, to: SocketAddr, proof: Nonce) -> Result<(), String> {
     let probe = probe(random::nonce());
     let work = async {
@@ -51,7 +51,7 @@ pub(super) async fn prove_udp(from: IpAddr, to: SocketAddr, proof: Nonce) -> Res
         repeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             repeat.tick().await;
-            // A refusal by ICMP shows up as an error of a later call; the port may still be about to open.
+            // Ignore errors, which can be ICMP refusals of earlier probes. The port may not be open yet.
             let _ = socket.send(&probe).await;
             if let Ok(Ok(n)) = timeout(REPEAT_EVERY, socket.recv(&mut buffer)).await
                 && answer_to(&probe, proof).is_some_and(|expected| expected == buffer[..n])
@@ -66,13 +66,13 @@ pub(super) async fn prove_udp(from: IpAddr, to: SocketAddr, proof: Nonce) -> Res
     }
 }
 
-/// On the joiner: answers probes of its tcp port for as long as it is polled. One connection at a time is enough for
-/// one member, and bounds what anybody else can do.
+/// On the joiner: answers TCP probes until the future is dropped. One connection at a time suffices for the member, and
+/// limits abuse.
 pub(super) async fn answer_tcp(listener: &Connections, proof: Nonce) -> io::Error {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                // A connection that is no probe is simply dropped.
+                // Any other connection is dropped.
                 let _ = timeout(PROBED_TIME_MAX, answer_one(stream, proof)).await;
             }
             Err(e) => return e,
@@ -90,14 +90,14 @@ async fn answer_one(mut stream: TcpStream, proof: Nonce) -> io::Result<()> {
     Ok(())
 }
 
-/// On the joiner: answers probes of its udp port for as long as it is polled, until `keeper` answers the sealed
-/// ping. The keeper may also send renewals here, for a member that had this address.
+/// On the joiner: answers UDP probes until `keeper` replies to the signed ping. The keeper may also send renewals here,
+/// for a member that had this address.
 pub(super) async fn answer_udp(socket: &Datagrams, proof: Nonce, keeper: Option<SocketAddr>) -> io::Result<Vec<u8>> {
     let mut buffer = [0; datagram::MAX_BYTES + 1];
     loop {
         let (n, from) = match socket.recv_from(&mut buffer).await {
             Ok(got) => got,
-            // ICMP's word on an earlier datagram of ours; says nothing about this socket.
+            // An ICMP error for an earlier datagram. The socket still works.
             Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => continue,
             Err(e) => return Err(e),
         };

@@ -19,10 +19,10 @@ use crate::net::token::Secret;
 /// How long a joiner has for its first message.
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Serves one join. `here` and `there` are the two ends of the tcp connection.
+/// Serves one join. `here` and `there` are the connection's local and remote addresses.
 ///
 /// # Errors
-/// When the talk ended without an answer; a refusal is an answer.
+/// The exchange was interrupted. A refusal is not an error.
 pub async fn serve<J: JoinService>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     here: SocketAddr,
@@ -39,10 +39,8 @@ pub async fn serve<J: JoinService>(
     say(stream, &answer).await
 }
 
-/// Tells one who wants to join to ask again, once it has spoken: what nobody has read would end the stream before it hears.
-///
-/// # Errors
-/// It said nothing, or the stream's own.
+/// Replies `Busy`, so that the joiner retries. The request is read first, because closing with unread data would reset
+/// the connection before the reply arrives.
 pub async fn put_off(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), TalkError> {
     hear::<ToMember>(stream, ASK_MAX_BYTES, ASK_TIME_MAX).await?;
     say(stream, &ToJoiner::Busy {}).await
@@ -78,7 +76,7 @@ async fn consider<J: JoinService>(
     }))
 }
 
-/// What can be said about a request without looking at the state.
+/// The checks of a request that do not need the cluster state.
 fn check(ask: &JoinRequest, source: IpAddr) -> Result<(), String> {
     if ask.version != JoinRequest::version(ask.witness) {
         return Err(format!(
@@ -106,7 +104,7 @@ fn check(ask: &JoinRequest, source: IpAddr) -> Result<(), String> {
     Ok(())
 }
 
-/// Proves both ports in both directions, at the same time; returns a sentence per failure.
+/// Probes the ports in both directions concurrently, and returns one message per failure.
 async fn prove(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     here: IpAddr,
@@ -158,7 +156,7 @@ mod tests {
     use crate::net::datagram::Keys;
     use crate::package::NodeName;
 
-    /// Knows one secret; has a keeper that never answers; must not be asked to admit anybody.
+    /// A member that accepts one secret, has an unresponsive keeper, and panics if asked to admit a node.
     struct Deaf;
 
     impl JoinService for Deaf {
@@ -193,12 +191,12 @@ mod tests {
         }
     }
 
-    /// What the member answers to a joiner that comes from 127.0.0.1, answers no probe and has heard no keeper.
+    /// The member's replies to a joiner at 127.0.0.1 that answers no probe and gets no reply from the keeper.
     async fn answers(ask: JoinRequest) -> Vec<ToJoiner> {
         answers_to(ask, |_| None).await
     }
 
-    /// The same, with a keeper's answer made from the sealed ping.
+    /// Like [`answers`], but `pong` computes the keeper's reply from the signed ping.
     async fn answers_to(ask: JoinRequest, pong: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Vec<ToJoiner> {
         let (mut member, mut joiner): (DuplexStream, DuplexStream) = duplex(1 << 16);
         let there = "127.0.0.1:40000".parse().unwrap();
@@ -228,7 +226,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_port_that_does_not_work_is_named_with_its_remedy() {
-        // Port 1 of loopback: nobody listens there.
+        // Nothing listens on loopback port 1.
         let answers = answers(ask("right", "127.0.0.1:1")).await;
         let why = refusal(&answers);
         assert!(why.contains("tcp port 1 of n2 (127.0.0.1) cannot be reached"), "{why}");

@@ -1,8 +1,8 @@
-//! The pool of connections to one node: idle ones are used again, concurrent calls open more, up to a bound.
+//! The connection pool for one node. Idle connections are reused, and concurrent calls open more, up to a limit.
 //!
-//! Making a connection and waiting for a late answer are tasks of their own, so that a caller with little time (a
-//! heartbeat) neither undoes a handshake that needs a little more, nor costs a connection whenever the machine stalls.
-//! After any failure the idle connections go too: they led to the same silent node.
+//! Connecting and waiting for a late reply run in separate tasks. A call with a short timeout, such as a heartbeat,
+//! therefore neither aborts a slow handshake nor loses a connection whenever the machine stalls. A failed exchange also
+//! closes the idle connections, because they lead to the same unresponsive node.
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,12 +28,12 @@ use crate::raft::peers::{PeerCall, PeerError};
 
 /// Idle connections kept.
 const IDLE_MAX: usize = 4;
-/// Connections being made at once.
+/// Concurrent connection attempts.
 const CONNECTING_MAX: usize = 2;
 /// Calls that may wait for a connection.
 const WAITING_MAX: usize = 1024;
 
-/// A connection that may be used for one request at a time; dropping it closes it and frees its place.
+/// A connection that carries one request at a time. Dropping it closes it and frees its slot in the pool.
 #[derive(Debug)]
 struct Connection {
     stream: ClientStream,
@@ -41,8 +41,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// Whether an idle connection is still one: nothing is ever sent on it unasked, so anything to read is its end.
-    /// Asks the kernel itself; tokio would not know yet what has arrived since it last looked.
+    /// Whether an idle connection is still open. The server sends nothing unprompted, so a readable socket has been
+    /// closed. This queries the kernel, because tokio's readiness may be stale.
     fn is_alive(&self) -> bool {
         let mut byte = [MaybeUninit::uninit()];
         let looked = SockRef::from(self.stream.get_ref().0).peek(&mut byte);
@@ -60,17 +60,16 @@ impl Connection {
     }
 }
 
-/// Listens for the word that this node was removed.
+/// Recognises refusals that announce this node's removal.
 #[derive(Debug)]
 pub(super) struct Ear {
-    /// Who this node is.
     pub(super) me: Bearer,
-    /// Where it is told.
+    /// Receives the removal notification.
     pub(super) told: Arc<Told>,
 }
 
 impl Ear {
-    /// What a frame says that is no answer; `by` has proved who it is.
+    /// Returns the reason in a refusal from the authenticated node `by`, and records it if it announces removal.
     fn refused(&self, by: NodeId, kind: u8, body: &[u8]) -> String {
         match (kind == reply::REMOVED).then(|| Removed::about(&self.me, body)).flatten() {
             Some(removed) => {
@@ -91,7 +90,7 @@ struct State {
     connecting: usize,
 }
 
-/// The pool.
+/// The connection pool for one node and lane.
 #[derive(Debug)]
 pub(super) struct Link {
     node: NodeId,
@@ -157,7 +156,7 @@ impl Link {
         match outcome {
             Ok(Ok(bytes)) => {
                 self.offer(connection);
-                // A caller that gave up has no use for it.
+                // The caller may have timed out.
                 let _ = answer.send(Ok(bytes));
             }
             Ok(Err(why)) => {
@@ -197,7 +196,7 @@ impl Link {
         turn.await.unwrap_or_else(|_| Err("the agent is stopping".into()))
     }
 
-    /// Makes connections for those who wait, as far as the bounds allow.
+    /// Opens connections for waiting calls, within the limits.
     fn pump(self: &Arc<Self>) {
         let mut state = self.state();
         state.waiting.retain(|waiting| !waiting.is_closed());
@@ -242,14 +241,14 @@ impl Link {
         }
     }
 
-    /// Hands a free connection to whoever waits longest, or keeps it.
+    /// Gives a free connection to the oldest waiting call, or keeps it idle.
     fn offer(&self, mut connection: Connection) {
         let mut state = self.state();
         while let Some(waiting) = state.waiting.pop_front() {
             match waiting.send(Ok(connection)) {
                 Ok(()) => return,
                 Err(Ok(back)) => connection = back,
-                // Only what was just sent comes back.
+                // Unreachable: `send` returns the `Ok` that it was given.
                 Err(Err(_)) => return,
             }
         }

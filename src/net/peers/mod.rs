@@ -1,10 +1,10 @@
 //! Calls between members: `raft::peers` over mutual TLS, one request at a time on a connection, a pool per node.
 //!
-//! On a new connection the server first says whether the client may come in, so that a refusal is known before any
-//! request is sent. Then requests (kind = the call's byte) and answers alternate, each a frame.
+//! On a new connection the server first accepts or refuses the client, so that a refusal is known before any request is
+//! sent. Request frames, whose kind identifies the call, then alternate with reply frames.
 //!
 //! - `link`: the pool of connections to one node.
-//! - `serve`: the other end.
+//! - `serve`: the server side.
 //!
 //! A node id beyond the applied log is admitted on the CA's signature. A lagging node would otherwise reject a newly
 //! joined leader.
@@ -30,22 +30,22 @@ mod serve;
 
 pub use serve::{not_a_member, refuse, serve, turn_away};
 
-/// Largest body of a call or an answer, in bytes; snapshots go in parts.
+/// The size limit of a request or reply body. Snapshots are sent in chunks.
 pub const BODY_MAX_BYTES: usize = 8 << 20;
 
 /// Kinds of frames from server to client.
 mod reply {
-    /// You may come in; or the answer.
+    /// Accepts a connection, or carries a reply.
     pub const OK: u8 = 0;
-    /// You may not, or the request cannot be served; the body says why.
+    /// Refuses a connection or request. The body is the reason.
     pub const REFUSED: u8 = 1;
-    /// You were removed; the body is [`super::Removed`] as text.
+    /// The client was removed from the cluster. The body is [`super::Removed`] as text.
     pub const REMOVED: u8 = 2;
 }
 /// Largest refusal read, in bytes.
 const REFUSAL_MAX_BYTES: usize = 4 << 10;
 
-/// Calls that share a pool. Proposals wait for commits; a crowd of them must not keep a heartbeat from a connection.
+/// Calls that share a pool. Proposals wait for commits, and must not use up the connections that heartbeats need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Lane {
     Consensus,
@@ -62,7 +62,7 @@ impl Lane {
         }
     }
 
-    /// Connections to one node, at most.
+    /// The maximum number of connections to one node.
     fn open_max(self) -> usize {
         match self {
             Lane::Consensus => 8,
@@ -71,15 +71,14 @@ impl Lane {
     }
 }
 
-/// How long the steps of a connection may take. A connection is made independently of the call that wanted it, whose
-/// own time may be shorter than a handshake.
+/// Timeouts for peer connections. They are independent of a call's timeout, which may be shorter than a handshake.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
     /// For the tcp connection. A lost SYN is sent again after 1 s only, so a new attempt beats waiting for it.
     pub connect: Duration,
-    /// For TLS and the server's word.
+    /// For the TLS handshake and the server's greeting.
     pub handshake: Duration,
-    /// How long after its caller has given up an answer may still come before the connection is dropped.
+    /// How long a connection waits for a reply after its caller has timed out.
     pub linger: Duration,
 }
 
@@ -95,7 +94,7 @@ impl From<Profile> for Patience {
     }
 }
 
-/// Calls to other members, with the connections they use. Cloning shares them. Lives inside a tokio runtime.
+/// The RPC client for other members. Clones share the connections. Requires a tokio runtime.
 #[derive(Clone, Debug)]
 pub struct TlsPeers(Arc<Inner>);
 
@@ -108,12 +107,11 @@ struct Inner {
 }
 
 impl TlsPeers {
-    /// Calls as the bearer of these credentials.
     pub fn new(credentials: Arc<Credentials>, patience: Patience) -> Self {
         Self(Arc::new(Inner { credentials, patience, told: Arc::default(), links: Mutex::default() }))
     }
 
-    /// Waits until a member says that this node was removed; answers its word, and which member that is.
+    /// Waits until a member reports that this node was removed. Returns the notification and its sender.
     pub async fn removed(&self) -> (Removed, NodeId) {
         self.0.told.heard().await
     }

@@ -1,4 +1,4 @@
-//! The serving end of a member's connection: one request, one answer, until it ends.
+//! The server side of a peer connection, which answers one request at a time.
 
 use std::time::Duration;
 
@@ -13,16 +13,15 @@ use crate::net::listener::Standing;
 use crate::net::removed::Removed;
 use crate::raft::peers::{PeerCall, PeerService};
 
-/// How long a frame may take from its first byte to its last, either way.
+/// The timeout for sending or receiving one frame.
 const FRAME_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Why a member's connection ended before the member closed it.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
-    /// The stream, or a frame that is not acceptable.
+    /// An I/O error or an invalid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// A frame got stuck.
     #[error("a frame transfer timed out after {FRAME_TIME_MAX:?}")]
     Stuck,
     /// A call that this version does not know.
@@ -34,31 +33,22 @@ async fn in_time<T>(work: impl Future<Output = Result<T, FrameError>>) -> Result
     Ok(timeout(FRAME_TIME_MAX, work).await.map_err(|_| ConnectionError::Stuck)??)
 }
 
-/// Says to a client that connected why it may not come in.
-///
-/// # Errors
-/// When it cannot be told.
+/// Sends a refusal with its reason.
 pub async fn refuse(stream: &mut (impl AsyncWrite + Unpin), why: &str) -> Result<(), ConnectionError> {
     in_time(frame::write(stream, reply::REFUSED, why.as_bytes())).await
 }
 
-/// Says to a node that it was removed, for good.
-///
-/// # Errors
-/// When it cannot be told.
+/// Notifies a node that it was permanently removed.
 pub async fn turn_away(stream: &mut (impl AsyncWrite + Unpin), removed: Removed) -> Result<(), ConnectionError> {
     in_time(frame::write(stream, reply::REMOVED, removed.to_text().as_bytes())).await
 }
 
-/// What a node is told that is no member.
+/// The refusal message for a non-member.
 pub fn not_a_member(who: &Subject) -> String {
     format!("{who} is not a member of this cluster")
 }
 
-/// Lets node `from` in and answers its requests until it closes the connection, or is no member any more.
-///
-/// # Errors
-/// Why the connection cannot go on.
+/// Accepts node `from` and answers its requests until it disconnects or is no longer a member.
 pub async fn serve<P: PeerService>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     from: NodeId,
@@ -66,7 +56,7 @@ pub async fn serve<P: PeerService>(
     standing: impl Fn() -> Standing,
 ) -> Result<(), ConnectionError> {
     in_time(frame::write(stream, reply::OK, &[])).await?;
-    // Waiting for a request has no bound: idle connections are wanted, and dead peers end by keepalive.
+    // No timeout: idle connections are pooled, and TCP keepalive detects dead peers.
     while let Some(header) = next(stream).await? {
         let body = in_time(frame::read_body(stream, header)).await?;
         match standing() {

@@ -1,16 +1,16 @@
-//! Which cluster a client wants, by the first bytes that it sends: clusters that share a port are told apart by them.
+//! Reads the requested cluster from a TLS ClientHello, so that several clusters can share a port.
 
 use rustls::server::Acceptor;
 
-/// What the cluster's name in a client's ALPN offer begins with.
+/// The prefix of the ALPN entry that names the cluster.
 const CLUSTER: &str = "pkgctl-of/";
 
-/// By which clients ask for the cluster whose authority has this SHA-256.
+/// The ALPN entry for the cluster whose CA has this SHA-256.
 pub fn cluster_name(authority: &[u8; 32]) -> String {
     format!("{CLUSTER}{}", hex::encode(&authority[..8]))
 }
 
-/// The part of that name by which people tell clusters apart.
+/// An abbreviation of the CA's fingerprint, for display.
 pub fn short_name(authority: &[u8; 32]) -> String {
     cluster_name(authority)[CLUSTER.len()..][..8].to_owned()
 }
@@ -18,16 +18,16 @@ pub fn short_name(authority: &[u8; 32]) -> String {
 /// What a client has sent so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hello {
-    /// Not yet enough to tell.
+    /// The ClientHello is incomplete.
     Begun,
-    /// It speaks TLS, and names the cluster that it wants, or none.
+    /// A ClientHello, with the cluster that it names, if any.
     Wants(Option<String>),
-    /// It does not speak TLS.
+    /// Not TLS.
     Other,
 }
 
 impl Hello {
-    /// Reads them.
+    /// Parses the first bytes of a connection.
     pub fn read(bytes: &[u8]) -> Self {
         let mut acceptor = Acceptor::default();
         if acceptor.read_tls(&mut &*bytes).is_err() {

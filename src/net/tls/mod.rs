@@ -1,10 +1,9 @@
-//! TLS 1.3 on the node's one tcp port: who is at the other end, and which service is wanted.
+//! TLS 1.3 on the cluster port: peer authentication and service selection.
 //!
-//! The client's ALPN offer chooses the service before anything else is read, and with it whether a certificate of the
-//! cluster is demanded. No session is ever resumed: a certificate is proved anew at each connection, and the
-//! replicated state is asked anew whether its bearer may come in.
+//! The client's ALPN offer selects the service, which determines whether a client certificate is required. Sessions are
+//! never resumed, so every connection proves its certificate and is authorised against the replicated state.
 //!
-//! - `hello`: which cluster a client wants, where several share a port. `verifier`: how a client judges the server it reached.
+//! - `hello`: selects the cluster on a shared port. `verifier`: verifies servers.
 
 use std::io;
 use std::sync::Arc;
@@ -36,13 +35,13 @@ pub type ServerStream = tokio_rustls::server::TlsStream<TcpStream>;
 /// What is served behind TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
-    /// Calls between members; a member's certificate.
+    /// RPC between members. Requires a member's certificate.
     Peer,
-    /// The API; a member's or an operator's certificate.
+    /// The API. Requires a member's or operator's certificate.
     Http,
-    /// Joining; no certificate, a join token instead.
+    /// Joining, authenticated by a join token.
     Join,
-    /// Being introduced; no certificate, a shared secret instead.
+    /// Introduction, authenticated by the shared secret.
     Introduction,
 }
 
@@ -62,28 +61,26 @@ impl Service {
     }
 }
 
-/// Why no TLS connection came about.
+/// Why a TLS connection failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The handshake failed; the text says why in our words where there are any.
+    /// The handshake failed. Common causes are reworded for operators.
     #[error("{0}")]
     Handshake(String),
     /// The certificates are not usable for TLS.
     #[error("TLS cannot be set up: {0}")]
     Setup(String),
-    /// The other side does not say who it is.
+    /// The peer's certificate has no valid pkgctl identity.
     #[error(transparent)]
     Unproved(#[from] IdentityError),
-    /// Its certificate does not open this service.
+    /// The client's certificate does not permit this service.
     #[error("{who} of cluster {} may not use this service", .who.cluster)]
     NotForYou {
-        /// Who asked.
         who: Bearer,
     },
     /// The other side speaks TLS but not our protocol.
     #[error("the server does not support the protocol {}: is it a pkgctl agent of this version?", String::from_utf8_lossy(.wanted.alpn()))]
     NotSpoken {
-        /// What was wanted.
         wanted: Service,
     },
 }
@@ -94,7 +91,7 @@ impl std::fmt::Display for Bearer {
     }
 }
 
-/// The cryptography: ring, named everywhere, never a process-wide default.
+/// The ring provider. It is always passed explicitly, and never installed as the process default.
 pub(in crate::net) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
@@ -119,16 +116,14 @@ pub struct ServerTls {
 /// A connection whose handshake is done.
 #[derive(Debug)]
 pub struct Accepted {
-    /// What the client wants.
     pub service: Service,
-    /// Who it proved to be; none for [`Service::Join`] and [`Service::Introduction`] only.
+    /// The authenticated client. `None` only for [`Service::Join`] and [`Service::Introduction`].
     pub bearer: Option<Bearer>,
-    /// The stream.
     pub stream: ServerStream,
 }
 
 impl ServerTls {
-    /// Serves as the bearer of these credentials.
+    /// Builds the server configurations from a node's credentials.
     ///
     /// # Errors
     /// [`TlsError::Setup`].
@@ -152,19 +147,19 @@ impl ServerTls {
         Ok(Self { me, peer, http, join, introduction: config(Service::Introduction)? })
     }
 
-    /// Takes a connection in. The caller bounds how long this may take.
+    /// Performs the server's handshake. The caller must apply a timeout.
     ///
-    /// A client that names no protocol at all is taken for an HTTP client; it needs a certificate like any other.
+    /// A client without ALPN is treated as an HTTP client, and still needs a certificate.
     ///
     /// # Errors
-    /// Why the client does not get in; it has been told as far as TLS can tell it.
+    /// Why the client was rejected. It has received a TLS alert where possible.
     pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, TlsError> {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(handshake)?;
         let wanted = match start.client_hello().alpn() {
             Some(mut offers) => offers.find_map(Service::of),
             None => Some(Service::Http),
         };
-        // Without a protocol of ours in the offer, any of our configurations makes rustls say so to the client.
+        // If no offered protocol is known, any configuration makes rustls send the appropriate alert.
         let service = wanted.unwrap_or(Service::Peer);
         let config = match service {
             Service::Peer => &self.peer,
@@ -201,8 +196,7 @@ fn served(mut config: ServerConfig, service: Service) -> Arc<ServerConfig> {
     config.into()
 }
 
-/// The server's side of [`Service::Introduction`] of a node that is in no cluster: with a certificate of its own making,
-/// which proves nothing.
+/// The [`Service::Introduction`] server of a node that is not in a cluster. Its self-signed certificate proves nothing.
 ///
 /// # Errors
 /// [`TlsError::Setup`].
@@ -216,7 +210,7 @@ pub fn introduction_server() -> Result<Arc<ServerConfig>, TlsError> {
     Ok(served(config, Service::Introduction))
 }
 
-/// The client's side of [`Service::Introduction`]: any server, which must prove later who it is.
+/// The [`Service::Introduction`] client. It accepts any server, which must then prove the shared secret.
 ///
 /// # Errors
 /// [`TlsError::Setup`].
@@ -224,7 +218,7 @@ pub fn introduction_client() -> Result<Arc<ClientConfig>, TlsError> {
     nameless(verifier::MemberVerifier::whoever(), Service::Introduction, None)
 }
 
-/// Whether a server is a node in no cluster: all others let whoever comes ask for a place in theirs.
+/// Whether a server is a node without a cluster. Unlike members, such a node does not offer [`Service::Join`].
 pub async fn is_in_no_cluster(stream: TcpStream) -> bool {
     let Ok(config) = nameless(verifier::MemberVerifier::whoever(), Service::Join, None) else { return false };
     let Ok(address) = stream.peer_addr() else { return false };
@@ -234,7 +228,7 @@ pub async fn is_in_no_cluster(stream: TcpStream) -> bool {
     matches!(why, Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)))
 }
 
-/// The client's side of a service without a certificate of its own.
+/// A client configuration without a client certificate.
 fn nameless(
     verifier: verifier::MemberVerifier,
     service: Service,
@@ -259,7 +253,7 @@ pub fn client(credentials: &Credentials, service: Service, expect: Expect) -> Re
     Ok(finish(config, service, Some(&fingerprint(credentials.authority()))))
 }
 
-/// The client's side of [`Service::Join`]: trusts whatever member of the cluster whose authority has this SHA-256.
+/// The [`Service::Join`] client. It trusts any member of the cluster whose CA has this SHA-256.
 ///
 /// # Errors
 /// [`TlsError::Setup`].
@@ -268,20 +262,21 @@ pub fn join_client(authority_fingerprint: [u8; 32]) -> Result<Arc<ClientConfig>,
     nameless(verifier, Service::Join, Some(&authority_fingerprint))
 }
 
-/// Offers the service, and after it the cluster's name, which no server ever chooses: it tells those that share a port apart.
+/// Offers the service and then the cluster's name in ALPN. Servers never select the latter, which only routes
+/// connections on a shared port.
 fn finish(mut config: ClientConfig, service: Service, authority: Option<&[u8; 32]>) -> Arc<ClientConfig> {
     let cluster = authority.map(|authority| cluster_name(authority).into_bytes());
     config.alpn_protocols = [service.alpn().to_vec()].into_iter().chain(cluster).collect();
     config.resumption = Resumption::disabled();
-    // The name expected is the verifier's own.
+    // The verifier already knows the expected name.
     config.enable_sni = false;
     config.into()
 }
 
-/// Shakes hands with a server. The caller bounds how long this may take.
+/// Performs the client's handshake. The caller must apply a timeout.
 ///
 /// # Errors
-/// Why not, and [`TlsError::NotSpoken`] when something else than an agent answers.
+/// The handshake failed, or [`TlsError::NotSpoken`] if the server is not an agent.
 pub async fn connect(config: &Arc<ClientConfig>, wanted: Service, stream: TcpStream) -> Result<ClientStream, TlsError> {
     let address = stream.peer_addr().map_err(handshake)?.ip();
     let name = ServerName::IpAddress(address.into());
@@ -300,7 +295,7 @@ fn handshake(e: io::Error) -> TlsError {
     TlsError::Handshake(explain(&e))
 }
 
-/// What a client is told whose handshake failed.
+/// Explains a failed client handshake.
 fn no_handshake(e: &io::Error) -> TlsError {
     let other = e
         .get_ref()
@@ -317,7 +312,7 @@ fn no_handshake(e: &io::Error) -> TlsError {
     })
 }
 
-/// What an error of a TLS stream means, in words for an operator.
+/// Explains an error of a TLS stream to an operator.
 pub fn explain(error: &io::Error) -> String {
     let Some(tls) = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>()) else {
         return match error.kind() {

@@ -1,7 +1,7 @@
-//! How a client judges a server: signed by the cluster's authority, and the very node that was called; or, where
-//! nothing is known of it yet, only that the key of the certificate that it shows is its own.
+//! Verifies that a server's certificate is signed by the cluster's CA and names the expected node. For an unknown
+//! server, verifies only that it has the certificate's key.
 //!
-//! Chains and signatures are checked by webpki; only what the name must be is ours.
+//! webpki checks chains and signatures. This module adds only the name check.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::engine::{ClusterId, NodeId};
 use crate::net::identity::credentials::fingerprint;
 use crate::net::identity::{Bearer, Subject};
 
-/// Whom a client means to reach.
+/// The identity that a client expects of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expect {
     /// This node and no other.
@@ -27,12 +27,11 @@ pub enum Expect {
 
 #[derive(Debug)]
 enum Trust {
-    /// The authority is known; any member, or the expected one.
+    /// The CA is known, and the server must match the expected identity.
     Anchored(Arc<RootCertStore>, Expect),
-    /// Only the SHA-256 of the authority's certificate is known, which the server shows in its chain; any member.
+    /// Only the CA's SHA-256 is known, and the server sends the CA in its chain. Any member is accepted.
     Fingerprint([u8; 32]),
-    /// Nothing is known: any server that has the key of the certificate that it shows. Who it is must be proved by other
-    /// means, on this very connection.
+    /// Any server that has its certificate's key. It must be authenticated by other means on the same connection.
     Whoever,
 }
 

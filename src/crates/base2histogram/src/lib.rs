@@ -1,24 +1,23 @@
-//! Stands in for the crate of this name, of which openraft uses counts by size for its own statistics.
+//! A replacement for the `base2histogram` crate, which openraft uses for internal statistics.
 //!
-//! The original (0.2.3) keeps precomputed tables for each of its 16 precisions, 26 MB in all, whichever is used; pkgctl has an
-//! agent on every host and shows none of these statistics. This has the same interface as far as openraft goes,
-//! and the precision that openraft asks for: four buckets between a power of two and the next. `Cargo.toml` puts it in
-//! the original's place, and the day the original makes its tables when they are asked for, this goes.
+//! The original (0.2.3) holds 26 MB of precomputed tables for all 16 precisions. pkgctl runs an agent on every host and
+//! shows none of these statistics. This crate provides only the interface and precision that openraft needs: four
+//! buckets per power of two. `Cargo.toml` patches it in. Remove it once the original builds its tables lazily.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Buckets between a power of two and the next one, as a power of two itself.
+/// The base-2 logarithm of the number of buckets per power of two.
 const PRECISION_BITS: u32 = 2;
 const STEPS: usize = 1 << PRECISION_BITS;
-/// Every bucket that a `u64` can fall into.
+/// Enough buckets for any `u64`.
 const BUCKETS: usize = (u64::BITS - PRECISION_BITS + 1) as usize * STEPS;
 
-/// How often values of which size were recorded.
+/// Counts of recorded values in logarithmic buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Box<[u64; BUCKETS]>,
-    /// What the original can note beside each period of time; openraft notes nothing.
+    /// The original's metadata per time slot, which openraft does not use.
     noted: PhantomData<T>,
 }
 
@@ -29,18 +28,16 @@ impl<T> Default for Histogram<T> {
 }
 
 impl<T> Histogram<T> {
-    /// One in which nothing has been recorded.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Records a value.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// Records a value that was met `count` times.
+    /// Records a value `count` times.
     pub fn record_n(&mut self, value: u64, count: u64) {
         let counted = &mut self.counts[bucket_of(value)];
         *counted = counted.saturating_add(count);
@@ -52,7 +49,7 @@ impl<T> Histogram<T> {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// The least value of the bucket in which that part (0 to 1) of all values is reached; 0 where there are none.
+    /// The lower bound of the bucket that contains the quantile `part` (0 to 1), or 0 if the histogram is empty.
     #[must_use]
     pub fn percentile(&self, part: f64) -> u64 {
         let total = self.total();
@@ -65,7 +62,6 @@ impl<T> Histogram<T> {
         reached.map_or(0, least_of)
     }
 
-    /// The usual percentiles together.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
@@ -115,20 +111,19 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Histograms by name, to be read one below the other; the original draws them.
+/// Named histograms, printed one per line. The original draws a chart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AsciiChart<T = ()> {
     rows: Vec<(&'static str, Histogram<T>)>,
 }
 
 impl<T> AsciiChart<T> {
-    /// One without a row.
     #[must_use]
     pub fn new() -> Self {
         Self { rows: Vec::new() }
     }
 
-    /// The same with one row more.
+    /// Appends a row.
     #[must_use]
     pub fn add(mut self, name: &'static str, sizes: Histogram<T>) -> Self {
         self.rows.push((name, sizes));
@@ -142,7 +137,7 @@ impl<T> fmt::Display for AsciiChart<T> {
     }
 }
 
-/// Small values have a bucket each; of a larger one, the highest bit and the two below it count.
+/// Small values have a bucket each. Larger ones are grouped by their three most significant bits.
 fn bucket_of(value: u64) -> usize {
     let Some(shift) = value.checked_ilog2().and_then(|high| high.checked_sub(PRECISION_BITS)) else {
         return value as usize;
@@ -150,7 +145,7 @@ fn bucket_of(value: u64) -> usize {
     shift as usize * STEPS + (value >> shift) as usize
 }
 
-/// The least value that falls into a bucket.
+/// The lower bound of a bucket.
 fn least_of(bucket: usize) -> u64 {
     let Some(shift) = (bucket / STEPS).checked_sub(1) else { return bucket as u64 };
     ((STEPS + bucket % STEPS) as u64) << shift

@@ -1,5 +1,5 @@
-//! A batch of changes to nftables: one transaction where it fits, of which everything happens or nothing does, and every
-//! refusal is reported.
+//! Commits batches of nftables changes and reports every refusal. A batch is one atomic transaction unless it is too
+//! large.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ use super::family::{self, Kernel};
 use crate::host::netlink::NetlinkError;
 use crate::host::netlink::socket::{KernelMessage, Protocol, Socket, encode};
 
-/// Subsystem number that a batch names in its first and last message.
+/// The subsystem ID in a batch's begin and end messages.
 const NFTABLES_SUBSYSTEM: u16 = 10;
-/// Length of a transaction after which another begins at the next seam; the kernel has refused longer ones than the
-/// socket's send buffer, 212,992 bytes by default. It has room for some 1,300 addresses and takes the kernel about 30 ms,
-/// for which a renewal of the lease element may have to wait.
+/// Larger batches are split at a seam. The kernel refuses transactions that exceed the socket's send buffer, 212,992
+/// bytes by default. This size holds about 1,300 addresses and takes the kernel about 30 ms, which can delay a renewal
+/// of the lease element.
 const TRANSACTION_BYTES: usize = 128 << 10;
-/// Where a netlink header has its flags and its sequence number.
+/// The positions of the flags and sequence number in a netlink header.
 const FLAGS: std::ops::Range<usize> = 6..8;
 const SEQ: std::ops::Range<usize> = 8..12;
 
@@ -27,14 +27,14 @@ const SEQ: std::ops::Range<usize> = 8..12;
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     steps: Vec<Step>,
-    /// Numbers of steps after which a transaction may end and another begin.
+    /// Indexes into `steps` at which the batch may be split.
     seams: Vec<usize>,
 }
 
 #[derive(Clone, Debug)]
 struct Step {
     what: &'static str,
-    /// Also for families that hold no table of this version's on this kernel.
+    /// Send the step for any family that the kernel supports, even one that this version's guard does not use.
     for_all: bool,
     flags: u16,
     message: NetfilterMessage,
@@ -47,7 +47,7 @@ impl Batch {
         self.steps.push(Step { what, for_all: false, flags, message });
     }
 
-    /// The same about a table that may be another version's.
+    /// Like [`Batch::push`], for a table that may belong to another version of pkgctl.
     pub fn push_for_all(
         &mut self,
         what: &'static str,
@@ -61,12 +61,12 @@ impl Batch {
         }
     }
 
-    /// What comes after may be another transaction, if all of it is too long for one.
+    /// Marks a point at which an oversized batch may be split into transactions.
     pub fn seam(&mut self) {
         self.seams.push(self.steps.len());
     }
 
-    /// The steps that this kernel is told, as bytes; between seams.
+    /// Encodes the steps that apply to this kernel, split at the seams.
     fn parts(&self, kernel: Kernel) -> Vec<Vec<Encoded>> {
         let mut from = 0;
         let ends = self.seams.iter().copied().chain([self.steps.len()]);
@@ -82,13 +82,12 @@ impl Batch {
         parts.filter(|part: &Vec<Encoded>| !part.is_empty()).collect()
     }
 
-    /// True when there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
 }
 
-/// A change as the kernel reads it, without its number.
+/// An encoded change whose sequence number is not set yet.
 struct Encoded {
     what: &'static str,
     bytes: Vec<u8>,
@@ -100,7 +99,7 @@ impl Encoded {
     }
 }
 
-/// Why a batch did not take effect. Of one that took several transactions, those before the one that failed stand.
+/// Why a batch failed. If it was split, the transactions before the failed one remain in effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The kernel refused some of its changes; nothing changed.
@@ -115,7 +114,7 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// True when every refusal says that the thing to delete or its table is not there.
+    /// Whether every refusal is ENOENT: the object or its table does not exist.
     pub fn is_absent(&self) -> bool {
         match self {
             BatchError::Refused(all) => all.iter().all(|(_, errno)| *errno == Errno::ENOENT),
@@ -124,7 +123,7 @@ impl BatchError {
     }
 }
 
-/// Refusals in words; many are of one kind.
+/// Formats refusals, counting duplicates.
 fn list(refused: &[(&'static str, Errno)]) -> String {
     let mut kinds: BTreeMap<(&str, i32), usize> = BTreeMap::new();
     for (what, errno) in refused {
@@ -142,7 +141,7 @@ fn list(refused: &[(&'static str, Errno)]) -> String {
 pub struct Nft {
     pub(super) socket: Socket,
     pub(super) kernel: Kernel,
-    /// Our tables as they were made through this socket: family and handle, which no other table ever has.
+    /// The handles of the tables created through this socket, by family. The kernel never reuses a handle.
     pub(super) made: BTreeMap<u8, u64>,
 }
 
@@ -150,7 +149,7 @@ impl Nft {
     /// Opens the socket, and finds out what the kernel can filter.
     ///
     /// # Errors
-    /// When the kernel refuses it, or cannot guard an address.
+    /// The socket cannot be opened, or the kernel lacks nftables support for the `inet` family.
     pub fn open() -> Result<Self, NetlinkError> {
         let socket = Socket::open(Protocol::Netfilter)?;
         let mut nft = Self { socket, kernel: Kernel::default(), made: BTreeMap::new() };
@@ -158,23 +157,22 @@ impl Nft {
         Ok(nft)
     }
 
-    /// True when this kernel cannot filter ARP by itself; it is filtered on the interfaces of guarded addresses then.
+    /// Whether the kernel lacks the `arp` family. ARP is then filtered on each interface that has a guarded address.
     pub fn lacks_arp(&self) -> bool {
         self.kernel.lacks_arp
     }
 
-    /// Guards as on a kernel that cannot filter ARP.
+    /// Behaves as if the kernel lacked the `arp` family.
     pub fn do_without_arp(&mut self) {
         self.kernel.lacks_arp = true;
     }
 
-    /// Port of the socket; ruleset events caused through it carry it.
+    /// The socket's netlink port ID, which identifies the ruleset events that it caused.
     pub fn port(&self) -> u32 {
         self.socket.port()
     }
 
-    /// Commits. Returns when the kernel has, which takes as long as any other transaction in this network namespace
-    /// holds it up.
+    /// Commits a batch. Blocks while another transaction is in progress in this network namespace.
     ///
     /// # Errors
     /// See [`BatchError`].
@@ -182,7 +180,7 @@ impl Nft {
         self.commit_and(batch, || {})
     }
 
-    /// The same; `each` is called after each transaction.
+    /// Like [`Nft::commit`], and calls `each` after every transaction.
     ///
     /// # Errors
     /// See [`BatchError`].
@@ -208,12 +206,11 @@ impl Nft {
         Ok(())
     }
 
-    /// One transaction.
     fn transact(&mut self, steps: &mut [Encoded]) -> Result<(), BatchError> {
         let count = u32::try_from(steps.len()).unwrap_or(u32::MAX - 2);
         let first = self.socket.take_seqs(count + 2);
         let mut bytes = edge(ControlMessage::BatchBegin, first);
-        // Refusals come in any case; one acknowledgement, of the last change, says that the rest went through.
+        // The kernel always reports errors, so only the last change needs an acknowledgement.
         if let Some(last) = steps.last_mut() {
             let flags = last.bytes[FLAGS].try_into().map_or(0, u16::from_ne_bytes);
             last.bytes[FLAGS].copy_from_slice(&(flags | NLM_F_ACK).to_ne_bytes());
@@ -250,7 +247,7 @@ impl Nft {
             match read {
                 Ok(true) => {}
                 Ok(false) => break,
-                // More refusals than the receive buffer holds; the first ones are there to be read.
+                // The errors overflowed the receive buffer. The first ones can still be read.
                 Err(e @ NetlinkError::Transport { errno: Errno::ENOBUFS, .. }) => lost = Some(e),
                 Err(e) => return Err(BatchError::Unknown(e)),
             }
@@ -267,7 +264,7 @@ impl Nft {
     }
 }
 
-/// The family and handle of a table that the kernel says it has made.
+/// The family and handle in a new-table notification.
 fn table_made(message: &KernelMessage<'_>) -> Option<(u8, u64)> {
     let message = message.value::<NetfilterMessage>()?;
     let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = &message.inner else { return None };
@@ -298,7 +295,7 @@ mod tests {
                 (false, NetfilterProtoFamily::ARP, NetfilterProtoFamily::NetDev),
                 (true, NetfilterProtoFamily::NetDev, NetfilterProtoFamily::ARP),
             ] {
-                // The family is the first byte behind the netlink header.
+                // The family is the first byte after the netlink header.
                 let told_of = |family: NetfilterProtoFamily| {
                     let parts = batch.parts(Kernel { lacks_arp, lacks_netdev: false });
                     let about = |m: &&Encoded| m.what != "clear a table" && m.bytes[16] == u8::from(family);

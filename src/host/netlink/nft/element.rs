@@ -1,5 +1,5 @@
-//! Elements of the guard's sets. Above all the one whose presence opens every address of this node: `lease`, in each
-//! table; and the `permit` that makes a first grant compare-and-set.
+//! Changes to the elements of the guard's sets. The `lease` element in each table unblocks this node's addresses, and
+//! the `permit` element makes the first grant a compare-and-set.
 
 use std::time::Duration;
 
@@ -15,22 +15,22 @@ use super::layout::{ETHERTYPE_ARP, IPV4, IPV6};
 pub use super::layout::{LEASE, PERMIT};
 use super::{FAMILIES, TABLE};
 
-/// Adds a permit; refused if there is one.
+/// Adds a permit. Fails if one exists.
 pub fn permit(timeout: Duration) -> Batch {
     let mut batch = Batch::default();
     add_timed(&mut batch, "prepare to unblock floating addresses", Family::Inet, PERMIT, &[&IPV4], timeout);
     batch
 }
 
-/// Takes a permit away, whether it is there or not.
+/// Removes the permit, if any.
 pub fn clear_permit() -> Batch {
     let mut batch = Batch::default();
     batch.push("clear the nftables set 'permit'", Family::Inet, 0, flush(PERMIT));
     batch
 }
 
-/// The first grant, compare-and-set: refused with ENOENT once the permit has run out, with EEXIST while an older lease
-/// element is there.
+/// The first grant, as a compare-and-set. Fails with ENOENT if the permit has expired, or EEXIST if a lease element
+/// exists.
 pub fn grant(timeout: Duration) -> Batch {
     let mut batch = Batch::default();
     delete(&mut batch, "unblock floating addresses", Family::Inet, PERMIT, vec![IPV4.to_vec()]);
@@ -40,8 +40,8 @@ pub fn grant(timeout: Duration) -> Batch {
     batch
 }
 
-/// A first grant while an element is there whose bound is not known: it is replaced, and nothing is shut in between. Refused
-/// with ENOENT once the permit has run out.
+/// A first grant that atomically replaces a lease element with an unknown deadline, without blocking traffic. Fails
+/// with ENOENT if the permit has expired.
 pub fn replace(timeout: Duration) -> Batch {
     let mut batch = Batch::default();
     delete(&mut batch, "unblock floating addresses", Family::Inet, PERMIT, vec![IPV4.to_vec()]);
@@ -52,8 +52,8 @@ pub fn replace(timeout: Duration) -> Batch {
     batch
 }
 
-/// The renewal, compare-and-set: refused with ENOENT once the element has run out. No add comes before the delete:
-/// with one, a thawed keeper revived a lapsed lease.
+/// A renewal, as a compare-and-set. Fails with ENOENT if the element has expired. The delete must come first, or a
+/// keeper that resumes after a freeze could revive an expired lease.
 pub fn renew(timeout: Duration) -> Batch {
     let mut batch = Batch::default();
     for family in FAMILIES {
@@ -64,8 +64,8 @@ pub fn renew(timeout: Duration) -> Batch {
     batch
 }
 
-/// Shuts every address now, in each table by itself, so that one that somebody took away keeps no other open. That there
-/// is no element is no error; that there is no table is ENOENT.
+/// Blocks all addresses. Each table has its own batch, so that a deleted table (ENOENT) cannot keep the others open. A
+/// missing element is not an error.
 pub fn revoke() -> [Batch; FAMILIES.len()] {
     FAMILIES.map(|family| {
         let mut batch = Batch::default();
@@ -74,15 +74,15 @@ pub fn revoke() -> [Batch; FAMILIES.len()] {
     })
 }
 
-/// The same in one table, which may be an earlier version's.
+/// Blocks all addresses in one table, which may belong to an earlier version.
 pub fn revoke_all(family: Family) -> Batch {
     let mut batch = Batch::default();
     batch.push_for_all("block all floating addresses", family, 0, flush(LEASE));
     batch
 }
 
-/// What the set `lease` of a table is asked for: the protocol of the packet at hand. (A constant would do, but `nft` has
-/// no words for a rule that looks one up.)
+/// The keys of a table's `lease` set, which are packet protocols. A constant key would work, but `nft` cannot print a
+/// rule that looks one up.
 fn keys(family: Family) -> &'static [&'static [u8]] {
     match family {
         Family::Inet => &[&IPV4, &IPV6],
@@ -105,7 +105,7 @@ pub(super) fn add(batch: &mut Batch, what: &'static str, family: Family, set: &s
     }
 }
 
-/// Deletes elements; refused if one is not there.
+/// Deletes elements. Fails if one is missing.
 pub(super) fn delete(batch: &mut Batch, what: &'static str, family: Family, set: &str, keys: Vec<Vec<u8>>) {
     if !keys.is_empty() {
         let elements = message(set, keys.into_iter().map(|key| vec![key_of(key)]).collect());
@@ -113,7 +113,7 @@ pub(super) fn delete(batch: &mut Batch, what: &'static str, family: Family, set:
     }
 }
 
-/// Deletes every element that there is.
+/// Deletes all elements.
 fn flush(set: &str) -> NfTablesMessage {
     NfTablesMessage::DeleteSetElement(SetElementMessage { attributes: of(set) })
 }
@@ -128,7 +128,7 @@ fn message(set: &str, elements: Vec<Vec<SetElementAttribute>>) -> SetElementMess
     SetElementMessage { attributes }
 }
 
-/// Names a set of ours.
+/// The attributes that identify a set in the guard's table.
 pub(super) fn of(set: &str) -> Vec<SetElementList> {
     vec![SetElementList::Table(TABLE.into()), SetElementList::Set(set.into())]
 }

@@ -26,18 +26,17 @@ pub enum Base {
 /// What a rule does with the packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Judgement {
-    /// Drop it.
     Drop,
-    /// This base chain lets it pass.
+    /// Accept the packet in this base chain.
     Accept,
-    /// Go through that chain, then come back.
+    /// Evaluate the named chain, then continue.
     Jump(String),
-    /// Back to the chain that jumped here.
+    /// Return to the calling chain.
     Return,
 }
 
 impl Judgement {
-    /// As the data of an immediate.
+    /// Encodes the verdict for an immediate expression.
     pub fn verdict(&self) -> DataAttribute {
         let attributes = match self {
             Judgement::Drop => vec![VerdictAttribute::Code(Verdict::Other(DROP))],
@@ -56,7 +55,7 @@ pub fn meta(key: MetaKey) -> Expression {
     meta_into(Register::Reg1, key)
 }
 
-/// Loads a property of the packet behind the four bytes that are loaded already: a key of both.
+/// Loads packet metadata after the four bytes already loaded, forming a concatenated key.
 pub fn meta_behind_four_bytes(key: MetaKey) -> Expression {
     meta_into(Register::Reg32_01, key)
 }
@@ -65,19 +64,19 @@ fn meta_into(register: Register, key: MetaKey) -> Expression {
     Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(register)]).into()
 }
 
-/// Loads a property of the packet and goes on if it equals `value`.
+/// Matches if the packet's metadata equals `value`.
 pub fn meta_is(key: MetaKey, value: &[u8]) -> [Expression; 2] {
     [meta(key), compare(Operator::Equal, value)]
 }
 
-/// Goes on for about that share of the packets, drawn by the kernel's own chance.
+/// Matches a random `percent` of the packets.
 pub fn by_chance(percent: u8) -> [Expression; 2] {
     let share = u64::from(u32::MAX) * u64::from(percent.min(100)) / 100;
     // Registers are compared byte by byte from the first, as big-endian numbers.
     [meta(MetaKey::PseudoRandom), compare(Operator::LessThan, &u32::try_from(share).unwrap_or(u32::MAX).to_be_bytes())]
 }
 
-/// Loads bytes of the packet and goes on if they equal `value`.
+/// Matches if the bytes at `offset` equal `value`.
 pub fn payload_is(base: Base, offset: u32, value: &[u8]) -> [Expression; 2] {
     [payload(base, offset, u32::try_from(value.len()).unwrap_or(0)), compare(Operator::Equal, value)]
 }
@@ -107,12 +106,12 @@ pub(super) fn compare(operator: Operator, value: &[u8]) -> Expression {
     .into()
 }
 
-/// Goes on if what is loaded is in the set.
+/// Matches if the loaded value is in the set.
 pub fn is_in(set: &str) -> Expression {
     Expressions::Lookup(vec![Lookup::Set(set.into()), Lookup::SourceRegister(Register::Reg1)]).into()
 }
 
-/// The rule's end.
+/// The verdict that ends a rule.
 pub fn judge(judgement: &Judgement) -> Expression {
     Expressions::Immediate(vec![
         Immediate::DestinationRegister(Register::Verdict),

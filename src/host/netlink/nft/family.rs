@@ -1,5 +1,5 @@
-//! What this kernel can filter: the family `arp` may be left out of it (CONFIG_NF_TABLES_ARP), the family `inet` and what
-//! the guard's rules are made of may not.
+//! Detects which nftables families the kernel supports. `arp` (CONFIG_NF_TABLES_ARP) is optional; `inet` and the
+//! expressions in the guard's rules are required.
 
 use netlink_packet_core::NLM_F_CREATE;
 use netlink_packet_netfilter::NetfilterProtoFamily;
@@ -19,12 +19,12 @@ const TRIAL: &str = "pkgctl-trial";
 pub(super) struct Kernel {
     /// ARP is filtered in the family `netdev`, on the interfaces of guarded addresses, instead of on every interface.
     pub lacks_arp: bool,
-    /// Earlier versions cannot have had a table there.
+    /// The kernel has no `netdev` family, so no earlier version can have left a table in it.
     pub lacks_netdev: bool,
 }
 
 impl Kernel {
-    /// Whether the guard has a table of that family here.
+    /// Whether the guard uses `family` on this kernel.
     pub fn guards(self, family: NetfilterProtoFamily) -> bool {
         match family {
             NetfilterProtoFamily::ARP => !self.lacks_arp,
@@ -33,7 +33,7 @@ impl Kernel {
         }
     }
 
-    /// Whether there can be tables of that family.
+    /// Whether the kernel supports `family`.
     pub fn knows(self, family: NetfilterProtoFamily) -> bool {
         match family {
             NetfilterProtoFamily::ARP => !self.lacks_arp,
@@ -43,7 +43,7 @@ impl Kernel {
     }
 }
 
-/// Tries them out.
+/// Tests each family with a trial transaction.
 pub(super) fn explore(nft: &mut Nft) -> Result<Kernel, NetlinkError> {
     let input = HookNumber::Inet(InetHookNumber::LocalIn);
     if let Some(errno) = unknown(&nft.commit(&trial("filter IP", NetfilterProtoFamily::Inet, Some(input)))) {
@@ -55,7 +55,7 @@ pub(super) fn explore(nft: &mut Nft) -> Result<Kernel, NetlinkError> {
     Ok(Kernel { lacks_arp: unknown(&arp).is_some(), lacks_netdev: unknown(&netdev).is_some() })
 }
 
-/// Adds a table and deletes it, in one transaction: nothing is left of it.
+/// Adds and deletes a table in one transaction, leaving no trace.
 fn trial(what: &'static str, family: NetfilterProtoFamily, hook: Option<HookNumber>) -> Batch {
     let table = TableMessage { attributes: vec![TableAttribute::Name(TRIAL.into())] };
     let mut batch = Batch::default();
@@ -74,7 +74,7 @@ fn trial(what: &'static str, family: NetfilterProtoFamily, hook: Option<HookNumb
     batch
 }
 
-/// With which word the kernel does not know the family. Any other refusal (no permission, say) says nothing about that.
+/// The errno, if it shows that the family is unsupported. Other errors, such as EPERM, are inconclusive.
 fn unknown(outcome: &Result<(), BatchError>) -> Option<Errno> {
     let unknown = |errno: &Errno| matches!(errno, Errno::EOPNOTSUPP | Errno::EAFNOSUPPORT | Errno::ENOENT);
     match outcome {

@@ -1,7 +1,7 @@
-//! What the guard consists of, apart from its addresses: the chains with their rules, and the sets.
+//! The fixed part of the guard: its chains, rules and set definitions.
 //!
-//! Everything here is printed by `nft list ruleset` in words that every `nft` reads again (tests/keeper/guard/printed.rs): no
-//! name is a keyword, every key has a type, no rule names an interface that may not exist at boot.
+//! Every version of `nft` must be able to reload the output of `nft list ruleset` (tests/keeper/guard/printed.rs). So
+//! no name is a keyword, every key has a type, and no rule names an interface that may be missing at boot.
 
 use netlink_packet_netfilter::NetfilterProtoFamily as Family;
 use netlink_packet_netfilter::nftables::{HookNumber, InetHookNumber, MetaKey, SetFlags};
@@ -12,24 +12,24 @@ use super::expr::{self, Base, Expression, Judgement};
 const GUARDED: &str = "guarded";
 const GUARDED4: &str = "guarded4";
 const GUARDED6: &str = "guarded6";
-/// Those of them that are open while the lease element is there. The others are coming up or going down.
+/// The guarded addresses whose traffic passes while the lease element exists. The others are starting or stopping.
 const OPEN: &str = "open";
 const OPEN4: &str = "open4";
 const OPEN6: &str = "open6";
-/// The open ones with the only interface on which ARP for them is answered.
+/// The open addresses, each with the only interface that answers ARP for it.
 const HOMES: &str = "homes";
-/// The set whose elements open addresses.
+/// The set whose elements unblock the open addresses.
 pub const LEASE: &str = "lease";
-/// The set whose element opens nothing; only in the table `inet`, since a batch spans all tables.
+/// The set whose element authorises a first grant. Only the `inet` table needs it, because a batch spans all tables.
 pub const PERMIT: &str = "permit";
 
 /// Chains through which packets to and from a guarded address go.
 const ENTERING: &str = "entering";
 const LEAVING: &str = "leaving";
 
-/// Our hooks come before everybody else's: nothing behind them sees what they drop.
+/// The guard's hooks run first, so no other hook sees the packets that they drop.
 pub(super) const FIRST: i32 = -500;
-/// Behind the translation of source addresses (100): what leaves in the name of an address shows it only there.
+/// After source NAT (priority 100), which can give a packet a guarded source address.
 const LAST: i32 = 500;
 /// `NF_ARP_IN` and `NF_ARP_OUT`.
 const ARP_IN: HookNumber = HookNumber::Other(0);
@@ -41,10 +41,10 @@ const TYPE_IPV4: u32 = 7;
 const TYPE_IPV6: u32 = 8;
 const TYPE_ETHERTYPE: u32 = 10;
 const TYPE_IFNAME: u32 = 41;
-/// A key of two types: each has six bits.
+/// A concatenated key type, with six bits per component.
 const TYPE_HOME: u32 = TYPE_IPV4 << 6 | TYPE_IFNAME;
 
-/// `NFPROTO_IPV4` and `NFPROTO_IPV6`: the inet family's word for the protocol.
+/// `NFPROTO_IPV4` and `NFPROTO_IPV6`, which identify the protocol in the `inet` family.
 pub(super) const IPV4: [u8; 1] = [2];
 pub(super) const IPV6: [u8; 1] = [10];
 pub(super) const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
@@ -59,7 +59,6 @@ const ARP_OPERATION: u32 = 6;
 const ARP_SENDER: u32 = 14;
 const ARP_TARGET: u32 = 24;
 
-/// A chain.
 pub(super) struct Chain {
     pub family: Family,
     pub name: &'static str,
@@ -68,7 +67,6 @@ pub(super) struct Chain {
     pub rules: Vec<Vec<Expression>>,
 }
 
-/// A set.
 pub(super) struct Set {
     pub family: Family,
     pub name: &'static str,
@@ -80,15 +78,12 @@ pub(super) struct Set {
 /// Which addresses a set holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holds {
-    /// All.
     Guarded,
-    /// The open ones.
     Open,
-    /// The open ones, each with the name of its interface.
+    /// The open addresses, each with the name of its interface.
     Homes,
 }
 
-/// A set of addresses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AddressSet {
     pub family: Family,
@@ -101,7 +96,6 @@ const fn addresses(family: Family, name: &'static str, ipv4: bool, holds: Holds)
     AddressSet { family, name, ipv4, holds }
 }
 
-/// Every set of addresses.
 pub(super) const ADDRESS_SETS: [AddressSet; 9] = [
     addresses(Family::Inet, GUARDED4, true, Holds::Guarded),
     addresses(Family::Inet, GUARDED6, false, Holds::Guarded),
@@ -114,7 +108,6 @@ pub(super) const ADDRESS_SETS: [AddressSet; 9] = [
     addresses(Family::NetDev, OPEN, true, Holds::Open),
 ];
 
-/// Every set.
 pub(super) fn sets() -> Vec<Set> {
     let mut sets: Vec<Set> = ADDRESS_SETS
         .into_iter()
@@ -135,11 +128,11 @@ pub(super) fn sets() -> Vec<Set> {
     sets
 }
 
-/// Every chain, in an order in which none jumps to a later one. Those of the family `netdev` that hook in belong to an
-/// interface each; [`on_ingress`] is their rule.
+/// All chains, with each jump target before its callers. The `netdev` base chains are created per interface instead,
+/// with the rule [`on_ingress`].
 ///
-/// What comes in is about an address by where it goes, what leaves by where it comes from. So a copy of these tables that
-/// is loaded on a host without the address (a saved ruleset, at boot) keeps nobody there from talking to it.
+/// Incoming packets are matched by destination and outgoing ones by source. A host that loads a copy of these tables
+/// without having the address (a saved ruleset, at boot) can therefore still reach it.
 pub(super) fn chains() -> Vec<Chain> {
     let chain = |family, name, hook, rules| Chain { family, name, hook, rules };
     let inet = |name, hook, rules| chain(Family::Inet, name, hook, rules);
@@ -157,13 +150,13 @@ pub(super) fn chains() -> Vec<Chain> {
     let asking = [expr::payload(Base::Network, ARP_SENDER, 4)];
     let arp_leased = || [expr::meta(MetaKey::EtherTypeProtocol), expr::is_in(LEASE), expr::judge(&Judgement::Return)];
     let answered = expr::payload_is(Base::Network, ARP_OPERATION, &ARP_REPLY);
-    // Linux answers for all its addresses on every interface. Two hardware addresses in answer to one question are a
-    // conflict to whoever asks.
+    // Linux answers ARP for all its addresses on every interface. The requester would see replies with two hardware
+    // addresses as a conflict.
     let at_home = [expr::meta_behind_four_bytes(MetaKey::Iifname), expr::is_in(HOMES)];
     vec![
         inet(ENTERING, None, vec![while_leased(&to4, OPEN4), while_leased(&to6, OPEN6), drop()]),
         inet(LEAVING, None, vec![while_leased(&from4, OPEN4), while_leased(&from6, OPEN6), drop()]),
-        // Not `input`: what is translated to another address (a container's, say) never gets there.
+        // Not `input`: packets that NAT redirects, for example to a container, never reach that hook.
         inet(
             "prerouting",
             hook(InetHookNumber::PreRouting, FIRST),
@@ -171,8 +164,8 @@ pub(super) fn chains() -> Vec<Chain> {
         ),
         inet("output", hook(InetHookNumber::LocalOut, FIRST), out()),
         inet("postrouting", hook(InetHookNumber::PostRouting, LAST), out()),
-        // What is asked on another interface with the address as sender, and the answer to it, are left to the lease: replies
-        // of connections may be routed that way.
+        // ARP requests from the address, and the replies to them, pass on any interface while the lease is valid,
+        // because return traffic may be routed through another interface.
         arp(
             ENTERING,
             None,
@@ -194,7 +187,7 @@ pub(super) fn chains() -> Vec<Chain> {
     ]
 }
 
-/// netdev: questions about an address on its own interface, where the kernel cannot filter ARP otherwise.
+/// The `netdev` rule that filters ARP on an address's own interface if the kernel lacks the `arp` family.
 pub(super) fn on_ingress() -> Vec<Expression> {
     jump_if(&arp_on_a_device(), GUARDED, ENTERING)
 }
@@ -205,7 +198,7 @@ fn arp_on_a_device() -> Vec<Expression> {
     head
 }
 
-/// Loads an address of a packet of that protocol.
+/// Matches `protocol` and loads the address at `offset`.
 fn ip(protocol: &[u8; 1], offset: u32, length: u32) -> Vec<Expression> {
     let mut head = expr::meta_is(MetaKey::Nfproto, protocol).to_vec();
     head.push(expr::payload(Base::Network, offset, length));

@@ -1,5 +1,4 @@
-//! Looks whether the guard stands in the kernel as it was left there: a change of the ruleset need not be one of ours,
-//! and events can be lost.
+//! Verifies that the guard in the kernel is intact. Other programs can change the ruleset, and events can be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,18 +25,14 @@ const ELEMENT: u16 = 1;
 const KEY: u16 = 1;
 const VALUE: u16 = 1;
 
-/// A set that differs is listed this often before it counts: while the kernel makes room in a large one, its lists leave
-/// elements out.
+/// A set must differ in this many listings, because the kernel omits elements while it resizes a large set.
 const LOOKS_MAX: u32 = 3;
 
 /// Rules by chain, in order.
 type Rules = BTreeMap<String, Vec<Vec<Expression>>>;
 
 impl Nft {
-    /// Which of our tables exist, whoever made them.
-    ///
-    /// # Errors
-    /// When the kernel cannot list tables.
+    /// The families that have a table with the guard's name, regardless of its creator.
     pub fn tables(&mut self) -> Result<Vec<Family>, NetlinkError> {
         Ok(self.tables_and_handles()?.into_iter().map(|(family, _)| family).collect())
     }
@@ -60,8 +55,7 @@ impl Nft {
         Ok(ours.collect())
     }
 
-    /// Takes the tables that there are for this socket's own, as left by a program that this one goes on for. Returns whether
-    /// they are `shape`.
+    /// Adopts the tables that the previous program left before exec. Returns whether they match `shape`.
     ///
     /// # Errors
     /// As [`Nft::holds`].
@@ -71,11 +65,11 @@ impl Nft {
         self.holds(shape)
     }
 
-    /// Whether the kernel's guard is `shape`, in the tables that were made through this socket: an equal copy that
-    /// somebody else loads has lease elements that nobody gave out.
+    /// Whether the guard matches `shape` and its tables were created through this socket. An identical copy loaded by
+    /// another program would contain lease elements that were never granted.
     ///
     /// # Errors
-    /// When the kernel cannot list it, or changes keep interrupting that.
+    /// The listing fails or is repeatedly interrupted by changes.
     pub fn holds(&mut self, shape: &Shape) -> Result<bool, NetlinkError> {
         let found = self.tables_and_handles()?;
         let kernel = self.kernel;
@@ -155,8 +149,8 @@ impl Nft {
     }
 }
 
-/// The keys of a message about elements. Read here, because `netlink-packet-netfilter` takes a millisecond for each: it
-/// writes out the whole message for an error that does not come.
+/// The keys in a set element message. Parsed by hand because `netlink-packet-netfilter` takes a millisecond for each:
+/// it eagerly formats the whole message as error context.
 fn keys(message: &KernelMessage<'_>) -> Vec<Vec<u8>> {
     let attributes = message.payload.get(FAMILY_HEADER_BYTES..).unwrap_or_default();
     let elements = within(attributes, ELEMENTS).flat_map(|elements| within(elements, ELEMENT));
@@ -164,7 +158,7 @@ fn keys(message: &KernelMessage<'_>) -> Vec<Vec<u8>> {
     keys.map(<[u8]>::to_vec).collect()
 }
 
-/// The values of the attributes of a kind. (`NlasIterator` does not give out what it lends.)
+/// The values of all attributes of one type. Values from `NlasIterator` cannot outlive its items.
 fn within(mut rest: &[u8], kind: u16) -> impl Iterator<Item = &[u8]> {
     const KIND_BITS: u16 = 0x3fff;
     std::iter::from_fn(move || {
@@ -180,7 +174,7 @@ fn within(mut rest: &[u8], kind: u16) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Whether the kernel's rule does what ours says. The kernel adds what we left to its defaults.
+/// Whether the kernel's rule matches the wanted one, ignoring default attributes that the kernel added.
 fn is_rule(wanted: &[Expression], found: &[Expression]) -> bool {
     wanted.len() == found.len() && wanted.iter().zip(found).all(|(wanted, found)| is_expression(wanted, found))
 }
@@ -194,7 +188,7 @@ fn is_expression(wanted: &Expression, found: &Expression) -> bool {
         (Expressions::Cmp(a), Expressions::Cmp(b)) => within::<Cmp>(a, b),
         (Expressions::Immediate(a), Expressions::Immediate(b)) => within::<Immediate>(a, b),
         (Expressions::Lookup(a), Expressions::Lookup(b)) => {
-            // Inverted, it would say the contrary.
+            // A flag would invert the lookup.
             within::<Lookup>(a, b) && !b.iter().any(|a| matches!(a, Lookup::Flags(flags) if *flags != 0))
         }
         (Expressions::Meta(a), Expressions::Meta(b)) => within::<Meta>(a, b),
@@ -203,7 +197,7 @@ fn is_expression(wanted: &Expression, found: &Expression) -> bool {
     }
 }
 
-/// What an expression says, without its name.
+/// An expression's content, without its name.
 fn told(expression: &Expression) -> Option<&Expressions> {
     let ListAttribute::Element(attributes) = expression else { return None };
     attributes.iter().find_map(|attribute| match attribute {

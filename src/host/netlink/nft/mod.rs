@@ -1,19 +1,19 @@
-//! nftables as the address guard uses it: batches, rules as values, elements with timeouts, and a watch on the ruleset.
+//! The nftables rules of the address guard.
 //!
-//! Two tables of one name: `inet pkgctl` (all IP of this host) and `arp pkgctl` (its ARP, on every interface: Linux
-//! answers for all its addresses on each of them). In both, packets to and from a guarded address are dropped unless the
-//! address is among the open ones and the one element of the set `lease` is there, from which the kernel removes it on
-//! time, whatever becomes of us. Nothing of it is bound to an interface. A kernel that cannot filter ARP has
-//! `netdev pkgctl` instead of the second, with a hook on each interface that has a guarded address.
+//! There are two tables: `inet pkgctl` for IP, and `arp pkgctl` for ARP on all interfaces, because Linux answers for
+//! every address on each of them. Both drop packets to and from a guarded address unless the address is open and the
+//! `lease` set has its element. The kernel expires that element on time, even if pkgctl hangs. Neither table is bound
+//! to an interface. A kernel without the `arp` family gets `netdev pkgctl` instead, with a hook on each interface that
+//! has a guarded address.
 //!
-//! - [`batch`]: changes that are made together, all of whose errors are collected.
+//! - [`batch`]: transactions.
 //! - [`expr`]: the few expressions the rules are made of.
 //! - `family`: what this kernel can filter.
 //! - `layout`: the chains, their rules, and the sets.
-//! - [`shape`]: the guarded addresses as a value; its batches are the difference of two shapes.
+//! - [`shape`]: the guarded addresses, and the batch that turns one shape into another.
 //! - [`element`]: the lease element and its permit.
-//! - [`watch`]: notices when someone else may have changed our tables.
-//! - `look`: what the kernel has of them.
+//! - [`watch`]: detects changes to the tables by other programs.
+//! - `look`: compares the kernel's tables with the expected ones.
 //!
 //! Addresses are set elements, so their number is unlimited and a saved ruleset can be reloaded. One element per table
 //! represents the lease, so renewal has a constant cost.
@@ -36,7 +36,7 @@ pub use watch::RulesetWatch;
 
 /// Name of our tables. One network namespace holds one keeper's guard.
 pub const TABLE: &str = "pkgctl";
-/// The families that may have a table of ours, on one kernel or another or by an earlier version.
+/// The families that can hold a guard table, on any kernel and in any version of pkgctl.
 pub(crate) const FAMILIES: [NetfilterProtoFamily; 3] =
     [NetfilterProtoFamily::Inet, NetfilterProtoFamily::ARP, NetfilterProtoFamily::NetDev];
 

@@ -1,5 +1,5 @@
-//! The guard's addresses as a value: which are guarded, and which are open while the lease element is there. What to
-//! tell the kernel is the difference between the shape it has and the shape wanted.
+//! Describes which addresses are guarded and which are open under the lease, and builds the batch that changes the
+//! kernel's current shape into the wanted one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,44 +19,42 @@ use super::{FAMILIES, TABLE};
 
 /// Addresses between two seams of a batch.
 const ADDRESSES_PER_PART: usize = 64;
-/// Length of an interface's name in the kernel, filled up with zeros.
+/// The length of a zero-padded interface name (`IFNAMSIZ`).
 const DEVICE_NAME_BYTES: usize = 16;
 
-/// Whether an address can be open.
+/// Whether the guard can pass an address's traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// Dropped, whatever the lease element says: it is coming up or going down.
+    /// Blocked regardless of the lease, because the address is starting or stopping.
     Shut,
-    /// Open while the lease element is there.
+    /// Open while the lease element exists.
     Leased,
 }
 
-/// Where an address is.
+/// The interface and state of a guarded address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seat {
-    /// Index of its interface, the only one on which ARP for it is answered.
+    /// The index of the only interface that answers ARP for the address.
     pub device: u32,
-    /// Whether it can be open.
     pub path: Path,
 }
 
-/// The whole guard of a network namespace.
+/// The addresses and interfaces that the guard covers in a network namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shape {
-    /// Interfaces with guarded addresses: index and present name.
+    /// The current names of the interfaces with guarded addresses, by index.
     pub devices: BTreeMap<u32, String>,
-    /// Where each address is.
     pub addresses: BTreeMap<IpAddr, Seat>,
 }
 
 impl Shape {
-    /// True when nothing is guarded; there are no tables then.
+    /// Whether nothing is guarded, in which case no tables exist.
     pub fn is_empty(&self) -> bool {
         self.devices.is_empty() && self.addresses.is_empty()
     }
 
-    /// The batch that makes `self` out of whatever stands under our names: everything shut, no element present. Where it
-    /// takes several transactions, what the later ones are about is as it was until then, and shut from then on.
+    /// The batch that replaces any existing guard tables with `self`. It adds no lease element, so all addresses end up
+    /// blocked. If the batch is split, each address is blocked from its own transaction onwards.
     pub fn build(&self) -> Batch {
         let mut batch = Batch::default();
         clear(&mut batch);
@@ -67,7 +65,7 @@ impl Shape {
         batch
     }
 
-    /// The batch that makes `next` out of `self`. Each address changes at once.
+    /// The batch that changes `self` into `next`. Each address changes atomically.
     pub fn change_to(&self, next: &Shape) -> Batch {
         if self.is_empty() || next.is_empty() {
             return if self == next { Batch::default() } else { next.build() };
@@ -101,12 +99,12 @@ impl Shape {
         }
     }
 
-    /// All that its elements follow from.
+    /// The state and interface name, which determine an address's set elements.
     fn place_of(&self, ip: &IpAddr) -> Option<(Path, &str)> {
         self.addresses.get(ip).map(|seat| (seat.path, self.devices.get(&seat.device).map_or("", String::as_str)))
     }
 
-    /// The element that says of an address what the set is for, if it does.
+    /// The address's key in `set`, if it belongs there.
     fn key_in(&self, set: &AddressSet, ip: &IpAddr) -> Option<Vec<u8>> {
         let (path, device) = self.place_of(ip).filter(|_| set.ipv4 == ip.is_ipv4())?;
         let mut key = match ip {
@@ -130,7 +128,7 @@ impl Shape {
     }
 }
 
-/// Deletes our tables, whether they are there or not; also those of an earlier version.
+/// Deletes any existing guard tables, including those of earlier versions.
 fn clear(batch: &mut Batch) {
     let table = TableMessage { attributes: vec![TableAttribute::Name(TABLE.into())] };
     for family in FAMILIES {
@@ -139,8 +137,8 @@ fn clear(batch: &mut Batch) {
     }
 }
 
-/// Our tables with their sets and chains. The kernel says back which tables it has made, so that they are known from
-/// equal ones that somebody else loads.
+/// Creates the tables, sets and chains. The kernel echoes the table handles, which distinguish these tables from copies
+/// loaded by another program.
 fn base(batch: &mut Batch) {
     let table = TableMessage { attributes: vec![TableAttribute::Name(TABLE.into())] };
     for family in FAMILIES {
@@ -170,8 +168,8 @@ fn priority_of(priority: i32) -> Hook {
     Hook::Priority(priority.cast_unsigned())
 }
 
-/// The chain that hooks into an interface. Its name tells two names of one interface apart, so that one transaction can
-/// take the one away and make the other.
+/// The name of an interface's chain. It includes the interface name, so that after a rename one transaction can delete
+/// the old chain and create the new one.
 pub(super) fn device_chain(index: u32, name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     format!("on-{index}-{}", name.chars().map(plain).collect::<String>())

@@ -1,5 +1,5 @@
-//! Notices when someone else may have changed our tables: `nft flush ruleset` opens the guard, and nothing but this says
-//! so.
+//! Detects changes to the guard's tables by other programs. `nft flush ruleset` removes the guard, and nothing else
+//! would reveal it.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -17,7 +17,7 @@ use crate::host::netlink::socket::{KernelMessage, Protocol, Socket};
 const NFNLGRP_NFTABLES: u32 = 7;
 /// Subsystem number in the upper byte of a message's type.
 const NFTABLES_SUBSYSTEM: u16 = 10;
-/// `NFT_MSG_NEWGEN`: a transaction took place; it names no table, but who made it.
+/// `NFT_MSG_NEWGEN`, which ends a transaction. It names the committing process, but no table.
 const NEW_GENERATION: u16 = 15;
 /// Length of `struct nfgenmsg`.
 const FAMILY_HEADER_BYTES: usize = 4;
@@ -26,15 +26,15 @@ const TABLE_NAME: u16 = 1;
 /// Offset of the port number in a netlink header.
 const PORT_OFFSET: u32 = 12;
 
-/// A subscription to changes of the ruleset made through other sockets than our own.
+/// A subscription to ruleset changes made through other sockets.
 #[derive(Debug)]
 pub struct RulesetWatch {
     socket: Socket,
-    /// One of our tables was changed, or the kernel had to drop events and it may have been.
+    /// A guard table was changed, or events were lost.
     touched: bool,
-    /// The last change that was read is of our tables, and its transaction's end is still to come.
+    /// A change to a guard table has been read, but not yet the end of its transaction.
     unfinished: bool,
-    /// Who made the last such transaction.
+    /// The process that last changed a guard table.
     by: Option<String>,
 }
 
@@ -45,10 +45,7 @@ impl AsFd for RulesetWatch {
 }
 
 impl RulesetWatch {
-    /// Subscribes. Transactions of the sockets with these ports are filtered out by the kernel: every renewal is one.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
+    /// Subscribes. The kernel filters out transactions from `own_ports`, which include every renewal.
     pub fn open(own_ports: &[u32]) -> Result<Self, NetlinkError> {
         let socket = Socket::subscribe(Protocol::Netfilter, &[])?;
         SockRef::from(&socket).attach_filter(&filter(own_ports)).map_err(|e| NetlinkError::Open {
@@ -59,19 +56,20 @@ impl RulesetWatch {
         Ok(Self { socket, touched: false, unfinished: false, by: None })
     }
 
-    /// Whether one of our tables was changed by someone else since the last call, or may have been: look at it.
+    /// Whether another program may have changed a guard table since the last call. If so, the caller must verify the
+    /// guard.
     ///
     /// # Errors
-    /// When the socket fails for good.
+    /// The socket has failed permanently.
     pub fn touched(&mut self) -> Result<bool, NetlinkError> {
         self.read()?;
         Ok(std::mem::take(&mut self.touched))
     }
 
-    /// The process that changed one of them last, if it was heard. The kernel tells it at a transaction's end, a little after
-    /// the changes.
+    /// The process that last changed a guard table, if known. The kernel reports it at the end of the transaction,
+    /// shortly after the changes.
     pub fn by(&mut self) -> Option<String> {
-        // What is wrong with the socket will be said when it is asked for changes.
+        // `touched` reports socket errors.
         let _ = self.read();
         self.by.take()
     }
@@ -99,7 +97,7 @@ impl RulesetWatch {
     }
 }
 
-/// Whether a message says that one of our tables was changed.
+/// Whether a message reports a change to a guard table.
 pub fn concerns_us(message: &KernelMessage<'_>) -> bool {
     if message.kind >> 8 != NFTABLES_SUBSYSTEM || message.kind & 0xff == NEW_GENERATION {
         return false;
@@ -110,7 +108,7 @@ pub fn concerns_us(message: &KernelMessage<'_>) -> bool {
     })
 }
 
-/// Who made a transaction, from its last message: the name and number of a process.
+/// The name and PID of the committing process, from a transaction's last message.
 fn maker(message: &KernelMessage<'_>) -> Option<String> {
     if message.kind != NFTABLES_SUBSYSTEM << 8 | NEW_GENERATION {
         return None;
@@ -128,8 +126,8 @@ fn maker(message: &KernelMessage<'_>) -> Option<String> {
     Some(format!("{}, process {}", name?, pid?))
 }
 
-/// Classic BPF: drop datagrams whose first message was caused by one of these ports, take all others. One datagram
-/// only ever holds messages of one transaction.
+/// A classic BPF filter that drops datagrams whose first message came from one of these ports. A datagram never mixes
+/// transactions.
 fn filter(own_ports: &[u32]) -> Vec<SockFilter> {
     const LOAD_WORD: u16 = 0x20;
     const JUMP_IF_EQUAL: u16 = 0x15;
