@@ -1,4 +1,4 @@
-//! What routes may ask of the agent behind them. Every change goes through [`Backend::submit`], whoever asks.
+//! The interface through which routes call the agent. Every change goes through [`Backend::submit`].
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -19,56 +19,56 @@ use crate::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{RaftStatus, Watch};
 
-/// Why the backend could not answer. The text says what happened, what still holds, and what to do.
+/// A failed backend call. The message gives the cause, the resulting state and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackendError {
-    /// Nothing was changed.
+    /// A temporary failure. Nothing was changed.
     #[error("{0}")]
     Unavailable(String),
-    /// Nothing was changed, and will not be however often it is tried.
+    /// The request exceeds a size limit. Nothing was changed, and retrying will not help.
     #[error("{0}")]
     TooLarge(String),
     /// The change may or may not have been made.
     #[error("{0}")]
     Unknown(String),
-    /// It cannot be done as things are, and nothing was changed.
+    /// The current state does not allow the request. Nothing was changed.
     #[error("{0}")]
     Refused(String),
-    /// The node cannot go on.
+    /// The node cannot continue.
     #[error("{0}")]
     Fatal(String),
 }
 
-/// How long a join token is good that an operator makes, in seconds: it is carried by hand.
+/// Lifetime of a join token that an operator creates, in seconds. It allows time to copy the token manually.
 pub const TOKEN_VALID_S: u64 = 3600;
 
 /// A join token that is not in the log yet.
 #[derive(Clone, Debug)]
 pub struct TokenOffer {
-    /// To be shown once.
+    /// The secret token, which is shown only once.
     pub token: String,
-    /// What is stored of it.
+    /// The digest that is stored instead of the token.
     pub digest: String,
-    /// When it stops being good, by this node's wall clock.
+    /// Expiry time, by this node's wall clock.
     pub expires: WallMillis,
-    /// How long that is, in seconds.
+    /// Lifetime in seconds.
     pub valid_s: u64,
 }
 
 /// A member node's backend.
 pub trait Backend: Clone + Send + Sync + 'static {
-    /// Puts a command into the log, through the leader wherever it is, and answers what became of it once this node has
-    /// applied it. `by` is who asked, for the ledger: `root@n1`.
+    /// Submits a command through the leader, and returns its result once this node has applied it. `by` identifies the
+    /// requester in the ledger, for example `root@n1`.
     fn submit(
         &self,
         command: Command,
         by: String,
     ) -> impl Future<Output = Result<(LogIndex, Reply), BackendError>> + Send;
 
-    /// Has a member run a fence agent in a way that ends no machine.
+    /// Runs a fence agent on a member, with an action that does not power off any machine.
     fn fence_ask(&self, member: NodeId, ask: FenceAsk) -> impl Future<Output = FenceSaid> + Send;
 
-    /// Has every node of a package's list say what it lacks for it.
+    /// Queries every node in the package's list for unmet requirements.
     fn examine(&self, package: Package) -> impl Future<Output = Vec<Examined>> + Send;
 
     /// Reloads a resource on a node; returns what was done, or why it failed.
@@ -91,70 +91,69 @@ pub trait Backend: Clone + Send + Sync + 'static {
         async { Ok(None) }
     }
 
-    /// Waits until this node has applied everything committed before the call; a cut-off node answers an error.
+    /// Waits until this node has applied everything committed before the call. Fails on an isolated node.
     fn linearize(&self) -> impl Future<Output = Result<LogIndex, BackendError>> + Send;
 
-    /// Waits until this node has applied what the leader had when it was asked; on the leader nothing is waited for. A leader
-    /// that was replaced within the last election timeout, and has not heard of it, answers too.
+    /// Waits until this node has caught up with the leader; returns immediately on the leader. A leader that was
+    /// replaced within the last election timeout, and does not know it yet, also responds.
     fn catch_up(&self) -> impl Future<Output = Result<LogIndex, BackendError>> + Send;
 
-    /// Follows the keys of a range: every change after that entry, in the log's order.
+    /// Watches a key range, yielding every change after the entry `after` in log order.
     fn watch(&self, range: Range, after: LogIndex) -> Watch;
 
-    /// Waits until more than `after` has been applied, or `within` has passed; answers what has been applied.
+    /// Waits until an entry beyond `after` is applied or `within` has passed. Returns the last applied index.
     fn applied_after(&self, after: LogIndex, within: Duration) -> impl Future<Output = LogIndex> + Send;
 
     /// Reads this node's copy of the state.
     fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T;
 
-    /// How consensus stands on this node.
+    /// This node's Raft status.
     fn raft(&self) -> RaftStatus;
 
-    /// What this node shows of itself.
+    /// This node's non-replicated status.
     fn local(&self) -> Local;
 
     /// This node's wall clock.
     fn wall(&self) -> WallMillis;
 
-    /// The events that this node has kept since then, oldest first; some from before may be among them.
+    /// The events that this node has stored since `since`, oldest first. Some earlier events may be included.
     fn history(&self, since: WallMillis) -> impl Future<Output = Vec<Event>> + Send;
 
-    /// What this node has counted since its agent began.
+    /// Metrics collected since the agent started.
     fn figures(&self) -> Figures;
 
     /// This node's name.
     fn node_name(&self) -> NodeName;
 
-    /// Why packages that should run do not, in the planner's words; empty on a node that does not lead.
+    /// The planner's reasons why packages that should run do not. Empty except on the leader.
     fn notes(&self) -> Vec<Note>;
 
-    /// What a membership change under way waits for and what to do, by the leader's word; none when nothing has waited
-    /// for long, or the leader could not be asked.
+    /// The leader's explanation of a stalled membership change, with the remedy. `None` if no change has waited for
+    /// long, or if the leader is unreachable.
     fn change_waits(&self) -> impl Future<Output = Option<String>> + Send;
 
-    /// How consensus stands on the leader, who alone knows how far the others are; none when no leader answers.
+    /// The leader's Raft status, which alone includes the followers' progress. `None` if no leader responds.
     fn leaders_raft(&self) -> impl Future<Output = Option<RaftStatus>> + Send;
 
-    /// Has the leader, whoever that is, hand leadership over: to that node, or to whoever is best placed.
+    /// Asks the leader to transfer leadership to `to`, or by default to the best candidate.
     fn step_down(&self, to: Option<NodeId>) -> impl Future<Output = Result<(), BackendError>> + Send;
 
-    /// Whether somebody who may be a member of some cluster takes connections at that cluster port: a machine that does
-    /// is not off.
+    /// Whether a possible member of any cluster accepts connections at `address`, which proves that the machine is on.
     fn answers(&self, address: SocketAddr) -> impl Future<Output = bool> + Send;
 
-    /// Has this node stand for election: a leader that lives hands over to it.
+    /// Makes this node stand for election. A live leader transfers leadership to it.
     fn stand(&self) -> impl Future<Output = Result<(), BackendError>> + Send;
 
-    /// A new join token for this cluster, good for so many seconds.
+    /// Creates a join token that is valid for `valid_s` seconds.
     ///
     /// # Errors
     /// There is no cluster in this node's copy of the state yet.
     fn new_token(&self, valid_s: u64) -> Result<TokenOffer, BackendError>;
 
-    /// Sends a test to everybody whom this node would tell of what happens.
+    /// Sends a test notification to each of this node's notification targets.
     fn test_notices(&self) -> impl Future<Output = Vec<NotifyOutcome>> + Send;
 
-    /// Has every member measure what its machine bears, for so long.
+    /// Runs the measurements of `pkgctl tune` on every member for the given duration.
     fn measure(&self, over: Millis) -> impl Future<Output = Vec<MeasuredNode>> + Send;
 
     /// Queries every member for `pkgctl doctor`, optionally with the end of its logs.

@@ -1,4 +1,4 @@
-//! Answers that are no success: a status, a word for machines, a sentence for people.
+//! Error responses: an HTTP status, a machine-readable code and a human-readable message.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -9,7 +9,7 @@ use super::types::Failure;
 use super::types::kv::KvFound;
 use crate::engine::Rejected;
 
-/// An answer that is no success.
+/// An error response.
 #[derive(Debug)]
 pub struct ApiError {
     status: StatusCode,
@@ -17,29 +17,27 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// A refusal with its own word.
     pub fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         Self { status, body: Failure { code: code.to_owned(), message: message.into(), found: None } }
     }
 
-    /// The sentence for people.
     pub fn message(&self) -> &str {
         &self.body.message
     }
 
-    /// Whether the cluster as it is now refuses it: once more it may look otherwise.
+    /// Whether the current cluster state caused the rejection, so that a retry may succeed.
     pub fn is_conflict(&self) -> bool {
         self.status == StatusCode::CONFLICT
     }
 
-    /// With what a key had whose condition did not hold.
+    /// Attaches the current value of the key whose condition failed.
     #[must_use]
     pub fn found(mut self, found: Option<KvFound>) -> Self {
         self.body.found = found;
         self
     }
 
-    /// The request itself is not usable.
+    /// A malformed request.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }

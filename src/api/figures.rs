@@ -1,22 +1,22 @@
-//! What a node counts while it runs, for `/metrics`. Copies count together.
+//! Measurements that a node collects for `/metrics`. Clones share their histograms.
 
 use prometheus_client::metrics::family::{Family, MetricConstructor};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use crate::engine::incident::{Incident, IncidentKind};
 
-/// Figures of one agent's life.
+/// Metrics collected since the agent started.
 #[derive(Clone, Debug)]
 pub struct Figures {
-    /// How long the disk took to make what was written durable.
+    /// Duration of disk syncs.
     pub syncs: Histogram,
-    /// For how long clients had no answer, by what happened.
+    /// Package downtime by kind of incident.
     pub outages: Family<Vec<(&'static str, &'static str)>, Histogram, Outages>,
     /// Bytes of the store on disk: Raft's log and snapshots.
     pub store_bytes: u64,
 }
 
-/// Makes the buckets for outages: 5 ms to three minutes.
+/// Constructor of the outage histograms, whose buckets range from 5 ms to about three minutes.
 #[derive(Clone, Debug, Default)]
 pub struct Outages;
 
@@ -39,7 +39,7 @@ impl Default for Figures {
 }
 
 impl Figures {
-    /// Counts what is over.
+    /// Records the downtime of a finished incident.
     pub fn count(&self, incident: &Incident) {
         let Some(away) = incident.away else { return };
         self.outages.get_or_create(&vec![("kind", incident.kind.word())]).observe(away.duration().as_secs_f64());

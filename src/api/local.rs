@@ -1,4 +1,4 @@
-//! What a node shows of itself beside the replicated state.
+//! Node status that is not part of the replicated state.
 
 use std::collections::BTreeSet;
 
@@ -8,23 +8,21 @@ use crate::engine::placement::Barred;
 use crate::engine::{NodeId, SessionId};
 use crate::keeper_protocol::LeaseView;
 
-/// This node, as it sees itself.
+/// This node's view of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Local {
-    /// This node's id.
     pub node: NodeId,
     /// The agent's program version.
     pub agent_version: String,
     /// The keeper's program version; none while there is no keeper.
     pub keeper_version: Option<String>,
-    /// What the keeper waits for before it is ready, in words; none once it is, and while there is none.
+    /// Why the keeper is not ready yet; `None` if it is ready or not connected.
     #[serde(default)]
     pub keeper_waits: Option<String>,
     /// `fifo` or `best-effort`; none while there is no keeper.
     pub scheduling: Option<String>,
-    /// The lease.
     pub lease: LeaseView,
-    /// Sessions this node's keeper has not heard for a while.
+    /// Sessions from which this node's keeper has received no recent heartbeat.
     pub silent: BTreeSet<SessionId>,
     /// Sessions so new that this node does not know yet whether they have a lease.
     #[serde(default)]
@@ -32,13 +30,13 @@ pub struct Local {
     /// This node's own session, if it has no lease.
     #[serde(default)]
     pub unleased: BTreeSet<SessionId>,
-    /// The newest session that was looked at for all this; none where every one was.
+    /// The newest session that the sets above cover; `None` if they cover all sessions.
     #[serde(skip)]
     pub newest: Option<SessionId>,
 }
 
 impl Local {
-    /// Sessions that must not be given anything, as far as this node knows.
+    /// Sessions that must not be assigned packages, as far as this node knows.
     pub fn barred(&self) -> Barred {
         Barred::new(self.newest, &self.arriving, &self.unleased, &self.silent)
     }

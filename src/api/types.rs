@@ -1,4 +1,4 @@
-//! What travels through the backend, as JSON. Names are stable; fields are only added.
+//! JSON request and response bodies. Names are stable, and fields are only ever added.
 
 pub(crate) mod backup;
 pub mod diagnostics;
@@ -32,17 +32,16 @@ use crate::package::{Advice, ClusterName, Finding, Millis, NodeName, Package, Pa
 pub struct Status {
     /// The cluster; none on a node that is not in one.
     pub cluster: Option<ClusterStatus>,
-    /// That this node was removed from its cluster: what still holds, and how it comes back. None on a member, and on a
-    /// node that never was one.
+    /// Present only if this node was removed from its cluster.
     #[serde(default)]
     pub removed: Option<RemovedNode>,
-    /// The node that answers.
+    /// The responding node's own status.
     pub local: Local,
-    /// Its name.
+    /// The responding node's name.
     pub node: NodeName,
-    /// The newest entry this answer takes into account.
+    /// The last log index that this response reflects.
     pub applied: LogIndex,
-    /// Whether the answer is this node's own copy because no leader could be asked.
+    /// Whether the response may be out of date because no leader was reachable.
     pub stale: bool,
     /// Every package, by name.
     pub packages: Vec<PackageView>,
@@ -51,26 +50,22 @@ pub struct Status {
 /// A node that was removed from its cluster, in `status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedNode {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// Which node it was.
+    /// The node's former ID.
     pub node: NodeId,
-    /// The entry that removed it.
+    /// The log entry that removed the node.
     pub index: LogIndex,
-    /// When this node was told, by its wall clock.
+    /// When the node learned of its removal, by its wall clock.
     pub since: WallMillis,
-    /// What happened, what still holds, what to do.
+    /// An explanation for the operator, including how to rejoin.
     pub sentence: String,
 }
 
 /// The cluster in `status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClusterStatus {
-    /// Its identity.
     pub id: ClusterId,
-    /// Its name.
     pub name: String,
-    /// Its profile.
     pub profile: Profile,
     /// The leader's name, if one is known.
     pub leader: Option<NodeName>,
@@ -80,19 +75,18 @@ pub struct ClusterStatus {
     pub survives: usize,
     /// Whether an older lease set is being retired.
     pub lease_sets_changing: bool,
-    /// What a change under way, of the members or of the datagrams' key, waits for and what to do, once it has waited for
-    /// a while.
+    /// Why a membership change or key rotation is stalled, with the remedy. Set only after it has waited for a while.
     #[serde(default)]
     pub change_waits: Option<String>,
-    /// What every member can read: the newest release's, once all of them run it.
+    /// The feature level that all members support.
     #[serde(default)]
     pub level: Level,
-    /// The keys of the keepers' datagrams; none from members that do not say it.
+    /// The keys of the keepers' datagrams; absent in responses from older releases.
     #[serde(default)]
     pub datagram_keys: Option<DatagramKeys>,
-    /// What is not right, for people: a sentence each.
+    /// Human-readable warnings.
     pub warnings: Vec<String>,
-    /// That it went on from a minority of another cluster, until it is whole.
+    /// Present from force-standalone until an operator runs `pkgctl raft whole`.
     #[serde(default, rename = "fallback")]
     pub standalone: Option<Standalone>,
     /// Every member.
@@ -102,22 +96,20 @@ pub struct ClusterStatus {
 /// The keys of the keepers' datagrams, by their ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatagramKeys {
-    /// Those that are accepted; more than one while the key is being replaced.
+    /// The accepted keys; more than one during a rotation.
     pub accepted: Vec<u32>,
-    /// The one that is used to send.
+    /// The key used for sending.
     pub used: Option<u32>,
-    /// A replacement is wanted that has not begun.
+    /// A rotation has been requested but has not begun.
     pub wanted: bool,
 }
 
 /// One member in `status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Its id.
     pub id: NodeId,
-    /// Its name.
     pub name: NodeName,
-    /// Where it answers.
+    /// The node's cluster address.
     pub address: SocketAddr,
     /// Whether it is one of Raft's voters.
     pub voter: bool,
@@ -130,34 +122,33 @@ pub struct NodeStatus {
     pub session: Option<SessionId>,
     /// Packages it owns.
     pub owns: BTreeSet<String>,
-    /// Whether it is silent, as far as the answering node hears.
+    /// Whether the responding node has stopped receiving its heartbeats.
     pub silent: bool,
-    /// How long its leases are; none without a session, and from members that do not say it.
+    /// The lease duration; absent without a session, and in responses from older releases.
     #[serde(default)]
     pub lease: Option<Millis>,
     /// Whether it is being removed.
     #[serde(default)]
     pub leaving: bool,
-    /// That an operator has emptied it; it is given nothing.
+    /// Present while the node is drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<Directive>,
-    /// What it has for the `needs` of packages.
+    /// The capacities available for the `needs` of packages.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub capacities: BTreeMap<String, u32>,
-    /// Whether it is about to end, and is given nothing.
+    /// Whether the node is about to shut down, and is therefore assigned no packages.
     #[serde(default)]
     pub ending: bool,
-    /// Its machine's watchdog, as its keeper said last; none when none is configured there.
+    /// The watchdog state that the keeper last reported; `None` if no watchdog is configured.
     #[serde(default)]
     pub watchdog: Option<Watchdog>,
 }
 
-/// One of `GET /v1/maintenance`.
+/// A scope that is in maintenance; an element of `GET /v1/maintenance`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WorkedOn {
-    /// What.
     pub scope: Scope,
-    /// Who, since when and until when.
+    /// The user who started the maintenance, and its start and end times.
     #[serde(flatten)]
     pub word: Directive,
 }
@@ -165,20 +156,20 @@ pub struct WorkedOn {
 /// `GET /v1/packages/P`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PackageDetail {
-    /// As `status` shows it.
+    /// The package as `status` shows it.
     pub view: PackageView,
-    /// As it is stored.
+    /// The stored definition.
     pub definition: Package,
     /// Its events in the ledger, oldest first.
     pub events: Vec<Event>,
 }
 
-/// `GET /v1/packages/P/owner`: who may act for it now (X3).
+/// `GET /v1/packages/P/owner`: the package's current owner (X3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
-    /// The owner's name; none while nobody owns it.
+    /// The owner's name; `None` if the package has no owner.
     pub node: Option<NodeName>,
-    /// The fencing token; the last one given while nobody owns it.
+    /// The current fencing token, or the last one issued if the package has no owner.
     pub token: Token,
     /// The owner's session.
     pub session: Option<SessionId>,
@@ -190,7 +181,7 @@ pub struct Owner {
 pub struct DefineRequest {
     /// The whole definition.
     pub definition: Package,
-    /// The revision it replaces; none when it must be new.
+    /// The revision to replace; `None` if the package must not exist yet.
     #[serde(default)]
     pub replaces: Option<LogIndex>,
 }
@@ -199,7 +190,7 @@ pub struct DefineRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeRequest {
-    /// Only this node.
+    /// Restricts the request to this node.
     #[serde(default)]
     pub node: Option<NodeName>,
 }
@@ -208,7 +199,6 @@ pub struct NodeRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StopRequest {
-    /// Where.
     pub scope: StopScope,
 }
 
@@ -221,61 +211,55 @@ pub struct MoveRequest {
     pub to: Option<NodeName>,
 }
 
-/// `POST /v1/packages/P/move` answers where it goes.
+/// The response to `POST /v1/packages/P/move`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Moving {
-    /// Which package.
     pub package: PackageName,
-    /// The entry.
+    /// The log entry of the move.
     pub index: LogIndex,
-    /// The owner until now.
+    /// The previous owner.
     pub from: NodeName,
-    /// The owner to be.
+    /// The new owner.
     pub to: NodeName,
 }
 
-/// `POST /v1/cluster/remove`: takes a node out, up or down. `…/keep` takes that back.
+/// `POST /v1/cluster/remove`, which removes a node that is up or down, and `…/keep`, which cancels the removal.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RemoveRequest {
-    /// Its name.
     pub node: NodeName,
 }
 
-/// `POST /v1/plan`: what would come of a definition if it were stored.
+/// `POST /v1/plan`: previews a definition without storing it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PlanRequest {
-    /// It.
     pub definition: Package,
 }
 
 /// `GET /v1/packages/P/why`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Where it is, or that it is nowhere, and why.
+    /// The package's state and owner, with the reason.
     pub sentence: String,
-    /// The nodes of its list: those that may have it in the order in which they would get it, then the others.
+    /// The package's nodes: first the eligible ones in order of preference, then the others.
     pub nodes: Vec<NodeVerdict>,
 }
 
-/// What speaks for or against a node.
+/// Whether and why a node can run a package.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeVerdict {
-    /// Its name.
     pub name: NodeName,
-    /// Whether it could have the package now.
+    /// Whether the node could run the package now.
     pub may: bool,
-    /// Why, or why not.
     pub why: String,
 }
 
 /// `GET /v1/fences`, an element for each node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FenceView {
-    /// Its name.
     pub node: NodeName,
-    /// How it is switched off, without secrets; none without a device.
+    /// The node's fence device, without secrets.
     pub device: Option<FenceDevice>,
-    /// What is ordered, under way or has failed.
+    /// A fencing operation that is ordered, in progress or failed.
     pub fencing: Option<Fencing>,
     /// The entry that began the last attempt that succeeded.
     pub fenced: Option<LogIndex>,
@@ -287,9 +271,8 @@ pub struct FenceView {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FenceRequest {
-    /// How it is switched off.
     pub device: FenceDevice,
-    /// Do not ask the agent what it takes.
+    /// Skips validation against the fence agent's metadata.
     #[serde(default)]
     pub unchecked: bool,
 }
@@ -304,25 +287,25 @@ pub(crate) struct FenceAddRequest {
     pub unchecked: bool,
 }
 
-/// `PUT /v1/fences/N` answers who cannot run the agent.
+/// The response to `PUT /v1/fences/N`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FenceSet {
-    /// The entry; the node that answers has applied it.
+    /// The log entry of the change, which the responding node has applied.
     pub index: LogIndex,
-    /// What it answered.
+    /// The result of applying the entry.
     pub reply: Reply,
-    /// Members that cannot run the agent, each with why.
+    /// Members that cannot run the fence agent, with the reason.
     pub missing: BTreeMap<NodeName, String>,
 }
 
 /// `POST /v1/fences/N/test`, an element for each member that was asked.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FenceTest {
-    /// Who ran the agent.
+    /// The member that ran the fence agent.
     pub from: NodeName,
-    /// What `monitor` came to.
+    /// The result of the `monitor` action.
     pub monitor: FenceSaid,
-    /// What `status` came to.
+    /// The result of the `status` action.
     pub status: FenceSaid,
 }
 
@@ -330,54 +313,52 @@ pub struct FenceTest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FenceOrder {
-    /// What to do.
     pub action: FenceAction,
-    /// Even if the node lives.
+    /// Fences the node even if it is alive.
     #[serde(default)]
     pub force: bool,
 }
 
-/// `POST /v1/packages/P/check`: could it run?
+/// `POST /v1/packages/P/check`: checks whether the package could run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CheckRequest {
-    /// A definition that is not stored yet; the stored one where it is left out.
+    /// The definition to check instead of the stored one.
     #[serde(default)]
     pub definition: Option<Package>,
 }
 
-/// What one node of the list says to it.
+/// One node's result of a package check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Examined {
-    /// The node.
     pub node: NodeName,
-    /// Why it could not be asked; none when it was.
+    /// The error, if the node could not be queried.
     pub unasked: Option<String>,
     /// The cluster has no such node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stranger: bool,
-    /// What it lacks, in the order of the file.
+    /// Unmet requirements, in the order of the package file.
     pub findings: Vec<Finding>,
-    /// Times that resources there advise, for a file that names none.
+    /// Timings that the resources on this node recommend where the package file specifies none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<Advice>,
 }
 
-/// What a change answers.
+/// The response to a change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Changed {
-    /// The entry; the node that answers has applied it.
+    /// The log entry of the change, which the responding node has applied.
     pub index: LogIndex,
-    /// What it answered.
+    /// The result of applying the entry.
     pub reply: Reply,
 }
 
-/// `POST /v1/packages/P/stop` answers which node stays out of it now.
+/// The response to `POST /v1/packages/P/stop`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stopped {
-    /// The entry; the node that answers has applied it.
+    /// The log entry of the change, which the responding node has applied.
     pub index: LogIndex,
-    /// The node that stays out; none when the package is halted.
+    /// The node that is now disabled for the package; `None` if the package was halted.
     pub node: Option<NodeName>,
 }
 
@@ -387,7 +368,6 @@ pub struct Stopped {
 pub struct InitRequest {
     /// The cluster's name.
     pub name: ClusterName,
-    /// Its profile.
     #[serde(default)]
     pub profile: Profile,
 }
@@ -396,40 +376,38 @@ pub struct InitRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
-    /// The token a member printed.
+    /// A join token issued by a member.
     pub token: String,
-    /// Whether it is to vote and to own no packages.
+    /// Whether to join as a witness, which votes but owns no packages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
 }
 
-/// What `init`, `join` and `token` answer.
+/// The response to `init` and `join`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Joined {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// This node's id in it.
+    /// This node's ID in the cluster.
     pub node: NodeId,
 }
 
 /// `POST /v1/cluster/token`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct IssuedToken {
-    /// To be typed on the node that joins; shown once.
+    /// The token to enter on the joining node. It is shown only once.
     pub token: String,
-    /// How long it is good, in seconds.
+    /// Lifetime in seconds.
     pub valid_s: u64,
 }
 
-/// `GET /v1/whoami`: who asks, as this node knows them.
+/// `GET /v1/whoami`: the caller's identity and permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asker {
-    /// As the ledger names them: `root`, `operator noc`.
+    /// The caller's name in the ledger, such as `root` or `operator noc`.
     pub who: String,
-    /// What they may do.
     #[serde(flatten)]
     pub grant: Grant,
-    /// This node's wall clock, by which everything that it tells is stamped.
+    /// This node's wall clock, as a reference for the timestamps in its responses.
     pub now: WallMillis,
 }
 
@@ -437,7 +415,6 @@ pub struct Asker {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProfileRequest {
-    /// Which.
     pub profile: Profile,
 }
 
@@ -445,34 +422,32 @@ pub struct ProfileRequest {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TuneRequest {
-    /// For how long, 1 to 600.
+    /// Duration of the measurement, from 1 to 600.
     pub seconds: u64,
 }
 
-/// What it answers, an element for each member.
+/// One member's result in the response to `POST /v1/tune`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeasuredNode {
-    /// Its name.
     pub node: NodeName,
-    /// What it has measured; none if it could not be asked.
+    /// `None` if the node could not be queried.
     pub measured: Option<NodeMeasurement>,
-    /// Why it could not.
+    /// The error, if the node could not be queried.
     pub failed: Option<String>,
 }
 
 /// `POST /v1/notify/test`, an element for each target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotifyOutcome {
-    /// Its name.
     pub target: String,
-    /// Why it did not take the test; none if it did.
+    /// The delivery error; `None` on success.
     pub failed: Option<String>,
 }
 
-/// Which part of a log is wanted.
+/// The part of a log to read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogWindow {
-    /// First byte wanted.
+    /// The offset of the first byte.
     pub offset: Option<u64>,
     /// Without an offset: at most this many of the last bytes.
     pub tail: Option<u64>,
@@ -483,7 +458,6 @@ pub struct LogWindow {
 pub struct LogPart {
     /// Where the next part begins.
     pub next: u64,
-    /// What stands there.
     pub bytes: Vec<u8>,
 }
 
@@ -491,30 +465,29 @@ pub struct LogPart {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientRequest {
-    /// Its certificate request, PEM; only the key in it counts.
+    /// A certificate signing request in PEM format. Only its public key is used.
     pub request: String,
-    /// What it may do; without it that stays as it is, which for a new one is everything.
+    /// The user's permissions. If omitted, an existing user's are unchanged and a new user becomes an admin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grant: Option<Grant>,
 }
 
-/// What is answered to it; with the key it is all that a client needs.
+/// The response to a [`ClientRequest`]: everything that a client needs, apart from its private key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientIssued {
     /// The operator's certificate, PEM.
     pub certificate: String,
-    /// The authority's, PEM.
+    /// The CA certificate, PEM.
     pub authority: String,
-    /// Where the members answer.
+    /// The members' addresses.
     pub endpoints: Vec<SocketAddr>,
 }
 
 /// `GET /v1/cluster/clients`, an element for each operator that was ever given a certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientView {
-    /// Its name.
     pub name: ClientName,
-    /// Since when it has one, and until when it was good.
+    /// The user's record, including when it was admitted and revoked.
     #[serde(flatten)]
     pub operator: Operator,
 }
@@ -526,19 +499,19 @@ pub struct Progress {
     pub applied: LogIndex,
 }
 
-/// The code of a join that was refused because of its token: used, expired, or never one of that cluster.
+/// Error code of a join with a used, expired or unknown token.
 pub const TOKEN_REFUSED: &str = "token_refused";
-/// The code of a join whose token names a member that cannot be asked.
+/// Error code of a join whose token names an unreachable member.
 pub const MEMBER_UNREACHABLE: &str = "member_unreachable";
 
-/// The body of every answer that is not a success.
+/// The body of every error response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Failure {
-    /// One word for machines: `no_such_package`, `rejected`, `bad_request`, `unavailable`, `unknown_outcome` …
+    /// A machine-readable code, such as `no_such_package`, `rejected`, `unavailable` or `unknown_outcome`.
     pub code: String,
-    /// What happened, what still holds, what to do next.
+    /// The cause, the resulting state and the remedy.
     pub message: String,
-    /// What a key had whose condition did not hold.
+    /// The current value of the key whose condition failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<kv::KvFound>,
 }

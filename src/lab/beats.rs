@@ -1,12 +1,12 @@
-//! The map of beats: a file shared by all demo programs of a lab, in which each records the moments at which it lived.
+//! The heartbeat map: a shared file in which each demo program of a lab records when it was running.
 //!
-//! A client's probes alone miss double activity: its ARP cache points at one node only, and gratuitous ARP hides the
-//! other. So every program writes down, about once a millisecond, that it lives. All nodes share one kernel, hence one
-//! monotonic clock, and their beats can be compared.
+//! Client probes alone miss split-brain, because the client's ARP cache points at only one node and gratuitous ARP
+//! hides the other. Each program therefore records a heartbeat about once per millisecond. All nodes share one
+//! monotonic clock, so their heartbeats are comparable.
 //!
-//! Layout, in 64-bit words: one page of header (magic, number of lives begun), then per life one page (ready, token,
-//! pid, number of beats, length and bytes of the node's name) and a ring of the newest [`RING`] beats. The file is
-//! sparse: only what is written takes memory.
+//! Layout, in 64-bit words: a header page (magic, number of incarnations), then for each incarnation one page (ready,
+//! token, PID, heartbeat count, length and bytes of the node's name) and a ring of the newest [`RING`] heartbeats. The
+//! file is sparse, so only written pages use memory.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{Error, ErrorKind, Result};
@@ -22,7 +22,7 @@ use super::moment::Moment;
 
 const MAGIC: u64 = 0x706b_6762_6561_7431;
 const PAGE: usize = 512;
-/// Beats kept per life, a little more than a minute's worth.
+/// Heartbeats kept per incarnation, a little more than a minute's worth.
 const RING: usize = 1 << 16;
 /// Program starts that one map can record.
 const MAX_LIVES: usize = 1024;
@@ -30,7 +30,7 @@ const LIFE: usize = PAGE + RING;
 const WORDS: usize = PAGE + MAX_LIVES * LIFE;
 const MAX_NAME_BYTES: usize = 64;
 
-// Words of a life's page.
+// Word offsets within an incarnation's page.
 const READY: usize = 0;
 const TOKEN: usize = 1;
 const PID: usize = 2;
@@ -38,21 +38,21 @@ const COUNT: usize = 3;
 const NAME_LEN: usize = 4;
 const NAME: usize = 5;
 
-/// One life of one program, from its start to its end.
+/// One incarnation of a demo program, from start to exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Life {
     pub node: String,
     /// The fencing token it was started under.
     pub token: u64,
-    /// As its own process namespace numbers it.
+    /// The PID within the program's own namespace.
     pub pid: u64,
-    /// When it lived, rising. Between two of them it may have been stopped, so nothing is claimed about that time.
+    /// Heartbeat times in ascending order. The program may have been stopped between any two.
     pub beats: Vec<Moment>,
-    /// Older beats that the ring no longer holds.
+    /// The number of older heartbeats that the ring no longer holds.
     pub forgotten: u64,
 }
 
-/// Makes an empty map at `path`, writable for programs of every user.
+/// Creates an empty, world-writable map at `path`.
 pub(super) fn create(path: &Path) -> Result<()> {
     let file = OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
     file.set_permissions(Permissions::from_mode(0o666))?;
@@ -61,21 +61,21 @@ pub(super) fn create(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Reads all lives recorded so far; programs go on writing meanwhile.
+/// Reads all incarnations recorded so far. Programs may write concurrently.
 pub fn read_lives(path: &Path) -> Result<Vec<Life>> {
     let map = Map::open(path)?;
     let begun = usize::try_from(map.word(1).load(Ordering::Acquire)).unwrap_or(MAX_LIVES).min(MAX_LIVES);
     Ok((0..begun).filter_map(|index| map.life(index)).collect())
 }
 
-/// The pen of one program.
+/// Records the heartbeats of one program.
 pub(super) struct Pen {
     map: Map,
     base: usize,
 }
 
 impl Pen {
-    /// Begins a life in the map at `path`.
+    /// Registers a new incarnation in the map at `path`.
     pub(super) fn begin(path: &Path, node: &str, token: u64) -> Result<Self> {
         if node.len() > MAX_NAME_BYTES {
             return Err(Error::new(
@@ -101,7 +101,7 @@ impl Pen {
         Ok(Self { map, base })
     }
 
-    /// Records that the program lives at `at`. One thread only may call this.
+    /// Records a heartbeat. Only one thread may call this.
     pub(super) fn beat(&self, at: Moment) {
         let count = self.map.word(self.base + COUNT).load(Ordering::Relaxed);
         self.map.word(self.base + ring(count)).store(at.0, Ordering::Relaxed);
@@ -109,7 +109,7 @@ impl Pen {
     }
 }
 
-/// Where in a life's words beat number `count` stands.
+/// The word offset of heartbeat number `count` within an incarnation.
 fn ring(count: u64) -> usize {
     PAGE + (count % RING as u64) as usize
 }
@@ -161,7 +161,7 @@ impl Map {
         let count = at(COUNT).load(Ordering::Acquire);
         let first = count.saturating_sub(RING as u64);
         let mut beats: Vec<Moment> = (first..count).map(|beat| Moment(read(ring(beat)))).collect();
-        // What was overwritten while we read is newer than its place says: drop those, plus the one being written.
+        // Discard the slots that were overwritten during the read, and the one being written.
         let now = at(COUNT).load(Ordering::Acquire);
         let kept_from = (now + 1).saturating_sub(RING as u64).max(first);
         beats.drain(..usize::try_from(kept_from - first).unwrap_or(0).min(beats.len()));

@@ -19,8 +19,8 @@ pub(super) fn build() -> Result<()> {
     cut::prepare()
 }
 
-/// Lays a cable from the bridge to the network namespace of process `pid`; one in two parts, with a long line between them, to
-/// a node that is far away.
+/// Connects the network namespace of process `pid` to the bridge. A node with added latency gets two veth pairs with a
+/// delay line between them.
 pub(super) fn plug(wiring: &Wiring, pid: i32) -> Result<Option<Line>> {
     if wiring.delay.is_zero() {
         link::add_cable(&wiring.port, Some(BRIDGE), DEVICE, wiring.mac, pid)?;
@@ -35,26 +35,26 @@ pub(super) fn plug(wiring: &Wiring, pid: i32) -> Result<Option<Line>> {
     Line::lay([&near, &far], wiring.delay).map(Some)
 }
 
-/// The two ends of the long line.
+/// The names of the interfaces at both ends of the delay line.
 fn ends(wiring: &Wiring) -> [String; 2] {
     ["near", "far"].map(|end| format!("{end}-{}", wiring.port))
 }
 
-/// Takes the port down: from here on nothing of that node leaves or arrives.
+/// Takes the bridge port down, which stops all traffic to and from the node.
 pub(super) fn darken(wiring: &Wiring) -> Result<()> {
     link::set_up(&wiring.port, false)
 }
 
-/// Removes the cable, both ends.
+/// Deletes the node's veth pairs.
 pub(super) fn unplug(wiring: &Wiring) -> Result<()> {
-    // The namespace that has its other end may go later than its processes.
+    // The namespace that holds the peer may outlive its processes, so delete this pair explicitly.
     if !wiring.delay.is_zero() {
         link::delete(&ends(wiring)[1])?;
     }
     link::delete(&wiring.port)
 }
 
-/// Replaces what is wrong with a node's cable by something else, or by nothing.
+/// Replaces the faults on a node's link.
 pub(super) fn change(wiring: &Wiring, from: &Wrong, to: &Wrong) -> Result<()> {
     cut::change(&wiring.port, from, to)
 }

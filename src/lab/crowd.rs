@@ -1,5 +1,5 @@
-//! A crowd: many packages of an address and a program each, defined and run all at once over a node's own socket; how many of
-//! them are up, which of them were restarted, and what the nodes' processes cost.
+//! Load generation: defines and runs many packages, each with an address and a program. Reports how many are up, which
+//! were restarted, and the CPU time that pkgctl used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Error, Read, Result, Write};
@@ -17,37 +17,39 @@ use crate::engine::state::ResourceState;
 use crate::engine::{SessionId, Token};
 use crate::package::{PackageName, parse};
 
-/// Requests under way at one time.
+/// Number of concurrent requests.
 const CLIENTS: usize = 16;
-/// How long a node may take to answer.
+/// Timeout of an API request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-/// Addresses in one part of the crowd's network; .0 and .255 are left out.
+/// Addresses used per /24, avoiding .0 and .255.
 const HOSTS: usize = 250;
 
-/// Many packages on a cluster in a lab. Each may run on every node, and the nodes are preferred in turns.
+/// Many packages on a lab cluster. Each may run on every node; the preferred node rotates.
 pub struct Crowd<'l> {
     lab: &'l Lab,
     nodes: Vec<String>,
-    /// How many packages.
+    /// The number of packages.
     pub size: usize,
 }
 
-/// What runs, by the word of a node, and under which ownership.
+/// A snapshot of the running packages and their owners, as one node reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roll {
-    /// Packages with everything up: owner, token, and what is said of each resource (a program's process).
+    /// Packages whose resources are all up: owner, token, and each resource's detail, which identifies a program's
+    /// process.
     pub up: BTreeMap<PackageName, (String, Token, Vec<String>)>,
     /// The nodes' sessions.
     pub sessions: BTreeMap<String, Option<SessionId>>,
 }
 
 impl Roll {
-    /// How many are up on these nodes.
+    /// The number of packages that are up on `nodes`.
     pub fn up_on(&self, nodes: &[&str]) -> usize {
         self.up.values().filter(|(owner, ..)| nodes.contains(&owner.as_str())).count()
     }
 
-    /// How many are up under another ownership than before: until a session has ended the log says what was so.
+    /// The number of packages that are up under a newer token than in `before`. The token matters because a failed
+    /// owner's packages are reported as up until its session expires.
     pub fn up_anew(&self, before: &Roll) -> usize {
         let is_new = |(name, (_, token, _)): &(&PackageName, &(String, Token, Vec<String>))| {
             before.up.get(*name).is_none_or(|(_, old, _)| old < token)
@@ -55,7 +57,7 @@ impl Roll {
         self.up.iter().filter(is_new).count()
     }
 
-    /// What ran on these nodes and does not run there any more as it did: its program or its ownership is another one.
+    /// The packages that ran on `nodes` in `before` and have since stopped, restarted or changed ownership.
     pub fn disturbed(&self, before: &Roll, nodes: &[&str]) -> Vec<PackageName> {
         let stayed = |name: &PackageName, was: &(String, Token, Vec<String>)| self.up.get(name) == Some(was);
         let there = before.up.iter().filter(|(_, (owner, ..))| nodes.contains(&owner.as_str()));
@@ -64,7 +66,7 @@ impl Roll {
 }
 
 impl<'l> Crowd<'l> {
-    /// A crowd of that size, of which nothing is defined yet.
+    /// Describes `size` packages without defining them yet.
     pub fn new(lab: &'l Lab, nodes: &[&str], size: usize) -> Self {
         Self { lab, nodes: nodes.iter().map(|node| (*node).to_owned()).collect(), size }
     }
@@ -89,7 +91,7 @@ impl<'l> Crowd<'l> {
     /// Defines every package through that node.
     ///
     /// # Errors
-    /// What the node said to the first that it did not take.
+    /// The node's response to the first rejected request.
     pub fn define(&self, node: &str) -> Result<()> {
         self.each(|number| {
             let definition = parse("crowd", &self.text(number)).map_err(|e| Error::other(e.to_string()))?;
@@ -130,7 +132,7 @@ impl<'l> Crowd<'l> {
         failed.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).map_or(Ok(()), Err)
     }
 
-    /// What runs, by the word of that node; none if it does not answer or knows no leader.
+    /// Queries `node` for the running packages; `None` if it does not respond or has no leader.
     pub fn roll(&self, node: &str) -> Option<Roll> {
         let status: Status = serde_json::from_str(&self.ask(node, "GET", "/v1/status", "").ok()?).ok()?;
         if status.stale {

@@ -1,9 +1,9 @@
-//! What goes wrong with a node's cable, made on the bridge side so that the node's own carrier stays up: cuts, one way
-//! if wanted, loss by chance, and deafness between two nodes only.
+//! Link faults: one-way or two-way cuts, random packet loss, and partitions between two nodes. They are injected on the
+//! bridge side, so the node's carrier stays up.
 //!
-//! Each way is a base chain of nftables' netdev family on the bridge port: on the ingress hook it drops what the node
-//! sends, on the egress hook what it would receive. A cut is the policy drop. This works without privilege (in a user
-//! namespace), where neither tc's eBPF nor netem does.
+//! Each direction is an nftables netdev base chain on the bridge port: the ingress hook filters the node's outgoing
+//! packets, and the egress hook its incoming ones. A cut sets the policy to drop. Unlike tc's eBPF and netem, this
+//! works in an unprivileged user namespace.
 
 use std::io::Result;
 
@@ -25,11 +25,11 @@ const TABLE: &str = "lab";
 const NFT_SUBSYSTEM: u16 = 10;
 const POLICY_DROP: u32 = 0;
 const POLICY_ACCEPT: u32 = 1;
-/// Of an Ethernet header, in bytes.
+/// Byte offsets in an Ethernet header.
 const DESTINATION: u32 = 0;
 const SOURCE: u32 = 6;
 
-/// What is wrong with a port's cable: an [`super::order::Cable`] whose nodes have become hardware addresses.
+/// The faults on a port: a [`super::order::Cable`] with node names resolved to MAC addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wrong {
     pub(super) cut: Option<Direction>,
@@ -37,7 +37,7 @@ pub(super) struct Wrong {
     pub(super) apart_from: Vec<[u8; 6]>,
 }
 
-/// Creates the table that all of it lives in.
+/// Creates the table that holds all chains.
 pub(super) fn prepare() -> Result<()> {
     let table = TableMessage { attributes: vec![TableAttribute::Name(TABLE.to_owned())] };
     batch(vec![(NfTablesMessage::NewTable(table), NLM_F_CREATE)])
@@ -70,7 +70,7 @@ struct Way {
     rules: Vec<Vec<Expression>>,
 }
 
-/// What one hook of the bridge port is to do; none where nothing is wrong that way, as the node sees it.
+/// The chain needed on one hook of the bridge port; `None` if that direction has no faults.
 fn way(wrong: &Wrong, hook: DevHookNumber) -> Option<Way> {
     let sending = hook == DevHookNumber::Ingress;
     let closed = match wrong.cut {
@@ -117,7 +117,7 @@ fn chain(port: &str, hook: DevHookNumber, policy: u32) -> ChainMessage {
     chain
 }
 
-/// One nftables transaction: all of it or none.
+/// Runs one atomic nftables transaction.
 fn batch(steps: Vec<(NfTablesMessage, u16)>) -> Result<()> {
     let mark = |control: ControlMessage| {
         let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, NFT_SUBSYSTEM);

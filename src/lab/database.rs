@@ -111,7 +111,7 @@ impl Database {
     /// # Errors
     /// The copy does not exist.
     pub fn trust_client(lab: &Lab, data: &Path) -> io::Result<()> {
-        // From inside the lab, because only its nodes can see into a small disk.
+        // Run inside the lab, because a size-limited filesystem is visible only there.
         let (rule, file) = (format!("host all all {}/32 trust", lab.address(CLIENT)), data.join("pg_hba.conf"));
         let append = ["sh", "-c", "echo \"$1\" >>\"$2\"", "sh", &rule, &file.display().to_string()];
         let ran = lab.run_in(CLIENT, &append, SQL_LIMIT).map_err(|error| io::Error::other(error.to_string()))?;
@@ -126,7 +126,7 @@ impl Database {
     /// Runs SQL from the client, and returns its output.
     ///
     /// # Errors
-    /// What `psql` has said.
+    /// The error output of `psql`.
     pub fn sql(&self, lab: &Lab, server: SocketAddr, sql: &str) -> Result<String, String> {
         let target = format!(
             "host={} port={} user={} dbname=postgres connect_timeout=2",

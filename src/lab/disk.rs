@@ -1,4 +1,4 @@
-//! A disk that every node of a lab sees, because they are all on one kernel. What one of them has mounted is not free for the
+//! A block device shared by all nodes of a lab. They run on one kernel, so a device mounted on one node is busy on the
 //! others.
 
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::process::Command;
 
 const SIZE_BYTES: u64 = 32 << 20;
 
-/// A loop device with an empty ext4. It goes with its last user after this is dropped.
+/// A loop device with an empty ext4 filesystem. After a drop, it is detached when its last user closes it.
 #[derive(Debug)]
 pub struct SharedDisk {
     device: String,
@@ -16,10 +16,10 @@ pub struct SharedDisk {
 }
 
 impl SharedDisk {
-    /// Makes one whose blocks lie in a new file.
+    /// Creates the device, backed by a new file at `image`.
     ///
     /// # Errors
-    /// Why it cannot be had here: it takes root, mkfs.ext4 and losetup.
+    /// Fails without root, mkfs.ext4 or losetup.
     pub fn make(image: &Path) -> io::Result<Self> {
         File::create(image)?.set_len(SIZE_BYTES)?;
         said(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(image))?;
@@ -27,7 +27,7 @@ impl SharedDisk {
         Ok(Self { device: device.trim().to_owned(), image: image.to_path_buf() })
     }
 
-    /// Its name, the same on every node.
+    /// The device path, which is the same on every node.
     pub fn device(&self) -> &str {
         &self.device
     }

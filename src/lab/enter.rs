@@ -1,4 +1,4 @@
-//! `pkgctl lab-enter PID COMMAND…`: runs a command inside the node whose init is PID, as this machine numbers it.
+//! `pkgctl lab-enter PID COMMAND…`: runs a command inside a node. PID is the host PID of the node's init.
 
 use std::fs;
 use std::io::{Error, Result};
@@ -15,7 +15,7 @@ use super::process::Handle;
 /// Exit code when the command was not run at all, as in sh(1).
 const NOT_RUN: u8 = 127;
 
-/// Enters and runs; ends as the command ended (128 + n for signal n).
+/// Runs the command in the node and exits with its status (128 + n for signal n).
 pub fn main(args: &[String]) -> ExitCode {
     let [pid, program, arguments @ ..] = args else {
         eprintln!("usage: pkgctl lab-enter PID COMMAND [ARGUMENT…]   (PID: the node's init, as the lab prints it)");
@@ -30,7 +30,7 @@ pub fn main(args: &[String]) -> ExitCode {
     }
 }
 
-/// Moves this process, and by its children's numbers also its future children, into the node.
+/// Joins the node's namespaces. The PID namespace applies only to future children.
 fn enter(pid: &str) -> Result<()> {
     let node = Handle::open(pid.parse().map_err(Error::other)?)?;
     let mut spaces = CloneFlags::CLONE_NEWNET
@@ -38,18 +38,18 @@ fn enter(pid: &str) -> Result<()> {
         | CloneFlags::CLONE_NEWPID
         | CloneFlags::CLONE_NEWUTS
         | CloneFlags::CLONE_NEWIPC;
-    // Entering the user namespace one is in already is an error.
+    // setns fails for the user namespace that the process is already in.
     let user = |whose: &str| fs::metadata(format!("/proc/{whose}/ns/user")).map(|m| m.ino());
     if user(pid)? != user("self")? {
         spaces |= CloneFlags::CLONE_NEWUSER;
     }
     let here = std::env::current_dir();
     setns(node, spaces)?;
-    // Entering another mount namespace leads to its root; the machine's directories are there as well.
+    // Joining a mount namespace resets the working directory. The host's directories also exist in the node.
     here.and_then(std::env::set_current_dir).or(Ok(()))
 }
 
-/// A process never changes its own process namespace, only its children's: so the command is a child.
+/// Runs the command as a child, because a process cannot change its own PID namespace.
 fn run(program: &str, arguments: &[String]) -> Result<u8> {
     let mut command = Command::new(program);
     command.args(arguments);
@@ -58,7 +58,7 @@ fn run(program: &str, arguments: &[String]) -> Result<u8> {
         command.pre_exec(|| Ok(prctl::set_pdeathsig(Signal::SIGKILL)?));
     }
     let mut child = command.spawn()?;
-    // Ctrl-C is the command's, as under any shell; an ignored signal would have been inherited, hence after the spawn.
+    // Leave Ctrl-C to the command, as a shell does. This follows the spawn because ignored signals are inherited.
     for key in [Signal::SIGINT, Signal::SIGQUIT] {
         // SAFETY: ignoring a signal runs no code of ours.
         unsafe { signal(key, SigHandler::SigIgn) }?;

@@ -1,4 +1,4 @@
-//! Faults to single processes of a node: freezing them, thawing them, killing them.
+//! Process faults: freezing, thawing and killing individual processes of a node.
 
 use std::time::Duration;
 
@@ -8,12 +8,11 @@ use super::front::{Lab, LabError};
 use super::moment::{Moment, wait_until};
 use super::process::NodeProcess;
 
-/// Within this time a stopped process is seen as stopped, or something is wrong.
+/// Timeout for SIGSTOP to take effect.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 impl Lab {
-    /// Freezes these processes (SIGSTOP) and returns when each has stopped or ended. The moment is just before the
-    /// first signal.
+    /// Sends SIGSTOP and waits until each process has stopped or exited. Returns the time just before the first signal.
     pub fn freeze(&self, processes: &[NodeProcess]) -> Result<Moment, LabError> {
         let at = Moment::now();
         for process in processes {
@@ -26,13 +25,13 @@ impl Lab {
         Ok(at)
     }
 
-    /// Freezes every process of ours on the node (agent, keeper, leashes and their inits), and nothing of the user's.
-    /// Returns whom, for [`Lab::thaw`].
+    /// Freezes the node's pkgctl processes (agent, keeper, leashes and their inits), but no package programs. Returns
+    /// the frozen processes for [`Lab::thaw`].
     pub fn freeze_ours(&self, node: &str) -> Result<(Moment, Vec<NodeProcess>), LabError> {
         let at = Moment::now();
         let mut frozen: Vec<NodeProcess> = Vec::new();
         loop {
-            // One that forked between the look and the signal leaves a child: look again until nobody new turns up.
+            // A process may fork between the listing and the signal, so repeat until no new process appears.
             let known = |p: &NodeProcess| frozen.iter().any(|f| f.pid == p.pid);
             let new: Vec<NodeProcess> =
                 self.processes(node)?.into_iter().filter(|p| p.is_ours() && !known(p)).collect();
@@ -44,7 +43,7 @@ impl Lab {
         }
     }
 
-    /// Lets frozen processes go on; those that have ended meanwhile stay ended.
+    /// Resumes frozen processes, ignoring those that have exited.
     pub fn thaw(&self, processes: &[NodeProcess]) -> Result<Moment, LabError> {
         let at = Moment::now();
         for process in processes {
@@ -53,7 +52,7 @@ impl Lab {
         Ok(at)
     }
 
-    /// Kills one process (SIGKILL) and returns at once. The moment is just before the signal.
+    /// Sends SIGKILL without waiting. Returns the time just before the signal.
     pub fn kill(&self, process: &NodeProcess) -> Result<Moment, LabError> {
         let at = Moment::now();
         signal(process, Signal::SIGKILL)?;

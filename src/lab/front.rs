@@ -1,4 +1,5 @@
-//! [`Lab`]: the front of a lab, for tests and the demo. It orders; the testbed, a process of its own, does.
+//! [`Lab`], the handle through which tests and the demo control a lab. A separate testbed process executes its
+//! requests.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -25,15 +26,15 @@ use super::userns::Restrictions;
 use super::{beats, process};
 use crate::host::process::die_with_parent;
 
-/// How long to wait for another lab on this machine to end.
+/// How long to wait for another lab on this machine to finish.
 const LOCK_LIMIT: Duration = Duration::from_secs(1800);
-/// How long the testbed may take for one order, or to end.
+/// How long the testbed may take to handle a request or to exit.
 const TESTBED_LIMIT: Duration = Duration::from_secs(60);
 
-/// Why the lab did not do what was asked.
+/// A failed lab operation.
 #[derive(Debug, Error)]
 pub enum LabError {
-    /// The machine does not allow a lab to this user: a reason to skip a test, not to fail it.
+    /// This user cannot create a lab on this machine. A test should skip instead of failing.
     #[error("cannot create a lab (test cluster) on this machine: {reason}")]
     NotPermitted { reason: String },
     #[error(
@@ -55,12 +56,12 @@ fn io(what: &'static str) -> impl FnOnce(Error) -> LabError {
     move |source| LabError::Io { what, source }
 }
 
-/// The command a node runs, by node.
+/// Builds the command that a node runs.
 type CommandOf = Box<dyn Fn(&LabNode) -> Vec<String> + Send + Sync>;
 
-/// A cluster of nodes and a client in namespaces on this machine. Dropping it takes everything down and leaves nothing.
+/// A cluster of nodes and a client in namespaces on this machine. Dropping it stops and removes everything.
 ///
-/// All methods may be called from any thread; those that order something of the testbed take turns.
+/// All methods are thread-safe. Requests to the testbed are serialized.
 pub struct Lab {
     testbed: Mutex<Testbed>,
     places: BTreeMap<String, LabNode>,
@@ -69,7 +70,7 @@ pub struct Lab {
     privileged: bool,
     realtime: bool,
     is_loopback: bool,
-    // Removed after the testbed has ended, in this order of declaration.
+    // Declared after `testbed`, so the directories are removed after it has exited.
     scratch: TempDir,
     shared: TempDir,
 }
@@ -80,8 +81,8 @@ struct Testbed {
 }
 
 impl Lab {
-    /// Builds a lab and, unless the spec says otherwise, powers its nodes on. Waits while another lab is on this
-    /// machine, and says so on standard error.
+    /// Builds a lab and, by default, powers its nodes on. Waits for any conflicting lab on this machine, and reports
+    /// the wait on standard error.
     pub fn build(spec: LabSpec) -> Result<Self, LabError> {
         assert!(spec.nodes.len() <= MAX_NODES, "a lab has at most {MAX_NODES} nodes");
         let scratch = directory(&scratch_parent())?;
@@ -118,7 +119,7 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Whether the lab needed no user namespace: built by root.
+    /// Whether root built the lab without a user namespace.
     pub fn privileged(&self) -> bool {
         self.privileged
     }
@@ -128,7 +129,7 @@ impl Lab {
         self.realtime
     }
 
-    /// Where a node, or the client, lives. Panics on a name that the lab was not built with.
+    /// The address and paths of a node or the client. Panics on an unknown name.
     pub fn place(&self, node: &str) -> &LabNode {
         self.places.get(node).unwrap_or_else(|| panic!("the lab was built without a node {node}"))
     }
@@ -148,12 +149,12 @@ impl Lab {
         fs::read(&self.place(node).console).map(|text| String::from_utf8_lossy(&text).into_owned()).unwrap_or_default()
     }
 
-    /// The lives of all demo programs so far.
+    /// All incarnations of demo programs so far, with their heartbeats.
     pub fn lives(&self) -> Result<Vec<beats::Life>, LabError> {
         beats::read_lives(&self.place(CLIENT).beats).map_err(io("read the heartbeat map"))
     }
 
-    /// Makes new namespaces over the node's disk and starts its command there.
+    /// Boots the node in new namespaces, with its existing disk directory, and starts its command.
     pub fn power_on(&self, node: &str) -> Result<Moment, LabError> {
         let command = if node == CLIENT { Vec::new() } else { (self.command)(self.place(node)) };
         let (at, pid) = self.order(&Order::PowerOn { node: node.to_owned(), command })?;
@@ -163,8 +164,8 @@ impl Lab {
         Ok(at)
     }
 
-    /// As when the power fails. Returns when every process of the node is gone; its disk directory stays, but for what a machine
-    /// has in memory: `run`. The moment is just before the first effect.
+    /// Simulates a power failure and waits until the node's processes are gone. The disk directory is kept, except for
+    /// the volatile `run`. Returns the time just before the first effect.
     pub fn power_off(&self, node: &str) -> Result<Moment, LabError> {
         let (at, _) = self.order(&Order::PowerOff { node: node.to_owned() })?;
         self.inits().remove(node);
@@ -174,29 +175,29 @@ impl Lab {
         }
     }
 
-    /// Cuts the node's cable on the far side, so that its carrier stays up; replaces an earlier cut.
+    /// Cuts the node's link on the bridge side, so that its carrier stays up. Replaces earlier link faults.
     pub fn cut(&self, node: &str, direction: Direction) -> Result<Moment, LabError> {
         self.cable(node, Cable { cut: Some(direction), ..Cable::default() })
     }
 
-    /// Makes the node's cable whole.
+    /// Clears all faults on the node's link.
     pub fn heal(&self, node: &str) -> Result<Moment, LabError> {
         self.cable(node, Cable::default())
     }
 
-    /// Makes this of the node's cable, whatever was wrong with it before. The node's own carrier stays up.
+    /// Replaces the faults on the node's link. The node's carrier stays up.
     pub fn cable(&self, node: &str, cable: Cable) -> Result<Moment, LabError> {
         self.order(&Order::Cable { node: node.to_owned(), cable }).map(|(at, _)| at)
     }
 
-    /// Makes another map of beats, for programs whose lives are to be told apart from all others'.
+    /// Creates a separate heartbeat map, for programs that must be evaluated separately.
     pub fn beats_for(&self, name: &str) -> Result<PathBuf, LabError> {
         let path = self.shared.path().join(format!("beats-{name}"));
         beats::create(&path).map_err(io("create a heartbeat map"))?;
         Ok(path)
     }
 
-    /// The node's init, as this machine numbers it; for `pkgctl lab-enter`.
+    /// The host PID of the node's init, for `pkgctl lab-enter`.
     pub fn init_pid(&self, node: &str) -> Result<i32, LabError> {
         let inits = self.inits();
         inits.get(node).copied().ok_or_else(|| LabError::NotRunning { node: node.to_owned() })
@@ -207,7 +208,7 @@ impl Lab {
         Ok(process::of_node(self.init_pid(node)?))
     }
 
-    /// A command that will run inside the node, in namespaces and by the node's own names; stdio is the caller's choice.
+    /// Builds a command that runs in the node's namespaces. The caller configures its standard streams.
     pub fn command_in(&self, node: &str, argv: &[&str]) -> Result<Command, LabError> {
         let init = self.init_pid(node)?;
         let mut command = match argv.first().filter(|_| self.is_loopback) {
@@ -228,7 +229,7 @@ impl Lab {
         Ok(command)
     }
 
-    /// Runs a command inside the node to its end, at most for `limit`.
+    /// Runs a command inside the node to completion, and kills it after `limit`.
     pub fn run_in(&self, node: &str, argv: &[&str], limit: Duration) -> Result<Output, LabError> {
         // Files, not pipes: a daemon that the command leaves behind may hold its outputs open for ever.
         let open = || tempfile::tempfile_in(self.scratch()).map_err(io("create a file for a command's output"));
@@ -243,7 +244,7 @@ impl Lab {
             .map_err(io("start a command in a node"))?;
         let ended = Handle::open(child.id().cast_signed()).and_then(|handle| handle.wait_for_end(limit));
         if !matches!(ended, Ok(true)) {
-            // Its child in the node follows by PDEATHSIG.
+            // PDEATHSIG then kills its child inside the node.
             let _ = child.kill();
         }
         let status = child.wait().map_err(io("wait for a command in a node"))?;
@@ -308,7 +309,7 @@ impl Testbed {
                 }
                 Ok(answer @ TestbedResponse::Done { .. }) => return Err(out_of_turn(&answer)),
                 Err(LabError::Io { source, .. }) if source.kind() == ErrorKind::WouldBlock && waiting.is_some() => {
-                    // It hangs in the lock and would not see the end of the socket.
+                    // The testbed is blocked on the lock and would not notice the socket closing.
                     let _ = self.process.kill();
                     return Err(LabError::Busy { holder: waiting.unwrap_or_default() });
                 }
@@ -352,10 +353,10 @@ fn out_of_turn(answer: &TestbedResponse) -> LabError {
     LabError::Refused { reason: format!("unexpected response from the testbed ({answer:?})") }
 }
 
-/// What a command in a node printed and how it ended.
+/// The output and exit status of a command that ran in a node.
 #[derive(Debug)]
 pub struct Output {
-    /// `None` when the lab's own front was killed by a signal; a command killed by signal n gives 128 + n.
+    /// `None` if a signal killed the `lab-enter` wrapper itself; 128 + n if signal n killed the command.
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
@@ -381,7 +382,7 @@ fn scratch_parent() -> PathBuf {
     if preferred.as_os_str().len() <= BYTES_MAX { preferred } else { "/tmp".into() }
 }
 
-/// A directory that programs of any user can pass through.
+/// Creates a temporary directory that every user can traverse.
 fn directory(parent: &Path) -> Result<TempDir, LabError> {
     tempfile::Builder::new()
         .prefix("pkgctl-lab-")

@@ -1,5 +1,5 @@
-//! `pkgctl lab-init`: pid 1 of a lab node. It sets the machine up, starts the node's command, restarts it when it ends,
-//! as systemd would, and reaps orphans.
+//! `pkgctl lab-init`: PID 1 of a lab node. It configures the node, reaps orphans, and starts and restarts the node's
+//! command as systemd would.
 //!
 //! The init of a loopback node is a subreaper instead of pid 1. On SIGTERM it kills all its descendants and exits.
 
@@ -31,7 +31,7 @@ use crate::host::loopback_demo::INIT_ARGUMENTS;
 /// systemd's RestartSec default.
 const RESTART_DELAY: Duration = Duration::from_millis(100);
 
-/// What the testbed tells a new init.
+/// The configuration that the testbed sends to a new init.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct InitSpec {
     pub name: String,
@@ -40,7 +40,7 @@ pub(super) struct InitSpec {
     pub command: Vec<String>,
 }
 
-/// What init answers.
+/// Init's response to an [`InitSpec`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum InitReport {
     Up,
@@ -63,7 +63,7 @@ fn run(is_loopback: bool) -> Result<()> {
     setsid()?;
     let socket = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     dup2_stdin(std::fs::File::open("/dev/null")?)?;
-    // The end of the socket before a word was said: the testbed has died.
+    // End of file before the first message means that the testbed has died.
     let Some(spec) = receive::<InitSpec>(BufReader::new(&socket))? else { return Ok(()) };
     let prepared = if is_loopback { adopt_orphans() } else { set_up(&spec) };
     match prepared.and_then(|()| Service::start(spec.command, is_loopback)) {
@@ -97,8 +97,8 @@ fn set_up(spec: &InitSpec) -> Result<()> {
     Ok(())
 }
 
-/// Mounts as on a machine that systemd has booted: `/` is shared within the node and with nobody else, /proc shows the
-/// node's own processes, and /run is empty (so that neither this machine's daemons nor another node's are seen there).
+/// Sets up mounts as systemd would. `/` propagates only within the node, /proc shows the node's processes, and an empty
+/// /run hides the daemons of the host and of other nodes.
 fn mounts() -> Result<()> {
     let propagate = |flag: MsFlags| mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | flag, None::<&str>);
     propagate(MsFlags::MS_PRIVATE)?;
@@ -162,7 +162,7 @@ impl Service {
         }
     }
 
-    /// Waits for a child's end or for the time to start the command again.
+    /// Waits for a signal or the restart timer, and returns which of the two are ready.
     fn wait(&self) -> Result<(bool, bool)> {
         let mut fds =
             [PollFd::new(self.children.as_fd(), PollFlags::POLLIN), PollFd::new(self.delay.as_fd(), PollFlags::POLLIN)];

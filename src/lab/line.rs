@@ -1,5 +1,5 @@
-//! `pkgctl lab-line`: the long line to a node that is far away. It carries every frame between two interfaces, each way, some time
-//! after it came; the kernel needs no `sch_netem` for that.
+//! `pkgctl lab-line`: a delay line that simulates latency. It forwards frames between two interfaces after a fixed
+//! delay, without needing `sch_netem`.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -15,19 +15,19 @@ use socket2::{Domain, Protocol, SockAddr, SockAddrStorage, Socket, Type};
 
 use super::moment::Moment;
 
-/// The kernel joins packets on their way to packet sockets: as long as the longest of them, with its header.
+/// Large enough for the longest frame that the kernel coalesces for a packet socket, with its header.
 const FRAME_BYTES: usize = 1 << 17;
-/// Options of packet sockets (linux/if_packet.h): frames with what is left to be done about them, and none of our own.
+/// Packet socket options (linux/if_packet.h): include offload metadata, and ignore outgoing frames.
 const PACKET_VNET_HDR: i32 = 15;
 const PACKET_IGNORE_OUTGOING: i32 = 23;
-/// Frames under way, both ways together; what comes then is lost, as on any line.
+/// Maximum number of frames in flight in both directions together. Further frames are dropped.
 const UNDER_WAY_MAX: usize = 4096;
 
-/// The process that carries; it ends with this value.
+/// The forwarding process, which is killed on drop.
 pub(super) struct Line(Child);
 
 impl Line {
-    /// Carries between two interfaces of this process's network namespace that are up.
+    /// Starts forwarding between two interfaces that are up in this network namespace.
     pub(super) fn lay(ends: [&str; 2], delay: Duration) -> io::Result<Self> {
         let mut command = Command::new("/proc/self/exe");
         command.arg("lab-line").args(ends).arg(delay.as_millis().to_string()).stdin(Stdio::null());
@@ -42,7 +42,7 @@ impl Drop for Line {
     }
 }
 
-/// Carries until an interface is gone.
+/// Forwards frames until an interface disappears.
 pub fn main(args: &[String]) -> ExitCode {
     let [one, other, delay] = args else { return ExitCode::from(2) };
     let Ok(delay) = delay.parse().map(Duration::from_millis) else { return ExitCode::from(2) };
@@ -63,12 +63,12 @@ fn carry(ends: [&str; 2], delay: Duration) -> io::Result<()> {
     loop {
         while under_way.front().is_some_and(|(came, ..)| Moment::now().since(*came) >= delay) {
             if let Some((_, to, frame)) = under_way.pop_front() {
-                // One that the other end does not take is lost.
+                // A frame that cannot be sent is dropped.
                 let _ = nix::unistd::write(&ends[to], &frame);
             }
         }
         let next = under_way.front().map(|(came, ..)| delay.saturating_sub(Moment::now().since(*came)));
-        // Rounded up: to wake before it is due would be to spin.
+        // Round up, because waking early would busy-loop.
         let timeout = next.map(|left| PollTimeout::try_from(left + Duration::from_millis(1)));
         let mut fds = ends.each_ref().map(|end| PollFd::new(end.as_fd(), PollFlags::POLLIN));
         let _ = poll(&mut fds, timeout.and_then(Result::ok).unwrap_or(PollTimeout::NONE));
@@ -89,10 +89,10 @@ fn carry(ends: [&str; 2], delay: Duration) -> io::Result<()> {
     }
 }
 
-/// Every frame that comes in on an interface, with what the kernel has left to be done about its length and checksum.
+/// Opens a packet socket that receives all incoming frames, with their segmentation and checksum offload metadata.
 fn open(interface: &str) -> io::Result<Socket> {
     let protocol = u16::try_from(libc::ETH_P_ALL).unwrap_or_default().to_be();
-    // Protocol 0 hears nothing until it is bound.
+    // With protocol 0, the socket receives nothing until it is bound.
     let socket = Socket::new(Domain::PACKET, Type::RAW, Some(Protocol::from(0)))?;
     socket.set_nonblocking(true)?;
     for option in [PACKET_VNET_HDR, PACKET_IGNORE_OUTGOING] {

@@ -22,8 +22,8 @@ fn send(message: RouteNetlinkMessage, flags: u16) -> Result<()> {
     netlink::request(NETLINK_ROUTE, vec![packet])
 }
 
-/// Creates a bridge that forwards at once: no spanning tree, and no multicast snooping, which without a querier would
-/// eat neighbour solicitations.
+/// Creates a bridge that forwards immediately. It has no spanning tree and no multicast snooping, which without a
+/// querier would drop neighbour solicitations.
 pub(super) fn add_bridge(name: &str) -> Result<()> {
     let options = vec![InfoBridge::ForwardDelay(0), InfoBridge::MulticastSnooping(false)];
     let mut link = named(name);
@@ -34,8 +34,8 @@ pub(super) fn add_bridge(name: &str) -> Result<()> {
     send(RouteNetlinkMessage::NewLink(link), CREATE)
 }
 
-/// Creates a cable: `port` here, attached to `bridge` if one is named, and `peer` with address `mac` in the network namespace
-/// of process `pid`.
+/// Creates a veth pair: `port` in this namespace, optionally attached to `bridge`, and `peer` with address `mac` in the
+/// network namespace of process `pid`.
 pub(super) fn add_cable(port: &str, bridge: Option<&str>, peer: &str, mac: [u8; 6], pid: i32) -> Result<()> {
     let mut far = named(peer);
     far.attributes.push(LinkAttribute::Address(mac.to_vec()));

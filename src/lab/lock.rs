@@ -1,5 +1,5 @@
-//! Labs take each other's CPU and spoil each other's measurements: one has the machine for itself, unless it says that it
-//! measures nothing. Then there may be others of the same kind.
+//! The machine-wide lab lock. Concurrent labs compete for CPU and distort measurements, so the lock is exclusive by
+//! default. Labs that measure nothing may share it.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{Read, Result, Seek, Write};
@@ -11,13 +11,13 @@ use nix::fcntl::{Flock, FlockArg};
 
 /// Not in TMPDIR: it must be one file for all users of the machine.
 const LOCK: &str = "/tmp/pkgctl-lab.lock";
-/// Held by whoever is next, or those that may be several would never leave room for one that has to be alone.
+/// Held by the next lab in line, so that shared holders cannot starve an exclusive one.
 const DOOR: &str = "/tmp/pkgctl-lab.door";
 
-/// Takes the machine's lab lock, waiting for as long as other labs live, or for one that has to be alone; `waiting` is told who
-/// holds it, before each wait.
+/// Acquires the lab lock, exclusively if `is_alone`. Before each wait, calls `waiting` with a description of the
+/// holder.
 ///
-/// Whoever holds the result holds the lock; the kernel releases it when the process ends.
+/// The lock is released when the result is dropped or the process exits.
 pub(super) fn acquire(is_alone: bool, waiting: impl Fn(&str) -> Result<()>) -> Result<Flock<File>> {
     let (at_once, blocking) = match is_alone {
         true => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
@@ -43,7 +43,7 @@ pub(super) fn acquire(is_alone: bool, waiting: impl Fn(&str) -> Result<()>) -> R
         }
         Err((_, errno)) => return Err(errno.into()),
     };
-    // For the message above only; a file of another user may not be writable, and the lock holds all the same.
+    // The PID is only informational. Another user's file may be read-only, which does not affect the lock.
     lock.rewind()?;
     if lock.set_len(0).is_ok() {
         write!(lock, "pid {}", std::process::id())?;

@@ -1,7 +1,7 @@
 //! One reading of the machine's monotonic clock, comparable between all nodes of a lab because they share a kernel.
 //!
-//! The lab measures; nothing it reads ever decides anything. That is why it has a clock reading of its own instead of
-//! the lease clocks of `host::clock`, whose types forbid comparing two nodes.
+//! The lab uses these times only for measurement. It cannot use the lease clocks of `host::clock`, whose types forbid
+//! comparing two nodes.
 
 use std::time::Duration;
 
@@ -16,11 +16,10 @@ use crate::host::clock::wall_now;
 #[serde(transparent)]
 pub struct Moment(pub u64);
 
-/// How often a condition without an event of its own is looked at.
+/// Polling interval of [`wait_until`].
 const LOOK_EVERY_MS: u16 = 2;
 
 impl Moment {
-    /// The present.
     pub fn now() -> Self {
         // CLOCK_MONOTONIC cannot fail on Linux.
         let at = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
@@ -32,7 +31,7 @@ impl Moment {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// Milliseconds from 1970 to a moment not long ago, by the wall clock as it is now; it counts whole milliseconds.
+    /// Converts a recent moment to Unix time in milliseconds, using the current wall clock (1 ms resolution).
     pub fn wall(self) -> f64 {
         // Counts of milliseconds since 1970 are exact in an f64.
         #[expect(clippy::cast_precision_loss)]
@@ -40,13 +39,13 @@ impl Moment {
         now - Self::now().since(self).as_secs_f64() * 1000.0
     }
 
-    /// `self` moved on by a duration.
+    /// Adds a duration, saturating on overflow.
     pub fn after(self, by: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
     }
 }
 
-/// Looks at `condition` every two milliseconds until it yields something, at most for `limit`; `None` when it never did.
+/// Polls `condition` every two milliseconds until it returns a value. Returns `None` after `limit`.
 ///
 /// For conditions that have no event to wait for, such as the state of another node's process.
 pub fn wait_until<T>(limit: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
@@ -58,7 +57,7 @@ pub fn wait_until<T>(limit: Duration, mut condition: impl FnMut() -> Option<T>) 
         if Moment::now() >= end {
             return None;
         }
-        // A poll of nothing is the pause between two looks; an early return by a signal only looks sooner.
+        // An empty poll serves as a sleep. A signal merely shortens it.
         let _ = poll(&mut [], PollTimeout::from(LOOK_EVERY_MS));
     }
 }

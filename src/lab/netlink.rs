@@ -8,7 +8,7 @@ use netlink_sys::{Socket, SocketAddr};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::time::{TimeVal, TimeValLike};
 
-/// The kernel answers at once or, in a module being loaded, after a while; never later than this.
+/// Receive timeout. The kernel responds immediately unless it has to load a module.
 const ANSWER_LIMIT_S: i64 = 10;
 const HEADER_BYTES: usize = 16;
 const NLMSG_ERROR: u16 = 2;

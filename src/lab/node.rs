@@ -1,4 +1,4 @@
-//! One node's power: its namespaces and its init, as the testbed makes and unmakes them.
+//! Powers a node on and off by creating and destroying its namespaces and init process.
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
@@ -20,31 +20,31 @@ use super::order::{TestbedNode, receive, send};
 use super::process::Handle;
 use crate::host::loopback_demo::INIT_ARGUMENTS;
 
-/// Namespaces, mounts and addresses take milliseconds; a node that is not up by then never will be.
+/// Boot timeout. Setting up namespaces, mounts and addresses normally takes milliseconds.
 const UP_LIMIT: Duration = Duration::from_secs(20);
-/// Until every process of a node whose init was killed is gone. One in uninterruptible sleep can take its time.
+/// Timeout for a node's processes to exit after its init is killed. Uninterruptible sleep can delay them.
 const DOWN_LIMIT: Duration = Duration::from_secs(20);
 
-/// A machine of its own: network, mounts, processes, host name and System V IPC.
+/// The namespaces of a node: network, mounts, PIDs, host name and System V IPC.
 const MACHINE: i32 =
     libc::CLONE_NEWNET | libc::CLONE_NEWNS | libc::CLONE_NEWPID | libc::CLONE_NEWUTS | libc::CLONE_NEWIPC;
 
 /// A node that is on.
 pub(super) struct Running {
     init: Handle,
-    /// To a node that is far away.
+    /// The delay line of a node with added latency.
     line: Option<Line>,
     is_loopback: bool,
 }
 
 impl Running {
-    /// The node's init, as this machine numbers it.
+    /// The host PID of the node's init.
     pub(super) fn pid(&self) -> i32 {
         self.init.pid()
     }
 }
 
-/// Makes new namespaces, lays the cable, and returns when the node's init has set everything up and started `command`.
+/// Creates the namespaces and the link, and waits until init has configured the node and started `command`.
 pub(super) fn power_on(node: &TestbedNode, command: Vec<String>, is_loopback: bool) -> Result<Running> {
     let console = OpenOptions::new().create(true).append(true).open(&node.console)?;
     let (ours, theirs) = UnixStream::pair()?;
@@ -70,7 +70,7 @@ pub(super) fn power_on(node: &TestbedNode, command: Vec<String>, is_loopback: bo
     }
 }
 
-/// As when the power fails: first nothing leaves any more, then every process is gone, then the network itself.
+/// Simulates a power failure: blocks the node's traffic, then kills its processes, then deletes its link.
 pub(super) fn power_off(node: &TestbedNode, running: Running, wrong: &Wrong) -> Result<()> {
     if running.is_loopback {
         return end_init(&running);
@@ -98,7 +98,7 @@ fn end_init(running: &Running) -> Result<()> {
 
 /// Forks a child into new namespaces, where it becomes `pkgctl lab-init` with `socket` as its standard input.
 fn start_init(socket: OwnedFd, console: &File, is_loopback: bool) -> Result<Handle> {
-    // By this path, because it names the running binary even when the file has been replaced since.
+    // This path names the running binary even if the file has been replaced.
     let path = CString::new("/proc/self/exe")?;
     let (arguments, namespaces) = if is_loopback { (&INIT_ARGUMENTS[..], 0) } else { (&["lab-init"][..], MACHINE) };
     let argv = ["pkgctl"].iter().chain(arguments).map(|word| Ok(CString::new(*word)?)).collect::<Result<Vec<_>>>()?;
@@ -108,7 +108,7 @@ fn start_init(socket: OwnedFd, console: &File, is_loopback: bool) -> Result<Hand
         Ok(0) => {
             let failed = become_init(&path, &argv, &socket, console, power_signal(is_loopback));
             eprintln!("lab-init: {failed}");
-            // SAFETY: ends the forked child without running the parent's exit code.
+            // SAFETY: exits the forked child without running the parent's exit handlers.
             unsafe { libc::_exit(127) }
         }
         Ok(pid) if pid > 0 => Handle::open(pid),

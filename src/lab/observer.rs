@@ -1,4 +1,4 @@
-//! Drives the outside client and collects what it reports, as it happens.
+//! Runs the probing client and collects its results as they arrive.
 
 use std::io::{BufRead, BufReader, Error};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use super::spec::CLIENT;
 pub use super::probe::{Probe, ProbeResult};
 pub use super::program::DemoReply;
 
-/// Kept in memory: more than an hour of probes. Beyond it the older half is forgotten.
+/// Maximum number of probes kept, more than an hour's worth. At the limit, the older half is discarded.
 const MAX_KEPT: usize = 1 << 20;
 
 /// A client that probes one address until it is finished or dropped.
@@ -44,7 +44,7 @@ impl Observer {
         Self::start_in(lab, CLIENT, target)
     }
 
-    /// Starts probing `target` from the lab's client, less often than usual: for many packages at once.
+    /// Starts probing `target` from the lab's client at a custom interval.
     pub fn start_every(lab: &Lab, target: SocketAddr, every: Duration) -> Result<Self, LabError> {
         Self::launch(lab, CLIENT, target, every)
     }
@@ -81,12 +81,12 @@ impl Observer {
         Ok(Self { process, input, reader: Some(reader.map_err(failed)?), seen })
     }
 
-    /// The probes that have ended so far, in the order in which they ended.
+    /// The completed probes, in order of completion.
     pub fn probes(&self) -> Vec<Probe> {
         self.seen.probes().clone()
     }
 
-    /// Waits until `condition`, asked after every probe that ends, yields something; `None` when it has not by `limit`.
+    /// Evaluates `condition` whenever probes complete, until it returns a value. Returns `None` after `limit`.
     pub fn wait_for<T>(&self, limit: Duration, mut condition: impl FnMut(&[Probe]) -> Option<T>) -> Option<T> {
         let end = Moment::now().after(limit);
         let mut probes = self.seen.probes();
@@ -114,7 +114,7 @@ impl Observer {
         })
     }
 
-    /// Stops probing, waits for the probes under way, and returns them all by the time they were sent.
+    /// Stops probing, waits for the probes in flight, and returns all probes sorted by send time.
     pub fn finish(mut self) -> Vec<Probe> {
         self.stop();
         let mut probes = std::mem::take(&mut *self.seen.probes());
@@ -125,7 +125,7 @@ impl Observer {
     fn stop(&mut self) {
         self.input = None;
         if let Some(reader) = self.reader.take() {
-            // Ends with the client's output, and that with the last probe under way.
+            // The reader exits when the client closes its output, after the last probe in flight.
             let _ = reader.join();
         }
         let _ = self.process.wait();

@@ -1,4 +1,4 @@
-//! What the front of a lab and its testbed say to each other: JSON, a line each, over one socket.
+//! The control protocol between `Lab` and its testbed process: JSON lines over a socket.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Error, ErrorKind, Result, Write};
@@ -13,40 +13,40 @@ use super::spec::Wiring;
 /// Which traffic a cut stops, as the node that is cut off sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Direction {
-    /// It neither hears nor is heard.
+    /// All traffic.
     Both,
-    /// It hears nothing; what it sends arrives.
+    /// Only incoming traffic.
     In,
-    /// It is not heard; what others send arrives.
+    /// Only outgoing traffic.
     Out,
 }
 
-/// What is wrong with a node's cable. The default is a whole one.
+/// The faults on a node's link. The default is a healthy link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cable {
-    /// Nothing passes this way.
+    /// The direction in which all traffic is dropped.
     pub cut: Option<Direction>,
-    /// Packets lost by chance, each way, in percent.
+    /// Random packet loss in each direction, in percent.
     pub loss_percent: u8,
-    /// Nodes that it neither reaches nor hears, while all others do.
+    /// Nodes from which this node is partitioned, in both directions.
     pub apart_from: BTreeSet<String>,
 }
 
-/// The first line to the testbed: what it is to look after.
+/// The first message to the testbed, which describes the lab.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct TestbedSpec {
     pub nodes: Vec<TestbedNode>,
-    /// Directories that the testbed removes when it ends.
+    /// Directories that the testbed removes when it exits.
     pub scratch: Vec<PathBuf>,
-    /// Directories that hold only so many bytes, until the testbed ends.
+    /// Directories on which to mount a size-limited filesystem, with the limit in bytes.
     pub small: Vec<(PathBuf, u64)>,
-    /// Whether it has the machine for itself.
+    /// Whether the lab takes the machine-wide lock exclusively.
     pub is_alone: bool,
     /// Whether the nodes run without namespaces.
     pub is_loopback: bool,
 }
 
-/// One node, as far as the testbed needs to know it.
+/// The testbed's description of a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct TestbedNode {
     pub name: String,
@@ -54,7 +54,7 @@ pub(super) struct TestbedNode {
     pub console: PathBuf,
 }
 
-/// One order; each is answered once.
+/// A request to the testbed, which sends exactly one response.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Order {
     PowerOn {
@@ -64,30 +64,31 @@ pub(super) enum Order {
     PowerOff {
         node: String,
     },
-    /// Puts the node's cable into this state.
+    /// Replaces the faults on the node's link.
     Cable {
         node: String,
         cable: Cable,
     },
 }
 
-/// What the testbed says. `Waiting`, `Ready` and `NotPermitted` answer the [`TestbedSpec`], the others an [`Order`].
+/// A message from the testbed. `Waiting`, `Ready` and `NotPermitted` respond to the [`TestbedSpec`], the others to an
+/// [`Order`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum TestbedResponse {
     /// Another lab is on this machine; this one waits for it. `Ready` follows.
     Waiting {
         holder: String,
     },
-    /// The bridge stands. `privileged`: without a user namespace. `realtime`: SCHED_FIFO is granted here.
+    /// The lab is set up. `privileged`: no user namespace is used. `realtime`: SCHED_FIFO is permitted.
     Ready {
         privileged: bool,
         realtime: bool,
     },
-    /// No lab can be had here at all.
+    /// A lab cannot be created on this machine.
     NotPermitted {
         reason: String,
     },
-    /// Done; `at` was read just before the first effect, `pid` is the node's init as this machine numbers it.
+    /// Success. `at` is the time just before the first effect, and `pid` is the host PID of the node's init.
     Done {
         at: Moment,
         pid: Option<i32>,
@@ -104,7 +105,7 @@ pub(super) fn send<T: Serialize>(mut to: impl Write, message: &T) -> Result<()> 
     to.write_all(&line)
 }
 
-/// Reads one line; `None` when the other side has gone.
+/// Reads one line; `None` if the peer has closed the socket.
 pub(super) fn receive<T: DeserializeOwned>(mut from: impl BufRead) -> Result<Option<T>> {
     let mut line = String::new();
     if from.read_line(&mut line)? == 0 {

@@ -1,5 +1,5 @@
-//! `pkgctl lab-observe`: the outside client. Every five milliseconds, or as told, it opens a new connection and asks, without waiting
-//! for earlier ones; it prints one line of JSON per probe, in the order in which they end.
+//! `pkgctl lab-observe`: the probing client. It sends a request on a new connection at a fixed interval, without
+//! waiting for earlier ones, and prints a line of JSON as each probe completes.
 
 use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::net::SocketAddr;
@@ -16,21 +16,21 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use super::moment::Moment;
 use super::program::DemoReply;
 
-/// Time between two probes, unless it is told otherwise.
+/// The default probe interval.
 pub const PROBE_EVERY: Duration = Duration::from_millis(5);
-/// A probe without an answer by then has failed. Shorter than the second after which the kernel repeats a SYN: a probe
-/// sent during an outage must not be answered after it and shorten it.
+/// Probe timeout. It is below the kernel's 1 s SYN retransmission delay, so a probe sent during an outage cannot
+/// succeed on a retry and make the outage look shorter.
 pub const PROBE_LIMIT: Duration = Duration::from_millis(900);
-/// Probes under way at once; reached only when the machine itself stands still.
+/// Maximum number of probes in flight; reached only when the machine stalls.
 const MAX_PROBES: usize = 1024;
 const MAX_ANSWER_BYTES: u64 = 4096;
 
-/// One probe and what became of it.
+/// A completed probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
     /// Just before the connection was opened.
     pub sent: Moment,
-    /// When it was answered or had failed.
+    /// When the probe succeeded or failed.
     pub ended: Moment,
     pub result: ProbeResult,
 }
@@ -39,7 +39,7 @@ pub struct Probe {
 #[serde(rename_all = "lowercase")]
 pub enum ProbeResult {
     Answered(DemoReply),
-    /// Refused, reset, unreachable or out of time: the reason in a few words.
+    /// A short reason, such as refused, reset, unreachable or timed out.
     Failed(String),
 }
 
@@ -54,7 +54,7 @@ struct Arguments {
     every_ms: u64,
 }
 
-/// Probes until its standard input ends, then waits for the probes under way.
+/// Probes until standard input is closed, then waits for the probes in flight.
 pub fn main(args: &[String]) -> ExitCode {
     let arguments = match Arguments::try_parse_from(["pkgctl lab-observe"].into_iter().chain(args.iter().map(|a| &**a)))
     {
@@ -76,7 +76,7 @@ async fn observe(arguments: &Arguments) -> Result<()> {
     let (ended, mut results) = mpsc::channel(MAX_PROBES);
     let mut stop = until_input_ends();
     let mut tick = interval(Duration::from_millis(arguments.every_ms.max(1)));
-    // After a pause of the machine: one probe now, the next in five milliseconds, none in retrospect.
+    // After a stall, resume the normal interval instead of sending the missed probes in a burst.
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -103,7 +103,7 @@ fn print(probe: &Probe) -> Result<()> {
     out.flush()
 }
 
-/// Standard input carries nothing; its end is the order to stop.
+/// Signals when standard input is closed, which is the request to stop.
 fn until_input_ends() -> oneshot::Receiver<()> {
     let (ended, stop) = oneshot::channel();
     std::thread::spawn(move || {
@@ -126,7 +126,7 @@ async fn probe(target: SocketAddr) -> Probe {
 
 async fn ask(target: SocketAddr) -> Result<DemoReply> {
     let mut connection = TcpStream::connect(target).await?;
-    // Closing resets: thousands of probes must not fill either side with connections in TIME_WAIT.
+    // Close with a reset, so that thousands of probes do not leave connections in TIME_WAIT.
     socket2::SockRef::from(&connection).set_linger(Some(Duration::ZERO))?;
     connection.set_nodelay(true)?;
     connection.write_all(format!("GET / HTTP/1.1\r\nhost: {target}\r\nconnection: close\r\n\r\n").as_bytes()).await?;

@@ -1,4 +1,4 @@
-//! Processes of a node as this machine sees them: which there are, whose they are, and signals to them.
+//! Lists, classifies and signals a node's processes from the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,49 +23,49 @@ const NOT_OURS: [&str; 5] = ["demo-program", "lab-bed", "lab-init", "lab-enter",
 /// One process of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeProcess {
-    /// As this machine numbers it, not as the node does.
+    /// The PID in the host's namespace.
     pub pid: i32,
-    /// Its parent, in the same numbering.
+    /// The parent's PID in the host's namespace.
     pub parent: i32,
     /// R, S, D, T, Z …, as in proc(5).
     pub state: char,
     pub argv: Vec<String>,
-    /// In clock ticks since boot; with the pid it names this process and no later one.
+    /// Start time in clock ticks since boot, which distinguishes processes that reuse a PID.
     started: u64,
 }
 
 impl NodeProcess {
-    /// What this process of the pkgctl binary is (`agent`, `keeper`, `leash` …), `None` if it runs another program.
+    /// The first argument of a pkgctl process, such as `agent`, `keeper` or `leash`; `None` for other programs.
     pub fn role(&self) -> Option<&str> {
         let program = Path::new(self.argv.first()?).file_name()?;
         (program == "pkgctl").then(|| self.argv.get(1).map_or("", String::as_str))
     }
 
-    /// Whether it belongs to the system under test: freezing all of these and nothing else is the fault `freeze`.
+    /// Whether the process belongs to the system under test. The `freeze` fault stops exactly these processes.
     pub fn is_ours(&self) -> bool {
         self.role().is_some_and(|role| !NOT_OURS.contains(&role))
     }
 
-    /// Sends a signal to this very process; `false` if it has ended, even if its number is in use again.
+    /// Sends a signal. Returns `false` if the process has exited, even if its PID has been reused.
     pub fn send(&self, signal: Signal) -> Result<bool> {
         let handle = match Handle::open(self.pid) {
             Err(e) if e.raw_os_error() == Some(libc::ESRCH) => return Ok(false),
             other => other?,
         };
-        // The handle holds whoever has the number now; the start time says whether that is still our process.
+        // The pidfd refers to the PID's current process; the start time shows whether that is still the same one.
         if read(self.pid).is_none_or(|now| now.started != self.started) {
             return Ok(false);
         }
         handle.send(signal)
     }
 
-    /// What the process is now; `None` when it has ended (a zombie has).
+    /// Rereads the process's state; `None` if it has exited or is a zombie.
     pub fn again(&self) -> Option<Self> {
         read(self.pid).filter(|now| now.started == self.started && now.state != 'Z')
     }
 }
 
-/// A process that cannot be mistaken for a later one of the same number.
+/// A pidfd, which is safe against PID reuse.
 pub(super) struct Handle {
     pid: i32,
     fd: OwnedFd,
@@ -84,7 +84,7 @@ impl Handle {
         self.pid
     }
 
-    /// `false` if the process has ended.
+    /// Returns `false` if the process has exited.
     pub(super) fn send(&self, signal: Signal) -> Result<bool> {
         let null = std::ptr::null::<libc::siginfo_t>();
         // SAFETY: plain system call on a descriptor we own, without a siginfo.
@@ -96,7 +96,7 @@ impl Handle {
         }
     }
 
-    /// Waits until the process has ended, with all threads; `false` when it has not within `limit`.
+    /// Waits until all threads of the process have exited. Returns `false` on timeout.
     pub(super) fn wait_for_end(&self, limit: Duration) -> Result<bool> {
         let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
         loop {
@@ -122,7 +122,7 @@ pub(super) fn of_node(init: i32) -> Vec<NodeProcess> {
     let namespace = |pid: i32| fs::metadata(format!("/proc/{pid}/ns/pid")).map(|m| m.ino()).ok();
     let Some(home) = namespace(init) else { return Vec::new() };
     let all: BTreeMap<i32, NodeProcess> = pids().into_iter().filter_map(|pid| Some((pid, read(pid)?))).collect();
-    // Members by namespace, and whoever descends from one: a leash's init has a namespace of its own.
+    // Include the namespace's members and their descendants, because a leash's init has its own namespace.
     // A loopback node shares its namespace with the whole machine, so only descent counts there.
     let is_isolated = namespace(std::process::id().cast_signed()).is_some_and(|own| own != home);
     let is_member = |pid: &i32| *pid == init || (is_isolated && namespace(*pid) == Some(home));

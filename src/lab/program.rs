@@ -1,5 +1,5 @@
-//! `pkgctl demo-program`: what a package runs in the lab. It answers HTTP with its node's name and token, and records in
-//! the map of beats that it lives.
+//! `pkgctl demo-program`: the program that lab packages run. It serves its node's name and token over HTTP, and records
+//! heartbeats in the heartbeat map.
 
 use std::io::{Error, Read, Result, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use super::beats::Pen;
 use super::moment::Moment;
 
-/// How often the program records that it lives.
+/// The heartbeat interval.
 pub(super) const BEAT_EVERY: Duration = Duration::from_millis(1);
 /// Connections served at once; more are closed unanswered.
 const MAX_CONNECTIONS: usize = 512;
 const MAX_REQUEST_BYTES: usize = 4096;
-/// A client that has not sent its request by then is dropped.
+/// Timeout for reading a request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Parser)]
@@ -40,10 +40,9 @@ struct Arguments {
     name: Option<String>,
 }
 
-/// What every request is answered with.
+/// The response to every request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DemoReply {
-    /// The node that answers.
     pub node: String,
     /// The fencing token it was started under (PKG_TOKEN), 0 without one.
     pub token: u64,
@@ -77,7 +76,7 @@ fn serve(arguments: &Arguments) -> Result<std::convert::Infallible> {
         Ok(token) => token.parse().map_err(|_| Error::other(format!("PKG_TOKEN is not a number: {token:?}")))?,
         Err(_) => 0,
     };
-    // Beats come first: from here on this program acts, whether or not it can answer.
+    // Start heartbeats first: the program counts as active even if it cannot serve.
     if let Some(map) = &arguments.beats {
         start_beating(map, &node, token)?;
     }
@@ -85,7 +84,7 @@ fn serve(arguments: &Arguments) -> Result<std::convert::Infallible> {
     let open = Arc::new(AtomicUsize::new(0));
     let name: Arc<str> = node.into();
     loop {
-        // An accept can fail for one connection's own reasons (it was reset); the next one is another matter.
+        // Accept can fail for a single connection, for example after a reset.
         let Ok((connection, _)) = listener.accept() else { continue };
         let (open, name) = (Arc::clone(&open), Arc::clone(&name));
         if open.fetch_add(1, Ordering::Relaxed) >= MAX_CONNECTIONS {
@@ -93,21 +92,21 @@ fn serve(arguments: &Arguments) -> Result<std::convert::Infallible> {
             continue;
         }
         thread::Builder::new().spawn(move || {
-            // A client that goes away in the middle is its own affair.
+            // Ignore clients that disconnect early.
             let _ = answer(connection, &name, token);
             open.fetch_sub(1, Ordering::Relaxed);
         })?;
     }
 }
 
-/// Beats once now and then from a thread of its own, which a stuck client cannot delay.
+/// Records one heartbeat immediately, and the rest from a dedicated thread that a stuck client cannot delay.
 fn start_beating(map: &Path, node: &str, token: u64) -> Result<()> {
     let pen = Pen::begin(map, node, token).map_err(|e| Error::other(format!("{}: {e}", map.display())))?;
     pen.beat(Moment::now());
     let tick = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?;
     tick.set(Expiration::Interval(TimeSpec::from_duration(BEAT_EVERY)), TimerSetTimeFlags::empty())?;
     thread::Builder::new().name("beats".to_owned()).spawn(move || {
-        // However many ticks a pause has swallowed, they count as one beat: at the moment after it.
+        // Ticks missed during a pause produce a single heartbeat after it.
         while tick.wait().is_ok() {
             pen.beat(Moment::now());
         }

@@ -26,9 +26,9 @@ pub struct LabSpec {
     pub(super) aliases: Vec<(String, Ipv4Addr)>,
     pub(super) command: Command,
     pub(super) powered: bool,
-    /// Node, directory below its disk, bytes.
+    /// Size limits: node, directory relative to its disk, and bytes.
     pub(super) small: Vec<(String, PathBuf, u64)>,
-    /// Node, round trip to any other.
+    /// Added latency: node and round-trip time.
     pub(super) far: Vec<(String, Duration)>,
     pub(super) is_alone: bool,
     /// The /24 of a lab without namespaces.
@@ -36,8 +36,8 @@ pub struct LabSpec {
 }
 
 impl LabSpec {
-    /// A lab of these nodes; `binary` is pkgctl itself, which serves as testbed, init, program and observer. The nodes run
-    /// nothing until [`LabSpec::command`] says what.
+    /// Describes a lab with these nodes. `binary` is pkgctl, which serves as testbed, init, program and observer. The
+    /// nodes run nothing unless [`LabSpec::command`] is set.
     pub fn new(binary: impl Into<PathBuf>, nodes: &[&str]) -> Self {
         Self {
             binary: binary.into(),
@@ -58,38 +58,38 @@ impl LabSpec {
         self
     }
 
-    /// Moves an address of the usual network into this lab's.
+    /// Translates an address from the default network to this lab's network.
     pub(super) fn in_network(&self, address: Ipv4Addr) -> Ipv4Addr {
         self.loopback.map_or(address, |[a, b, c]| Ipv4Addr::new(a, b, c, address.octets()[3]))
     }
 
-    /// Other labs that say the same may be up at the same time: nothing is measured here.
+    /// Lets the lab run concurrently with others that also set this. For labs that measure nothing.
     pub fn beside_others(mut self) -> Self {
         self.is_alone = false;
         self
     }
 
-    /// What each node's init starts, and restarts 100 ms after it ends; asked again at every power-on. An empty command
-    /// is a node that runs nothing.
+    /// Sets the command that each node's init starts, and restarts 100 ms after it exits. The closure is called at
+    /// every power-on. With an empty command, the node runs nothing.
     pub fn command(mut self, command: impl Fn(&LabNode) -> Vec<String> + Send + Sync + 'static) -> Self {
         self.command = Box::new(command);
         self
     }
 
-    /// Gives a node a second address on its interface from the start (not a floating one: nobody guards it).
+    /// Adds a static address to a node's interface. Unlike a floating IP, it is not guarded.
     pub fn alias(mut self, node: &str, address: Ipv4Addr) -> Self {
         self.aliases.push((node.to_owned(), address));
         self
     }
 
-    /// Puts a node far away: so long does it take until an answer from it comes.
+    /// Adds latency to a node's link.
     pub fn far(mut self, node: &str, round_trip: Duration) -> Self {
         self.far.push((node.to_owned(), round_trip));
         self
     }
 
-    /// Lets a directory of a node's disk hold only so many bytes. It is a file system of its own that outlives the
-    /// node's power; only the node sees into it.
+    /// Limits the size of a directory on a node's disk. It becomes a separate filesystem that survives power-off and is
+    /// visible only inside the lab.
     pub fn small(mut self, node: &str, below: impl Into<PathBuf>, bytes: u64) -> Self {
         self.small.push((node.to_owned(), below.into(), bytes));
         self
@@ -102,7 +102,7 @@ impl LabSpec {
     }
 }
 
-/// Where one node lives.
+/// A node's name, address and paths.
 #[derive(Clone, Debug)]
 pub struct LabNode {
     /// The node's name, also its hostname.
@@ -111,9 +111,9 @@ pub struct LabNode {
     pub address: Ipv4Addr,
     /// Its disk: a plain directory that survives power-off.
     pub disk: PathBuf,
-    /// What its init and command have printed since the lab was built.
+    /// The file that collects the output of its init and command.
     pub console: PathBuf,
-    /// The beats map, the same file for all nodes; for `demo-program --beats`.
+    /// The heartbeat map shared by all nodes, for `demo-program --beats`.
     pub beats: PathBuf,
     /// The pkgctl binary.
     pub binary: PathBuf,
@@ -121,7 +121,7 @@ pub struct LabNode {
     pub nodes: Vec<(String, Ipv4Addr)>,
 }
 
-/// How one node hangs on the bridge.
+/// A node's connection to the bridge.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Wiring {
     /// The port's name on the bridge's side.
@@ -130,7 +130,7 @@ pub(super) struct Wiring {
     /// The first is the node's own; the rest are aliases.
     pub addresses: Vec<Ipv4Addr>,
     pub prefix_len: u8,
-    /// How long a packet takes to the bridge, and from it.
+    /// The one-way delay between the node and the bridge.
     pub delay: Duration,
 }
 

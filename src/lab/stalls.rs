@@ -1,5 +1,5 @@
-//! How long the machine itself stood still. Where a core is given to nobody, not even to the first in line, keepers cannot
-//! renew, and leases end by that as by any fault, though no test made one. What such a moment disturbs is lawful.
+//! Detects stalls of the machine itself. While a core does not run even its highest-priority thread, keepers cannot
+//! renew and leases can expire without an injected fault. The resulting interruptions are correct behaviour.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,18 +8,17 @@ use std::time::Duration;
 use super::Moment;
 use crate::host::stalls::{CoreWatch, TICK};
 
-/// A core that is late by so much holds up a renewal (a slice of the lease is 600 ms), or two voters that answer in turn.
+/// A stall this long can hold up a renewal (a slice of the lease is 600 ms), or two voters that respond in turn.
 const BEARABLE: Duration = Duration::from_millis(200);
 
-/// Watches every core until it is dropped, from a thread on each that comes before every keeper and leash, so that none
-/// of them can be what it waits for. Where the kernel refuses that, a busy core counts as one that stood still.
+/// Monitors every core until dropped. The monitoring threads have a higher priority than keepers and leashes, which
+/// therefore cannot delay them. If the kernel denies that priority, a busy core counts as stalled.
 pub struct Stalls {
     found: Arc<Found>,
     _watch: Option<CoreWatch>,
 }
 
 impl Stalls {
-    /// Begins to watch.
     pub fn watch() -> Self {
         let found = Arc::<Found>::default();
         let slept = found.clone();
@@ -27,24 +26,23 @@ impl Stalls {
         Self { found, _watch: Some(watch) }
     }
 
-    /// Whatever was before is not of interest.
+    /// Discards the stalls recorded so far.
     pub fn forget(&self) {
         self.found.all().clear();
     }
 
-    /// The longest time that any core was given to nobody, since somebody last asked or forgot, if it was too long for a
-    /// lease.
+    /// Returns the longest recorded stall and clears the record. Only stalls that endanger a lease are recorded.
     pub fn take(&self) -> Option<Duration> {
         self.found.all().drain(..).map(|stall| stall.end.since(stall.start)).max()
     }
 
-    /// Whether a core was given to nobody for so long in a part of this time.
+    /// Whether a recorded stall overlaps `time`.
     pub fn met(&self, time: &Range<Moment>) -> bool {
         self.found.all().iter().any(|stall| stall.start < time.end && time.start < stall.end)
     }
 }
 
-/// The times in which a core was late by more than is [`BEARABLE`].
+/// The intervals in which a core was late by more than [`BEARABLE`].
 #[derive(Default)]
 struct Found(Mutex<Vec<Range<Moment>>>);
 
@@ -53,7 +51,7 @@ impl Found {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A core's thread that ran at the start slept until the end.
+    /// Records the interval between two wakeups of a monitoring thread, if it is a stall.
     fn slept(&self, time: Range<Moment>) {
         if time.end.since(time.start) > BEARABLE + TICK {
             self.all().push(time);

@@ -1,8 +1,8 @@
-//! `pkgctl lab-bed`: the process that holds a lab's namespaces and carries out its orders, one thread, one at a time.
+//! `pkgctl lab-bed`: the single-threaded process that owns a lab's namespaces and executes its requests.
 //!
-//! Its standard input is the socket to the front. When the front goes, by whatever death, the socket ends, and the testbed
-//! powers everything off, removes the scratch directories and ends. Should the testbed itself be killed, every node's init
-//! goes with it (PDEATHSIG), and with them the last references to the namespaces.
+//! Its standard input is the control socket. When the controlling process exits for any reason, the socket closes, and
+//! the testbed powers all nodes off, removes the scratch directories and exits. If the testbed itself is killed,
+//! PDEATHSIG ends every node's init, which releases the namespaces.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,7 @@ use super::order::{Cable, Order, TestbedNode, TestbedResponse, TestbedSpec, rece
 use super::{bridge, lock, node, process, userns};
 use crate::host::sched;
 
-/// Serves one lab from its first line to the end of the socket.
+/// Serves one lab until the control socket closes.
 pub fn main(_args: &[String]) -> ExitCode {
     match serve() {
         Ok(()) => ExitCode::SUCCESS,
@@ -35,7 +35,7 @@ pub fn main(_args: &[String]) -> ExitCode {
 }
 
 fn serve() -> Result<()> {
-    // Ctrl-C belongs to the front, which then lets go of us in good order.
+    // Ctrl-C must reach only the controlling process, so that the testbed can clean up when the socket closes.
     let _ = setsid();
     let socket = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     let mut orders = BufReader::new(socket.try_clone()?);
@@ -43,7 +43,7 @@ fn serve() -> Result<()> {
     let scratch = spec.scratch.clone();
     let served = lab(spec, &socket, &mut orders);
     for dir in scratch {
-        // The front removes them too; whoever comes second finds nothing.
+        // `Lab` also removes them, so they may already be gone.
         let _ = fs::remove_dir_all(dir);
     }
     served
@@ -91,15 +91,15 @@ fn prepare(spec: &TestbedSpec) -> std::result::Result<bool, String> {
     Ok(privileged)
 }
 
-/// Mounts a file system of that size, which all nodes inherit and which outlives their power.
+/// Mounts a size-limited tmpfs, which all nodes inherit and which survives power-off.
 fn make_small(dir: &Path, bytes: u64) -> Result<()> {
     fs::create_dir_all(dir)?;
-    // As strict as a directory that the agent makes for itself: it refuses one that others may read.
+    // The agent refuses a directory that other users can read.
     let options = format!("size={bytes},mode=700");
     Ok(mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some(options.as_str()))?)
 }
 
-/// Whether this process may have real-time scheduling, found out by asking for it.
+/// Tests whether real-time scheduling is permitted by briefly requesting it.
 fn realtime() -> bool {
     sched::prefer_fifo(1).is_fifo() && sched::ordinary().is_ok()
 }
@@ -151,7 +151,7 @@ impl Testbed {
         Ok(TestbedResponse::Done { at, pid })
     }
 
-    /// A cut does not outlive the cable it was made in: the next power-on lays a new one.
+    /// Also clears the node's link faults, because the next power-on creates a new link.
     fn power_off(&mut self, name: &str) -> std::result::Result<TestbedResponse, String> {
         let node = self.node(name)?;
         let running = self.running.remove(name).ok_or_else(|| format!("{name} is already off"))?;

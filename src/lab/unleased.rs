@@ -1,8 +1,7 @@
-//! `pkgctl lab-unleased ROOT AGENT…`: a lab node whose leases end nothing. It is the node's keeper, with enforcement off,
-//! and starts the agent that it is told.
+//! `pkgctl lab-unleased ROOT AGENT…`: runs a lab node's keeper with lease enforcement off, and starts the given agent.
 //!
-//! The demo and a test use it to show that the observer sees two nodes acting when they do. It refuses to run anywhere
-//! but on a lab node, and nothing else in the program can switch the enforcement off: a test reads the sources for that.
+//! The demo and a test use it to show that the observer detects split-brain. It refuses to run outside a lab node. No
+//! other code can disable enforcement, which a test verifies by scanning the sources.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -17,10 +16,10 @@ use crate::config::{AGENT_GRACE_DEFAULT, Places, Scheduling};
 use crate::keeper::core::Enforcement;
 use crate::keeper::daemon::{Options, command};
 
-/// Not run at all: the command line is wrong, or this is no lab node.
+/// Exit code for a usage error, or for running outside a lab node.
 const REFUSED: u8 = 2;
 
-/// Runs the agent and, in this process, the keeper, until the keeper ends.
+/// Starts the agent, and runs the keeper in this process.
 pub fn main(args: &[String]) -> ExitCode {
     let [root, agent, arguments @ ..] = args else {
         eprintln!("usage: pkgctl lab-unleased ROOT AGENT [ARGUMENT…]   (on a lab node only); nothing was started");
@@ -36,7 +35,7 @@ pub fn main(args: &[String]) -> ExitCode {
     unsafe {
         start.pre_exec(|| Ok(prctl::set_pdeathsig(Signal::SIGKILL)?));
     }
-    // Never reaped by itself: it ends with this process, and init starts both again.
+    // The agent is never reaped here: it dies with this process, and init restarts both.
     let agent = match start.spawn() {
         Ok(agent) => agent,
         Err(e) => {
@@ -56,7 +55,7 @@ pub fn main(args: &[String]) -> ExitCode {
     command::serve(&options, "info")
 }
 
-/// Whether pid 1 here is a lab's init, of this very program: so it is nowhere but in the namespaces of a lab node.
+/// Whether PID 1 is this executable running as `lab-init`, which is true only inside a lab node.
 fn on_a_lab_node() -> bool {
     let file = |of: &str| fs::metadata(format!("/proc/{of}/exe")).map(|m| (m.dev(), m.ino()));
     let same = matches!((file("1"), file("self")), (Ok(init), Ok(own)) if init == own);

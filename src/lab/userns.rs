@@ -1,4 +1,4 @@
-//! The testbed's own namespaces: with privilege a network and a mount namespace, without it a user namespace around them.
+//! Creates the testbed's network and mount namespaces, inside a user namespace if the process is unprivileged.
 
 use std::fs;
 use std::path::Path;
@@ -20,10 +20,10 @@ const LIMITS: [(&str, u32); 7] = [
 ];
 const APPARMOR_SYSCTL: &str = "kernel.apparmor_restrict_unprivileged_userns";
 
-/// Moves the calling process, which must have one thread only, into namespaces of its own. `true`: with privilege, so
-/// no user namespace was needed and real-time scheduling stays possible. `Err` is the reason why no lab can be had.
+/// Moves the calling process, which must be single-threaded, into new namespaces. Returns `true` if no user namespace
+/// was needed, so that real-time scheduling remains possible. The error gives the cause and the remedy.
 pub(super) fn isolate() -> Result<bool, String> {
-    // A user namespace has its own limits and user ids.
+    // Read these first, because a user namespace has its own limits and user IDs.
     let restrictions = Restrictions::read();
     enter().map_err(|cause| format!("{cause}; {}", restrictions.remedy()))
 }
@@ -33,7 +33,7 @@ fn enter() -> Result<bool, String> {
     if !privileged {
         unprivileged()?;
     }
-    // Nothing that the lab mounts may reach this machine.
+    // The lab's mounts must not propagate to the host.
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
         .map_err(|e| format!("cannot change mounts in a new namespace ({e})"))?;
     Ok(privileged)
@@ -53,7 +53,7 @@ fn unprivileged() -> Result<(), String> {
     unshare(NAMESPACES).map_err(refused)
 }
 
-/// What can deny namespaces to this process.
+/// The restrictions that can keep this process from creating namespaces.
 #[derive(Debug, Default)]
 pub(super) struct Restrictions {
     is_root: bool,

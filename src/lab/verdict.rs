@@ -1,18 +1,19 @@
-//! What a fault cost, computed from what the observer saw and what the programs recorded. Pure.
+//! Computes the cost of a fault from probes and heartbeats, without I/O.
 //!
-//! **Outage**: the longest time between the send times of consecutive answered probes, the edges of the window taken as
-//! answered (so an outage that does not end counts to the window's end). A probe answered later than [`LATE`] does not
-//! end an outage: its packets may have waited somewhere for the outage to end.
+//! **Outage** is the longest gap between the send times of consecutive successful probes. The edges of the window count
+//! as successes, so an unfinished outage lasts until the window ends. A response slower than [`LATE`] does not end an
+//! outage, because its packets may have been queued until the recovery.
 //!
-//! **Double activity**: an actor is a node with a token. Its acts are the beats of its programs and the moments at which
-//! it wrote its answers. Acts of one actor no more than [`JOIN`] apart join into a span. Double activity is
-//! - the time during which spans of two actors overlap, and
-//! - for acts outside those overlaps that fall within another actor's *life*, between its first and its last act: one
-//!   [`BEAT`] each, counted for the actor of the pair that has fewer of them, and at least one if there are any. That
-//!   other one acted before and after, so both were alive, even when the machine was too busy for beats to join.
+//! **Double activity** measures split-brain. An *actor* is a node with a fencing token, and its *acts* are its
+//! heartbeats and responses. Acts of one actor that are at most [`JOIN`] apart form a span. Double activity is the sum
+//! of:
+//! - the time during which spans of two actors overlap;
+//! - one [`BEAT`] for each other act that falls between the first and last act of another actor's incarnation. For each
+//!   pair of actors the smaller count is used, but any such act makes the total nonzero. This detects split-brain even
+//!   if the machine is too busy for heartbeats to form spans.
 //!
-//! So it is zero exactly when no actor acted within another's life, and it claims no time about which nothing is known: a
-//! program that was stopped, or a machine that stood still, adds nothing but the acts themselves.
+//! The result is zero exactly when no actor acted during another's incarnation. Time without evidence is not counted: a
+//! stopped program or a stalled machine contributes only its individual acts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,24 +24,24 @@ use super::probe::{Probe, ProbeResult};
 
 /// Acts of one actor at most this far apart are taken as continuous activity.
 pub const JOIN: Duration = Duration::from_millis(5);
-/// What a single act counts for that stands alone: the time between two beats.
+/// The duration attributed to an isolated act: one heartbeat interval.
 pub const BEAT: Duration = Duration::from_millis(1);
 /// An answer later than this proves nothing about the time its probe was sent.
 pub const LATE: Duration = Duration::from_millis(100);
 
-/// A fault, and the time around it that is looked at.
+/// A fault, and the period around it that is evaluated.
 #[derive(Clone, Debug)]
 pub struct FaultWindow {
-    /// When it happened.
+    /// When the fault was injected.
     pub at: Moment,
     /// The node that owned the package then.
     pub owner: String,
-    /// The window: probes sent and acts done outside are ignored.
+    /// Probes and acts outside `from..=to` are ignored.
     pub from: Moment,
     pub to: Moment,
 }
 
-/// What it cost.
+/// The measured cost of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub outage: Duration,
@@ -52,14 +53,14 @@ pub struct Verdict {
     pub late: usize,
     /// Refused, reset, or without an answer in time.
     pub failed: usize,
-    /// The longest time the observer itself stood still: it should have sent a probe and did not. An outage or a lateness
-    /// of about this length may be the machine's, not the cluster's.
+    /// The longest delay in sending a probe that was due. An outage or latency of about this length may be caused by
+    /// the machine and not by the cluster.
     pub stall: Duration,
-    /// Whether the last probes of the window were answered.
+    /// Whether the last probe of the window was answered promptly.
     pub healed: bool,
 }
 
-/// Judges one fault. `probes` are sorted by the time they were sent; `probe_every` is the time between two.
+/// Evaluates one fault. `probes` must be sorted by send time, and `probe_every` is their interval.
 pub fn judge(window: &FaultWindow, probes: &[Probe], lives: &[Life], probe_every: Duration) -> Verdict {
     let probes: Vec<&Probe> = probes.iter().filter(|p| p.sent >= window.from && p.sent <= window.to).collect();
     let (mut answered, mut late) = (0, 0);
@@ -89,7 +90,7 @@ fn is_prompt(probe: &Probe) -> bool {
     is_answered(probe) && probe.ended.since(probe.sent) <= LATE
 }
 
-/// The longest step from the window's start over `moments` to its end.
+/// The longest gap between consecutive `moments`, including the edges of the window.
 fn longest_gap(window: &FaultWindow, moments: &[Moment]) -> Duration {
     let starts = std::iter::once(&window.from).chain(moments);
     let ends = moments.iter().chain(std::iter::once(&window.to));
@@ -103,7 +104,7 @@ fn first_other(window: &FaultWindow, probes: &[&Probe]) -> Option<Duration> {
     probes.iter().filter(other).map(|probe| probe.ended.since(window.at)).min()
 }
 
-/// Whoever acts for a package: a node under a token.
+/// A node and the fencing token under which it runs the package.
 type Actor<'a> = (&'a str, u64);
 
 /// A closed interval of time, in nanoseconds; possibly one moment.
@@ -113,7 +114,7 @@ struct Span {
     end: u64,
 }
 
-/// The acts of an actor, rising, and the lives in which it did them.
+/// An actor's acts in ascending order, and the spans of its incarnations.
 #[derive(Default)]
 struct Activity {
     acts: Vec<u64>,
@@ -132,7 +133,7 @@ fn double_activity(window: &FaultWindow, probes: &[&Probe], lives: &[Life]) -> D
     for (index, actor) in actors.iter().enumerate() {
         for other in &actors[index + 1..] {
             let (ours, theirs) = (alone(actor, other), alone(other, actor));
-            // The smaller count: else the silence of a stopped program would count with all that others did meanwhile.
+            // Use the smaller count, or every act of one actor during the other's freeze would be counted.
             single += ours.min(theirs).max(usize::from(ours + theirs > 0 && overlaps.is_empty()));
         }
     }
@@ -161,7 +162,7 @@ fn activities<'a>(window: &FaultWindow, probes: &[&'a Probe], lives: &'a [Life])
     }
     for (actor, acts) in answers {
         let activity = actors.entry(actor).or_default();
-        // A program that keeps no beats: by I2 a token is never acted on again once released, so its answers are one life.
+        // Without heartbeats, treat the responses as one incarnation: by I2, a released token is never used again.
         if activity.lives.is_empty() {
             let start = acts.iter().copied().min().unwrap_or_default();
             let end = acts.iter().copied().max().unwrap_or_default();
@@ -186,7 +187,7 @@ fn spans(acts: &[u64]) -> Vec<Span> {
     spans
 }
 
-/// The times during which two or more actors were active, of positive length, rising.
+/// The nonempty intervals in which two or more actors were active, in ascending order.
 fn overlaps(actors: &[Activity]) -> Vec<Span> {
     // At the same moment ends come before starts: touching is not overlapping.
     let mut edges: Vec<(u64, i32)> = Vec::new();

@@ -1,4 +1,4 @@
-//! Outage and double activity on records written by hand. Times are milliseconds.
+//! Tests of the outage and double-activity calculations on synthetic records. Times are in milliseconds.
 
 use super::*;
 use crate::lab::program::DemoReply;
@@ -108,9 +108,9 @@ fn a_restart_in_place_and_a_return_are_no_double_activity() {
 
 #[test]
 fn a_program_that_was_stopped_acts_only_at_its_own_moments() {
-    // n1 is frozen from 100 to 300 and dies without another beat: n2 acted alone.
+    // n1 is frozen from 100 to 300 and dies without another heartbeat, so only n2 was active.
     assert_eq!(double(&[life("n1", 3, 0..=100), life("n2", 9, 200..=400)]), Duration::ZERO);
-    // It is thawed and beats three times among n2's beats: those count, and not the 200 ms before.
+    // n1 is thawed and records three heartbeats while n2 runs. Those count, but the preceding 200 ms do not.
     let thawed = life("n1", 3, (0..=100).chain([300, 301, 302]));
     assert_eq!(double(&[thawed, life("n2", 9, 200..=400)]), ms(2));
     let once = life("n1", 3, (0..=100).chain([300]));

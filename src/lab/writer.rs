@@ -1,6 +1,7 @@
 //! `pkgctl lab-writer`: an outside client that commits rows to PostgreSQL, and records which ones were acknowledged.
 //!
-//! It speaks the simple query protocol itself, because it must give up a silent connection within milliseconds.
+//! It implements the simple query protocol itself, because it must abandon an unresponsive connection within
+//! milliseconds.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -13,9 +14,9 @@ use nix::poll::poll;
 use super::{CLIENT, Lab, Moment};
 
 const PAUSE_MS: u16 = 5;
-/// Each attempt makes a replica fork a process.
+/// Delay before reconnecting, because each attempt makes a replica fork a process.
 const RETRY_MS: u16 = 15;
-/// Recorded in place of a row.
+/// Recorded instead of a row ID for a failed attempt.
 const FAILED: &str = "-";
 const CONNECT_LIMIT: Duration = Duration::from_millis(20);
 /// After this long without an answer the outcome of a write is unknown, and the client reconnects.
@@ -32,9 +33,9 @@ pub struct Writer {
 /// A write that the server has acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub struct Acknowledged {
-    /// The row. It is also the time at which it was sent.
+    /// The row's ID, which is also its send time.
     pub id: u64,
-    /// When the answer came.
+    /// When the acknowledgement arrived.
     pub at: Moment,
 }
 

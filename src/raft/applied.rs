@@ -1,4 +1,4 @@
-//! The state that the log adds up to on this node, and who took part as of its last entry.
+//! The result of applying the log on this node: the replicated state and the Raft membership.
 
 use std::sync::Arc;
 
@@ -8,17 +8,17 @@ use crate::engine::apply::apply_under;
 use crate::engine::lease::Rules;
 use crate::engine::{Applied, LogIndex, State, apply_blank, apply_membership};
 
-/// What was applied.
+/// The state as of the last applied entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedState {
-    /// The replicated state. Snapshots share it; the next entry then copies it once.
+    /// The replicated state, shared copy-on-write with snapshots.
     pub state: Arc<State>,
-    /// How far, and who took part.
+    /// The last applied entry and the membership.
     pub head: SnapshotHead,
 }
 
 impl AppliedState {
-    /// Applies one entry and says what its proposer, the keepers and who watches keys must know.
+    /// Applies one entry. Returns the proposer's reply, the facts for keepers and the changed keys for watchers.
     pub fn apply(&mut self, rules: &Rules, mark: LogMark, payload: &Payload) -> Applied {
         self.head.last = Some(mark);
         let state = Arc::make_mut(&mut self.state);
@@ -38,12 +38,10 @@ impl AppliedState {
         }
     }
 
-    /// The whole of it as a snapshot.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot { head: self.head.clone(), state: self.state.clone() }
     }
 
-    /// Who takes part.
     pub fn membership(&self) -> &Membership {
         &self.head.membership
     }

@@ -13,15 +13,15 @@ use super::bind::wire::SnapshotPart;
 use super::record::{LogMark, Vote};
 use super::store::snapshot::{Incoming, SnapshotFile, SnapshotFiles};
 
-/// What a part has brought.
+/// The result of receiving a chunk.
 pub enum Arrived {
-    /// All before this place is there.
+    /// All bytes before this offset have been received.
     UpTo(u64),
-    /// The whole snapshot is, and is sound.
+    /// The snapshot is complete and verified.
     Whole(SnapshotFile),
 }
 
-/// Which snapshot it is.
+/// Identifies the snapshot that a chunk belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Name {
     vote: Vote,
@@ -31,19 +31,19 @@ struct Name {
 
 enum UnderWay {
     Nothing,
-    /// A part of it is being written.
+    /// A chunk is being written.
     Busy,
     Some(Name, Incoming),
 }
 
-/// What is arriving.
+/// Assembles an incoming snapshot from its chunks.
 pub struct Arrivals {
     files: SnapshotFiles,
     disk_time: DiskTime,
     under_way: Arc<Mutex<UnderWay>>,
 }
 
-/// What is arriving, in the hands of whoever writes to it; it goes back whatever happens.
+/// Exclusive access to the incoming snapshot while a chunk is written. Dropping it always clears the busy state.
 struct Taken {
     name: Name,
     incoming: Option<Incoming>,
@@ -58,12 +58,11 @@ impl Drop for Taken {
 }
 
 impl Arrivals {
-    /// Nothing is arriving yet.
     pub fn new(files: SnapshotFiles, disk_time: DiskTime) -> Self {
         Self { files, disk_time, under_way: Arc::new(Mutex::new(UnderWay::Nothing)) }
     }
 
-    /// Takes a part of a leader's snapshot. The first part of another one takes the place of what was arriving.
+    /// Stores a chunk. The first chunk of a different snapshot replaces the transfer in progress.
     ///
     /// # Errors
     /// When the snapshot is damaged, or the disk fails.

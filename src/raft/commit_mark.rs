@@ -1,7 +1,7 @@
-//! Has the commit mark written: soon after it moved, and not for each entry, which would cost as much as the entry itself.
+//! Persists the commit mark periodically. Writing it for each entry would cost as much as writing the entry.
 //!
-//! With the mark a node that starts again shows what it knew without asking anybody. What is lost of it is learned again
-//! from the leader.
+//! The mark lets a restarted node restore its state without contacting others. If an update is lost, the node learns
+//! the commit position from the leader.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use openraft::AsyncRuntime;
 
 use super::store::log::LogStore;
 
-/// Longest that a mark which moved is not written.
+/// Maximum delay before a changed mark is written.
 const WRITTEN_WITHIN: Duration = Duration::from_millis(100);
 
-/// Does so until the store is closed or has failed.
+/// Spawns a task that writes the mark until the store is closed or fails.
 pub(super) fn keep_marked<Rt: AsyncRuntime>(log: LogStore) {
     let run = async move {
         while log.write_committed().is_ok() {

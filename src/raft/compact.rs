@@ -28,25 +28,25 @@ use super::status::RaftStatus;
 use super::store::log::{LogSize, LogStore};
 use crate::engine::NodeId;
 
-/// Entries between two snapshots, where nothing else is configured.
+/// Default number of entries between snapshots.
 pub const SNAPSHOT_PERIOD_DEFAULT: u32 = 4000;
-/// A snapshot is worth its writing when the log since the last one takes this share of it, as a divisor.
+/// A snapshot is worth writing once the log since the last one reaches that snapshot's size divided by this.
 const SHARE: u64 = 2;
-/// Memory of entries that no snapshot covers; at so much one is made, however few they are and however large it is.
+/// Memory used by entries since the last snapshot that forces a new one, regardless of entry count and snapshot size.
 pub const UNCOVERED_MAX_BYTES: u64 = 64 << 20;
 /// Entries kept although a snapshot covers them, for members that are a little behind.
 pub const KEPT_ENTRIES: u64 = 1000;
-/// Memory of those.
+/// Memory limit for the entries retained under [`KEPT_ENTRIES`].
 pub const KEPT_MAX_BYTES: u64 = 8 << 20;
-/// Memory of the whole log; beyond it nobody is waited for.
+/// Memory limit of the whole log. Above it, no entries are retained for lagging members.
 pub const LOG_MAX_BYTES: u64 = 128 << 20;
-/// Entries dropped at once at least, while some are held for a member.
+/// Minimum number of entries per purge while some are retained for a member.
 const DROPPED_MIN: u64 = 1000;
-/// A member that was not heard of for so long is not waited for.
+/// No entries are retained for a member that has been unresponsive for this long.
 const HEARD_WITHIN_MILLIS: u64 = 10_000;
-/// Entries applied between two looks.
+/// Applied entries between two compaction checks.
 pub const LOOK_EVERY: u64 = 64;
-/// Time between two looks at most.
+/// Maximum time between two compaction checks.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether a snapshot is due, `since` being the log after the last one.
@@ -55,8 +55,8 @@ fn due(period: u64, since: LogSize, snapshot_bytes: u64) -> bool {
     (since.entries >= period && since.bytes >= worth) || since.bytes >= UNCOVERED_MAX_BYTES
 }
 
-/// The entry up to which the log goes, if enough does. `first` is the first entry there is, `least` what is kept
-/// anyway, `held` the last entries that members have which are waited for.
+/// The index up to which to purge, or `None` if too few entries would be purged. `first` is the first entry in the log,
+/// `least` the last entry that may be purged, and `held` the last entry of each member for which the log is retained.
 fn drop_upto(first: u64, least: u64, log: LogSize, held: impl Iterator<Item = u64>) -> Option<u64> {
     let waited = held.min().filter(|_| log.bytes <= LOG_MAX_BYTES);
     let upto = waited.map_or(least, |held| held.min(least));
@@ -64,7 +64,7 @@ fn drop_upto(first: u64, least: u64, log: LogSize, held: impl Iterator<Item = u6
     (dropped >= DROPPED_MIN || (dropped > 0 && upto == least)).then_some(upto)
 }
 
-/// Snapshots on their way to members: the last entry of each.
+/// The snapshots being sent to members, each with the last index that it covers.
 #[derive(Clone, Default)]
 pub struct Sendings(Arc<Mutex<BTreeMap<NodeId, Sending>>>);
 
@@ -74,20 +74,21 @@ struct Sending {
     arrived: bool,
 }
 
-/// A snapshot that is being sent.
+/// Keeps a transfer registered. Dropping it before the snapshot has arrived unregisters the transfer.
 pub struct Sent {
     sendings: Sendings,
     to: NodeId,
 }
 
 impl Sendings {
-    /// A snapshot begins its way.
+    /// Registers the transfer of a snapshot that ends at index `last`.
     pub fn begin(&self, to: NodeId, last: u64) -> Sent {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(to, Sending { last, arrived: false });
         Sent { sendings: self.clone(), to }
     }
 
-    /// The entries after which members need the log that are not seen in their progress yet.
+    /// The last indexes of the snapshots that are not yet reflected in their recipients' progress. Later entries must
+    /// be retained.
     fn held(&self, status: &RaftStatus) -> Vec<u64> {
         let mut sendings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         sendings.retain(|to, sending| {
@@ -101,7 +102,7 @@ impl Sendings {
 }
 
 impl Sent {
-    /// It has arrived: it is held until the member's progress shows it.
+    /// Marks the transfer as complete. It stays registered until the member's progress reflects it.
     pub fn arrived(self) {
         if let Some(sending) = self.sendings.0.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&self.to) {
             sending.arrived = true;
@@ -118,7 +119,7 @@ impl Drop for Sent {
     }
 }
 
-/// Makes snapshots and drops entries until `bell` is closed or consensus ends.
+/// Spawns a task that takes snapshots and purges entries until `bell` is closed or Raft stops.
 pub(super) fn keep_compact<Rt: AsyncRuntime, P: Peers>(
     consensus: Consensus<Rt, P>,
     period: u32,
@@ -141,19 +142,20 @@ pub(super) fn keep_compact<Rt: AsyncRuntime, P: Peers>(
 struct Compaction {
     period: u64,
     sendings: Sendings,
-    /// Where the log was when a snapshot was asked for that is not there yet.
+    /// The applied index at which a pending snapshot was requested.
     asked_at: Option<u64>,
 }
 
 impl Compaction {
-    /// False when consensus has ended.
+    /// Triggers a snapshot or purge if one is due. Returns false if Raft has stopped.
     async fn look<Rt: AsyncRuntime, P: Peers>(&mut self, consensus: &Consensus<Rt, P>) -> bool {
         let status = consensus.status();
         let log = &consensus.inner.log;
         let newest = consensus.inner.snapshots.newest();
         let covered = newest.as_ref().and_then(|newest| newest.head.last).map(|last| last.index);
         let applied = status.applied.map_or(0, |applied| applied.0);
-        // Asked for and not there yet; openraft passes over a question while it is at another snapshot.
+        // A pending request expires after one period, because openraft ignores requests while it builds another
+        // snapshot.
         self.asked_at = self.asked_at.filter(|at| covered < Some(*at) && applied < at + self.period);
         if self.asked_at.is_none() && due(self.period, log.size_after(covered), newest.map_or(0, |newest| newest.bytes))
         {

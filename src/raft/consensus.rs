@@ -1,4 +1,4 @@
-//! Consensus on one node: opened from its directory, asked and told by the agent, ended in good order.
+//! The agent's handle to Raft on this node: startup, access to the state, and graceful shutdown.
 
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -36,30 +36,30 @@ use crate::engine::kv::Range;
 use crate::engine::lease::Rules;
 use crate::engine::{LogIndex, NodeId, Profile, State};
 
-/// How often it is looked whether those who watch have gone.
+/// Polling interval while waiting for watches to close.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// How a node's consensus runs.
+/// Options for starting Raft on a node.
 #[derive(Clone)]
 pub struct Options {
     /// The node's state directory, which holds `node.json` and the store.
     pub dir: PathBuf,
     /// The disk; tests inject errors here.
     pub disk: Arc<dyn Disk>,
-    /// Where waiting for it happens.
+    /// How blocking disk I/O is executed.
     pub disk_time: DiskTime,
-    /// The lease rules that `apply` holds: all of them; simulations drop one.
+    /// The lease rules that `apply` enforces. Only simulations disable any.
     pub rules: Rules,
-    /// Entries between two snapshots, where size does not decide.
+    /// Entries between snapshots, unless the size rules of `compact` override it.
     pub snapshot_period: u32,
-    /// The profile, where the cluster has another one now than it was made with.
+    /// The current profile, if it differs from the one that the store was created with.
     pub profile: Option<Profile>,
-    /// Whether the cluster has a witness, which may be far away.
+    /// Whether the cluster has a witness, which may be on a high-latency link.
     pub witness: bool,
 }
 
 impl Options {
-    /// On the real disk, on threads.
+    /// Default options: the real disk, with I/O on threads.
     pub fn new(dir: PathBuf) -> Self {
         let (disk, disk_time) = (Arc::new(RealDisk), DiskTime::Threads);
         Self {
@@ -77,37 +77,38 @@ impl Options {
 /// Why consensus did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The store was refused.
+    /// The store could not be opened.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// The rest failed.
+    /// Raft failed to start on the opened store.
     #[error("cannot start Raft with the store in {}: {why}", .dir.display())]
     Raft {
         /// The state directory.
         dir: PathBuf,
-        /// What openraft or the system said.
+        /// The error from openraft or the operating system.
         why: String,
     },
 }
 
-/// Why a node can take part no more.
+/// A fatal error that ends this node's participation in Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What happened, what still holds, and what to do.
+    /// The cause, the resulting state and the remedy.
     pub why: String,
-    /// The disk failed, and not for want of room: the store must not be opened again before somebody has looked at it.
+    /// The disk failed for a reason other than lack of space. The store must not be reopened until an operator has
+    /// checked it.
     pub disk: bool,
 }
 
-/// Makes the empty store of a new node; see [`create`].
+/// Creates the empty store of a new node; see [`create`].
 ///
 /// # Errors
-/// When the directory already belongs to a node, or the disk refuses.
+/// When the directory already belongs to a node, or on an I/O error.
 pub fn create_store(dir: &Path, identity: Identity) -> Result<(), OpenError> {
     create_store_on::<Chosen>(dir, identity, Arc::new(RealDisk))
 }
 
-/// The same on another engine or disk than this build's.
+/// Like [`create_store`], with an explicit storage engine and disk.
 ///
 /// # Errors
 /// As for [`create_store`].
@@ -118,7 +119,7 @@ pub fn create_store_on<T: Table>(dir: &Path, identity: Identity, disk: Arc<dyn D
 /// Which node the directory belongs to; none before it has joined a cluster.
 ///
 /// # Errors
-/// When `node.json` is damaged or of another build.
+/// When `node.json` is damaged or was written by an incompatible build.
 pub fn identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
     Identity::read::<Chosen>(dir)
 }
@@ -138,31 +139,31 @@ pub(super) struct Inner<Rt: AsyncRuntime, P: Peers> {
     pub(super) identity: Identity,
     pub(super) raft: Raft<Types<Rt>, Machine<Rt>>,
     pub(super) peers: P,
-    /// Until it is over, a restarted voter neither votes nor campaigns.
+    /// Set during the period after a restart in which a voter neither votes nor campaigns.
     pub(super) quiet: Arc<AtomicBool>,
-    /// When a leader last wrote here; at first, when this began.
+    /// The time of the last append request from a leader; initially the startup time.
     pub(super) leader_heard: Mutex<Rt::Instant>,
     pub(super) stall: super::fit::StallWatch<Rt>,
     pub(super) log: LogStore,
     pub(super) snapshots: SnapshotFiles,
     pub(super) arrivals: Arrivals,
     pub(super) acknowledgements: Acknowledgements,
-    /// Of whoever makes snapshots; closed at the end.
+    /// Wakes the compaction task. Closing it stops the task.
     bell: async_channel::Sender<()>,
     pub(super) health: Health,
     pub(super) shared: Arc<Shared>,
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
-    /// Opens the store and takes part in Raft.
+    /// Opens the store and starts Raft.
     ///
     /// # Errors
-    /// When the store is refused, or openraft does not start on it.
+    /// When the store cannot be opened, or openraft fails to start.
     pub async fn start(options: Options, peers: P) -> Result<Self, StartError> {
         Self::start_on::<Chosen>(options, peers).await
     }
 
-    /// The same on another storage engine than this build's.
+    /// Like [`Self::start`], with an explicit storage engine.
     ///
     /// # Errors
     /// As for [`Self::start`].
@@ -189,7 +190,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let watched = Watched::new(applied.state.applied);
         let shared =
             Arc::new(Shared { applied: Arc::new(RwLock::new(applied)), feed: Feed::default(), watched, rules });
-        // A store that was never used belongs to no earlier life, and no leader can count on its vote.
+        // A node with an unused store has never voted, so no leader can be relying on it.
         let quiet = !log.is_unused();
         let mut config = settings::settings(profile, witness, identity.cluster.to_string(), quiet)
             .map_err(|e| raft_error(e.to_string()))?;
@@ -212,7 +213,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let machine = Machine::new(shared.clone(), snapshots.clone(), disk_time, bell.clone());
         let raft = Raft::new(identity.node.0, config, network, RaftLog::new(log.clone()), machine).await;
         let raft = raft.map_err(|e| raft_error(e.to_string()))?;
-        // Openraft answers this once it runs, after which its metrics are those of this store.
+        // Wait until openraft runs, after which its metrics reflect this store.
         raft.with_raft_state(|_| ()).await.map_err(|e| raft_error(e.to_string()))?;
         let quiet = Arc::new(AtomicBool::new(quiet));
         end_quiet::<Rt>(&raft, &quiet, settings::quiet_after_restart(profile));
@@ -239,7 +240,6 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         Ok(consensus)
     }
 
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.inner.identity.node
     }
@@ -254,35 +254,35 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.inner.identity.profile
     }
 
-    /// Looks at what is applied here. Not linearizable by itself: call `linearize` first where that matters.
+    /// Reads the locally applied state. Call `linearize` first if the read must be linearizable.
     ///
-    /// `look` runs under a lock that applying waits for: it should be quick and must not wait.
+    /// `look` runs under a lock that blocks the state machine, so it should be quick and must not block.
     pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         look(&self.inner.shared.applied.read().unwrap_or_else(PoisonError::into_inner).state)
     }
 
-    /// What is applied here, as a value of its own.
+    /// An immutable copy of the locally applied state.
     pub fn state(&self) -> Arc<State> {
         self.inner.shared.applied.read().unwrap_or_else(PoisonError::into_inner).state.clone()
     }
 
-    /// The last entry applied here, with the term it is of.
+    /// The index and term of the last applied entry.
     pub(super) fn last_applied(&self) -> Option<LogMark> {
         self.inner.shared.applied.read().unwrap_or_else(PoisonError::into_inner).head.last
     }
 
-    /// Follows the log: the whole knowledge first, then every applied entry in order, the whole again after a snapshot
-    /// or when the reader was too slow.
+    /// Subscribes to the log: first the full `Knowledge`, then each applied entry in order. The full `Knowledge` is
+    /// sent again after a snapshot is installed or the subscriber falls behind.
     pub fn changes(&self) -> Changes {
         self.inner.shared.feed.subscribe(self.inner.shared.applied.clone())
     }
 
-    /// Follows the keys of a range: every change after that entry, in the log's order.
+    /// Watches a key range, yielding every change after the entry `after` in log order.
     pub fn watch(&self, range: Range, after: LogIndex) -> Watch {
         self.inner.shared.watched.watch(range, after)
     }
 
-    /// Tells those who watch that nothing more will come, and waits until they have gone, but no longer than that.
+    /// Ends all watches, and waits up to `within` for the watchers to disconnect.
     pub async fn end_watches(&self, within: Duration) {
         let deadline = Rt::Instant::now() + within;
         self.inner.shared.watched.close();
@@ -291,7 +291,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
-    /// Raft on this node, now.
+    /// This node's current Raft status.
     pub fn status(&self) -> RaftStatus {
         let metrics = self.inner.raft.metrics();
         let fatal = self.inner.health.fault().map(|fault| fault.to_string());
@@ -301,7 +301,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         status
     }
 
-    /// How much of the log is in memory, and how long the newest snapshot is in bytes.
+    /// The size of the in-memory log, and of the newest snapshot in bytes.
     pub fn log_size(&self) -> (LogSize, u64) {
         (self.inner.log.size_after(None), self.inner.snapshots.newest().map_or(0, |newest| newest.bytes))
     }
@@ -311,11 +311,11 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         LeadershipWatch::new(self.inner.raft.server_metrics(), self.inner.raft.metrics())
     }
 
-    /// Waits until this node can take part no more, and says why. The agent then tells its keeper to retire.
-    /// Never returns after an orderly [`shutdown`](Self::shutdown) of a sound store.
+    /// Waits for a fatal error, upon which the agent tells its keeper to retire.
+    /// Never returns after a graceful [`shutdown`](Self::shutdown) of a healthy store.
     pub async fn failed(&self) -> Failure {
         let stopped = async {
-            // These change seldom, and end with it; the others change with every heartbeat.
+            // Server metrics rarely change and close when Raft stops. The full metrics change with every heartbeat.
             let mut server = self.inner.raft.server_metrics();
             while server.changed().await.is_ok() {}
             let ended = self.inner.raft.wait(None).metrics(|m| m.running_state.is_err(), "failure").await;
@@ -332,7 +332,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
-    /// Ends in good order: Raft stops, everything queued is written, the store's files and lock are free.
+    /// Shuts down gracefully: stops Raft, completes queued writes, and releases the store's files and lock.
     pub async fn shutdown(&self) {
         if let Err(e) = self.inner.raft.shutdown().await {
             tracing::warn!("Raft had already stopped: {e}");
@@ -349,7 +349,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.inner.shared.watched.close();
     }
 
-    /// Ends as if the power had gone: what is queued for the disk is never written. For simulations.
+    /// Simulates a power failure: shuts down and discards queued writes.
     pub async fn cut_power(&self) {
         self.inner.health.fail("running", &std::io::Error::other("the power was cut"));
         self.shutdown().await;

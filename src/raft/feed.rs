@@ -1,10 +1,11 @@
-//! What the log says, step by step in log order, for whoever must keep up with it (rule 7).
+//! Delivers the facts of applied entries to subscribers in log order (rule 7).
 //!
-//! A reader gets the whole knowledge first and then every applied entry. One that falls behind by more than
-//! [`FEED_MAX`] steps, or across a snapshot, gets the whole again: it never gets a gap.
+//! A subscriber first receives the full `Knowledge`, then one step per applied entry. If it falls more than
+//! [`FEED_MAX`] steps behind, or a snapshot is installed, it receives the full `Knowledge` again, so it never sees a
+//! gap.
 //!
-//! Entries about keys alone are nothing that a keeper must know, and there may be thousands in a second: they wake nobody,
-//! and after them comes the whole.
+//! Key/value entries are irrelevant to keepers and can number thousands per second. They wake no subscriber, and the
+//! next other entry triggers a full update.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
@@ -15,7 +16,7 @@ use super::applied::AppliedState;
 use crate::engine::LogIndex;
 use crate::engine::lease::{Fact, Knowledge, Learn};
 
-/// Steps that wait for one reader; more become one whole.
+/// Maximum number of steps queued per subscriber. Beyond it, a full update replaces them.
 pub const FEED_MAX: usize = 1024;
 
 enum Waiting {
@@ -23,10 +24,10 @@ enum Waiting {
     Whole,
 }
 
-/// Where a reader is.
+/// A subscriber's undelivered changes.
 struct Place {
     waiting: Waiting,
-    /// Quiet entries came after what is waiting.
+    /// Key/value entries were skipped after the queued steps.
     skipped: bool,
 }
 
@@ -35,14 +36,14 @@ struct Line {
     bell: Sender<()>,
 }
 
-/// All readers of one node's log.
+/// The subscribers to one node's log.
 #[derive(Default)]
 pub struct Feed {
     lines: Mutex<Vec<Weak<Line>>>,
 }
 
 impl Feed {
-    /// A new reader; its first change is the whole.
+    /// Adds a subscriber, whose first change is a full update.
     pub fn subscribe(&self, applied: Arc<RwLock<AppliedState>>) -> Changes {
         let (bell, rung) = async_channel::bounded(1);
         let line = Arc::new(Line { waiting: Mutex::new(Place { waiting: Waiting::Whole, skipped: false }), bell });
@@ -51,7 +52,7 @@ impl Feed {
         Changes { line, rung, applied }
     }
 
-    /// An entry was applied. Called in log order, under the lock of the applied state.
+    /// Publishes an applied entry. Must be called in log order, under the lock of the applied state.
     pub fn step(&self, index: LogIndex, facts: &[Fact]) {
         self.each(|line| {
             line.pass(|place| match &mut place.waiting {
@@ -64,12 +65,12 @@ impl Feed {
         });
     }
 
-    /// An entry was applied that concerns only who reads keys. Called like [`Feed::step`].
+    /// Records a key/value entry without waking subscribers. Has the same calling rules as [`Feed::step`].
     pub fn quiet(&self) {
         self.each(|line| line.pass(|place| place.skipped = true));
     }
 
-    /// The state was replaced.
+    /// Schedules a full update for all subscribers, after the state was replaced.
     pub fn whole(&self) {
         self.each(|line| {
             line.pass(|place| place.waiting = Waiting::Whole);
@@ -77,7 +78,7 @@ impl Feed {
         });
     }
 
-    /// Nothing more will come; readers end after what waits for them.
+    /// Closes the feed. Subscribers still receive their queued changes.
     pub fn close(&self) {
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines.drain(..).filter_map(|line| line.upgrade()).for_each(|line| {
@@ -101,12 +102,12 @@ impl Line {
     }
 
     fn ring(&self) {
-        // Full means that it rings already, closed that nobody listens.
+        // A full channel means that a wakeup is pending, and a closed one that the subscription has ended.
         let _ = self.bell.try_send(());
     }
 }
 
-/// One reader.
+/// A subscription to the feed.
 pub struct Changes {
     line: Arc<Line>,
     rung: Receiver<()>,
@@ -128,7 +129,7 @@ impl Changes {
 
     /// The next change if there is one.
     pub fn take(&mut self) -> Option<Learn> {
-        // In this order everywhere: the applied state, then a line. So no step slips between the two.
+        // Lock order: the applied state, then the queue. Holding both ensures that no step is missed.
         let applied = self.applied.read().unwrap_or_else(PoisonError::into_inner);
         self.line.pass(|place| match &mut place.waiting {
             Waiting::Steps(steps) => steps.pop_front().map(|(index, facts)| Learn::Step { index, facts }),

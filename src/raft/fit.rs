@@ -1,4 +1,4 @@
-//! Whether this node's agent may tell its keeper that it is alive: consensus works here, or only waits for an election.
+//! Raft health check. The agent reports to its keeper as alive only while Raft works or is merely awaiting an election.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -11,37 +11,33 @@ use super::peers::Peers;
 use super::store::log::LogStore;
 use crate::engine::LogIndex;
 
-/// A disk that has not answered for so long is as good as failed.
+/// A disk that is unresponsive for this long is treated like a failed one.
 pub const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// Why the agent must not say that it is alive.
+/// Why the agent must not report as alive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// Final.
+    /// Raft or the store has failed permanently.
     #[error("{why}")]
     Failed {
-        /// What failed.
         why: String,
     },
-    /// The disk does not answer.
     #[error("the disk has been unresponsive for {0:?}")]
     Stalled(Duration),
-    /// Entries that are committed are not applied here.
+    /// This node has not applied all committed entries.
     #[error("this node has applied only {applied} of {committed} committed log entries")]
     Behind {
-        /// How far.
         applied: LogIndex,
-        /// Of how many.
         committed: LogIndex,
     },
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
-    /// Whether the store is open and answers, and everything that a known leader committed is applied, or there is no
-    /// leader. Transiently false under load: the agent asks often and minds the last five seconds.
+    /// Checks that the store is responsive and, if a leader is known, that all committed entries are applied. The check
+    /// can fail transiently under load, so the agent calls it often and considers the last five seconds.
     ///
     /// # Errors
-    /// Why not.
+    /// The first condition that is not met.
     pub fn fit(&self) -> Result<(), Unfit> {
         let status = self.status();
         if let Some(why) = status.fatal {
@@ -56,10 +52,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     }
 }
 
-/// Notices a disk that takes writes and never answers.
+/// Detects a disk that accepts writes but never completes them.
 pub(super) struct StallWatch<Rt: AsyncRuntime> {
     log: LogStore,
-    /// How many operations were answered when it was first seen that one waits, and when that was.
+    /// The number of completed operations when a pending one was first observed, and the time of that observation.
     seen: Mutex<Option<(u64, Rt::Instant)>>,
 }
 

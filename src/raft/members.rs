@@ -1,4 +1,4 @@
-//! Who takes part in Raft, and who leads. Lease sets are another matter, and follow (leases.md rule 14).
+//! Changes of Raft membership and leadership. Lease sets are updated separately, afterwards (leases.md rule 14).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,69 +19,60 @@ use crate::engine::{LogIndex, NodeId, State};
 /// A learner this close to the leader's log may become a voter: commits do not have to wait for it to catch up.
 pub const PROMOTE_LAG: u64 = 64;
 
-/// Why membership or leadership did not change as asked.
+/// A failed change of membership or leadership.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
-    /// This node does not lead.
     #[error("this node is not the leader; send the request to the leader")]
     NotLeader {
-        /// Who does, if known.
+        /// The current leader, if known.
         leader: Option<(NodeId, SocketAddr)>,
     },
-    /// Another change is under way.
     #[error("another membership change is in progress; wait for it to finish")]
     Busy,
-    /// It is not a member.
     #[error("the node with ID {node} is not a Raft member")]
     NotMember {
-        /// Which one.
         node: NodeId,
     },
-    /// It is not a voter.
     #[error("the node with ID {node} is not a voter and cannot become the leader")]
     NotVoter {
-        /// Which one.
         node: NodeId,
     },
-    /// It has not caught up, or was not heard of lately.
+    /// The node has not caught up, or its progress is unknown.
     #[error("the node with ID {node} has replicated {matched} of {last} log entries; wait until it has caught up")]
     Behind {
-        /// Which one.
         node: NodeId,
-        /// How far it is.
+        /// The last entry replicated to the node.
         matched: LogIndex,
-        /// The end of the log.
+        /// The leader's last entry.
         last: LogIndex,
     },
-    /// There would be no voter left, or nobody else can lead.
+    /// No other voter exists to remain or to become the leader.
     #[error("the cluster has no other voter")]
     LastVoter,
-    /// Voters are there, and nobody could take over.
+    /// Other voters exist, but none could take over.
     #[error(
         "cannot transfer leadership: no other voter can take over now ({nodes}). This node remains the leader while \
          it has quorum; nothing was changed. `pkgctl raft status` shows the last contact with each voter"
     )]
     Unheard {
-        /// The other voters, each with when it was heard.
+        /// The other voters, each with the time since its last response.
         nodes: String,
     },
-    /// The target did not take over in time; a new election was brought about.
+    /// The target did not take over in time, so a new election was forced.
     #[error("the node with ID {to} did not take over; the voters are holding a new election")]
     NotTaken {
-        /// Who was to lead.
         to: NodeId,
     },
-    /// It may or may not have changed.
+    /// The change may or may not have taken effect.
     #[error("the outcome of the Raft operation is unknown: {why}; check `pkgctl raft status`")]
     Unknown {
-        /// What happened.
         why: String,
     },
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
-    /// Makes a cluster of this node alone and proposes its first entry (`CreateCluster`). Repeating it after a crash
-    /// goes on where it ended; the entry itself is refused if the cluster exists.
+    /// Initializes a one-node cluster and proposes its first entry (`CreateCluster`). It is safe to repeat after a
+    /// crash; the entry is rejected if the cluster already exists.
     ///
     /// # Errors
     /// As for `submit`.
@@ -97,19 +88,19 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.submit(entry, within).await
     }
 
-    /// Lets a node follow the log without a vote. Returns the entry's index, once it is committed.
+    /// Adds a non-voting member. Returns the entry's index once it is committed.
     ///
     /// # Errors
-    /// When this node does not lead or another change is under way.
+    /// When this node is not the leader, or another change is in progress.
     pub async fn add_learner(&self, node: NodeId, address: SocketAddr) -> Result<LogIndex, MembersError> {
         let added = self.inner.raft.add_learner(node.0, Member { address }, false).await;
         self.changed(added.map(|written| written.log_id.index))
     }
 
-    /// Gives a learner that has caught up a vote.
+    /// Promotes a learner that has caught up to a voter.
     ///
     /// # Errors
-    /// When it has not caught up, this node does not lead, or another change is under way.
+    /// When the learner has not caught up, this node is not the leader, or another change is in progress.
     pub async fn promote(&self, node: NodeId) -> Result<LogIndex, MembersError> {
         let status = self.leading()?;
         if !status.addresses.contains_key(&node) {
@@ -119,10 +110,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.change(ChangeMembers::AddVoterIds([node.0].into()), true).await
     }
 
-    /// Takes a voter's vote; it goes on following the log.
+    /// Demotes a voter to a learner.
     ///
     /// # Errors
-    /// When no voter would be left, this node does not lead, or another change is under way.
+    /// When no voter would remain, this node is not the leader, or another change is in progress.
     #[doc(hidden)]
     #[deprecated(note = "pkgctl does not use this")]
     pub async fn demote(&self, node: NodeId) -> Result<LogIndex, MembersError> {
@@ -133,10 +124,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.change(ChangeMembers::RemoveVoters([node.0].into()), true).await
     }
 
-    /// Takes a node out of Raft, vote and all.
+    /// Removes a voter or learner from Raft.
     ///
     /// # Errors
-    /// When no voter would be left, this node does not lead, or another change is under way.
+    /// When no voter would remain, this node is not the leader, or another change is in progress.
     pub async fn remove(&self, node: NodeId) -> Result<LogIndex, MembersError> {
         let status = self.leading()?;
         if status.voters.contains(&node) {
@@ -148,19 +139,20 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.change(ChangeMembers::RemoveNodes([node.0].into()), true).await
     }
 
-    /// Ends a change of voters that an earlier leader left half done. Who has no vote then goes on following the log.
+    /// Completes a change of voters that an earlier leader left in the joint configuration. Removed voters become
+    /// learners.
     ///
     /// # Errors
-    /// When this node does not lead, or the first half is not committed yet.
+    /// When this node is not the leader, or the joint configuration is not committed yet.
     pub async fn finish_change(&self) -> Result<LogIndex, MembersError> {
         self.leading()?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
     }
 
-    /// Hands leadership to a voter that has caught up, and waits until it leads.
+    /// Transfers leadership to a voter that has caught up, and waits until this node has stepped down.
     ///
     /// # Errors
-    /// When it cannot lead, or did not take over in time.
+    /// When the target is not eligible, or does not take over in time.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), MembersError> {
         let status = self.leading()?;
         if to == self.node() {
@@ -176,15 +168,15 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         if self.leads_no_more(patience).await {
             return Ok(());
         }
-        // From here on openraft takes no write on this node while it leads, and there is no way back: a leader that
-        // falls silent is voted out.
+        // Openraft now rejects writes on this leader, and a transfer cannot be cancelled. Suspend heartbeats to force
+        // an election.
         self.inner.raft.runtime_config().heartbeat(false);
         let silent = self.leads_no_more(4 * patience).await;
         self.inner.raft.runtime_config().heartbeat(true);
         if silent { Err(MembersError::NotTaken { to }) } else { Err(self.unheard(&self.status())) }
     }
 
-    /// Hands leadership to the voter that has caught up best; to a witness only where no other can lead.
+    /// Transfers leadership to the most up-to-date voter. A witness is chosen only if no other voter can lead.
     ///
     /// # Errors
     /// When there is no other voter, or none took over.
@@ -205,7 +197,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.transfer_leader(best).await
     }
 
-    /// Stands for election now, unless a majority hears a leader.
+    /// Stands for election now, unless a majority is in contact with a leader.
     ///
     /// # Errors
     /// When this node has no vote, or Raft has stopped.
@@ -217,7 +209,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.inner.raft.trigger().elect(true).await.map_err(|e| MembersError::Unknown { why: e.to_string() })
     }
 
-    /// Makes a snapshot soon, whatever the log's length.
+    /// Requests a snapshot regardless of the log's length.
     ///
     /// # Errors
     /// When Raft has stopped.
@@ -287,21 +279,21 @@ fn witnesses(state: &State) -> BTreeSet<NodeId> {
     state.nodes.iter().filter(|(_, node)| node.witness).map(|(id, _)| *id).collect()
 }
 
-/// Whether a voter was heard lately and has nearly all of the log.
+/// Whether a voter has responded recently and has nearly the whole log.
 fn can_lead(status: &RaftStatus, peer: &PeerProgress, beyond: Duration) -> bool {
     let last = status.last_log.unwrap_or_default();
     let is_near = peer.matched.is_some_and(|matched| matched.0 + PROMOTE_LAG >= last.0);
     is_near && peer.heard.is_some_and(|ago| ago.duration() <= beyond)
 }
 
-/// Whether no other voter has been heard for so long. Of a leader that has not asked yet nothing is said.
+/// Whether all other voters last responded more than `beyond` ago. False if one has not responded to this leader yet.
 fn all_silent(status: &RaftStatus, beyond: Duration) -> bool {
     let mut others = status.voters.iter().filter(|id| **id != status.node);
     let heard = |id: &NodeId| status.peers.get(id).and_then(|peer| peer.heard);
     others.all(|id| heard(id).is_some_and(|ago| ago.duration() > beyond))
 }
 
-/// The other voters with when each was heard, for a sentence.
+/// Lists the other voters with their last response times, for an error message.
 fn others_heard(status: &RaftStatus, name: impl Fn(NodeId) -> String) -> String {
     let others = status.voters.iter().filter(|id| **id != status.node);
     let each = others.map(|id| match status.peers.get(id).and_then(|peer| peer.heard) {

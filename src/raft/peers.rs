@@ -1,4 +1,4 @@
-//! The port through which a node's consensus and agent talk to other nodes: one request, one answer.
+//! The request/response interface through which Raft and the agent call other nodes.
 //!
 //! `net` implements it over mutual TLS, the simulator over its own network.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::engine::NodeId;
 
-/// What a request is for; a byte on the wire.
+/// The type of a request, encoded as one byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PeerCall {
@@ -20,15 +20,15 @@ pub enum PeerCall {
     PreVote = 3,
     /// Raft: a part of a snapshot.
     Snapshot = 4,
-    /// Raft: leadership is handed to you.
+    /// Raft: leadership transfer.
     Transfer = 5,
     /// A command for the leader.
     Propose = 6,
-    /// A question to one node's agent (what runs, what does your keeper reach).
+    /// A query to a node's agent, for example about its running packages or its keeper's connectivity.
     Ask = 7,
-    /// Raft: how far must a linearizable read have applied; for the leader.
+    /// Raft: asks the leader for the index that a linearizable read must wait for.
     ReadIndex = 8,
-    /// Raft: how far have you applied, if you lead as far as you know.
+    /// Raft: asks the leader for its applied index, without having a majority confirm its leadership.
     LedIndex = 9,
 }
 
@@ -50,40 +50,32 @@ impl TryFrom<u8> for PeerCall {
     }
 }
 
-/// Why there is no answer. The request may or may not have been carried out unless it is `Unreachable`.
+/// A failed call. Unless the error is `Unreachable`, the request may have been executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// No connection could be made; the request was not sent.
     #[error("the node with ID {node} at {address} cannot be reached: {why}")]
     Unreachable {
-        /// Whom.
         node: NodeId,
-        /// Where.
         address: SocketAddr,
-        /// Why.
         why: String,
     },
-    /// No answer in time.
     #[error("the node with ID {node} did not answer within {within:?}")]
     Timeout {
-        /// Whom.
         node: NodeId,
-        /// How long was waited.
         within: Duration,
     },
     /// The connection broke after the request was sent.
     #[error("lost the connection to the node with ID {node}: {why}")]
     Broken {
-        /// Whom.
         node: NodeId,
-        /// Why.
         why: String,
     },
 }
 
 /// Requests to other nodes.
 pub trait Peers: Clone + Send + Sync + 'static {
-    /// One request to one node; the answer's bytes, or an error, within `within`.
+    /// Sends a request and returns the response body, with a timeout of `within`.
     fn call(
         &self,
         to: NodeId,
@@ -94,7 +86,7 @@ pub trait Peers: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<u8>, PeerError>> + Send;
 }
 
-/// Requests from other nodes. `from` was proved by the caller's certificate.
+/// Handles requests from other nodes. `from` is authenticated by the caller's certificate.
 pub trait PeerService: Send + Sync + 'static {
     /// Answers one request.
     fn serve(&self, from: NodeId, call: PeerCall, body: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send;

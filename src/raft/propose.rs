@@ -1,7 +1,7 @@
-//! Commands into the log, and reads that have seen every command acknowledged before them.
+//! Proposing commands, and reads that reflect all previously acknowledged commands.
 //!
-//! A refusal that is certain ("not taken") and an outcome that is not known are different errors: only after the first
-//! may a command be sent again without thought.
+//! Errors distinguish a definite rejection from an unknown outcome. Only after the former is it safe to resend a
+//! command.
 //!
 //! The leader serves a default key/value read locally if it has applied an entry of its term and heard from a majority
 //! within an election timeout. Followers first ask it for its position. Linearizable reads contact a majority. A member
@@ -31,68 +31,63 @@ use crate::package::Millis;
 /// engine bounds that (`store::sled::SEGMENT_BYTES`); the largest command, a package's definition, is far smaller.
 pub const ENTRY_MAX_BYTES: usize = 256 << 10;
 
-/// Why nobody can be asked: whoever was asked had stopped leading.
+/// The error of a read that reached a former leader.
 const LEADS_NO_MORE: &str = "the leader has stepped down and no new leader is known yet";
-/// Why a leader cannot answer.
+/// The error of a read that reached a leader without quorum.
 const UNFOLLOWED: &str = "the leader cannot reach a majority of voters";
 
-/// A command that is in the log for good, and what came of it.
+/// A committed command and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// Its place.
     pub index: LogIndex,
-    /// Its answer; `Reply::Rejected` changed nothing.
+    /// `Reply::Rejected` means that the command changed nothing.
     pub reply: Reply,
 }
 
-/// Why there is no [`Committed`].
+/// A failed proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum ProposeError {
-    /// This node does not lead. The command was not taken.
+    /// This node is not the leader. The command was not appended.
     #[error("this node is not the leader; the command was not applied (leader: {})", leader_name(*.leader))]
     NotLeader {
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<(NodeId, SocketAddr)>,
     },
-    /// Nobody took it in time. The command was not taken.
+    /// No leader accepted the command in time. It was not appended.
     #[error(
         "no leader accepted the command within {0:?}; it was not applied. Changes need a majority of voters, and \
          packages keep running only while a majority of keepers is reachable (except in maintenance with \
          --keep-running). `pkgctl status` shows which nodes are down", .within.duration()
     )]
     NoLeader {
-        /// How long it was tried.
         within: Millis,
     },
-    /// The command was not taken.
+    /// The command exceeds [`ENTRY_MAX_BYTES`]. It was not appended.
     #[error(
         "the change is too large to replicate: it has {bytes} bytes, and the maximum is {ENTRY_MAX_BYTES}. Nothing \
          was changed"
     )]
     TooLarge {
-        /// Its length.
         bytes: usize,
     },
-    /// A member could not read it. The command was not taken.
+    /// Some member might be unable to decode the command. It was not appended.
     #[error(
         "this needs {} or later on every member (`pkgctl cluster status` shows which nodes run an older release); \
          nothing was changed", .needs.release()
     )]
     LevelTooLow {
-        /// The cluster's level from which on it is taken.
+        /// The cluster level that the command requires.
         needs: Level,
     },
-    /// It may be in the log now or later, or never.
+    /// The command may have been committed, or may still be committed later.
     #[error("the command may or may not have been applied: {why}. Check `pkgctl status` before you retry")]
     Unknown {
-        /// What happened.
         why: String,
     },
-    /// This node takes part no more; whether the command was taken is not known.
+    /// Raft has stopped on this node. The command's outcome is unknown.
     #[error("{why}")]
     Fatal {
-        /// What failed.
         why: String,
     },
 }
@@ -111,40 +106,36 @@ fn leader_name(leader: Option<(NodeId, SocketAddr)>) -> String {
 pub(super) struct Forwarded {
     /// How long the sender waits.
     pub within: Millis,
-    /// What to propose.
     pub entry: Entry,
 }
 
-/// Why a linearizable read cannot be had.
+/// A failed consistent read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader confirmed itself in time, or this node did not catch up with it.
+    /// No leader responded in time, or this node did not catch up with it.
     #[error("cannot read the current state within {within:?}: {why}; `pkgctl status` shows which nodes are down")]
     Late {
-        /// How long it was tried.
         within: Duration,
-        /// What was missing.
         why: String,
     },
-    /// This node takes part no more.
+    /// Raft has stopped on this node.
     #[error("{why}")]
     Fatal {
-        /// What failed.
         why: String,
     },
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
-    /// Puts a command into the log if this node leads.
+    /// Proposes a command if this node is the leader.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] when it was certainly not taken, else that the outcome is not known.
+    /// [`ProposeError::NotLeader`] on any other node. After `Unknown` or `Fatal`, the outcome is not known.
     pub async fn propose(&self, entry: Entry, within: Duration) -> Result<Committed, ProposeError> {
         let entry = self.readable(entry)?;
         self.write(entry, within).await
     }
 
-    /// The same for an entry that is known to fit and to be read by every member.
+    /// Proposes an entry whose size and level have already been checked.
     async fn write(&self, entry: Entry, within: Duration) -> Result<Committed, ProposeError> {
         let writing = self.inner.raft.client_write(Proposal(Arc::new(entry)));
         match Rt::timeout(within, writing).await {
@@ -155,7 +146,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
-    /// The entry as every member can read it.
+    /// Adapts an entry to the cluster's level, and checks that every member can decode and store it.
     fn readable(&self, entry: Entry) -> Result<Entry, ProposeError> {
         let level = self.read(|state| state.level);
         let entry = Entry { command: entry.command.told_to(level), ..entry };
@@ -167,13 +158,14 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         Ok(entry)
     }
 
-    /// Puts a command into the log through whoever leads, waiting for a leader if there is none. It is sent again only
-    /// when it is certain that it was not taken.
+    /// Proposes a command through the leader, waiting for one if necessary. The command is resent only if it was
+    /// definitely not appended.
     ///
     /// # Errors
-    /// [`ProposeError::NoLeader`] when it was certainly not taken, else that the outcome is not known.
+    /// [`ProposeError::NoLeader`] if no leader accepted it in time. After `Unknown` or `Fatal`, the outcome is not
+    /// known.
     pub async fn submit(&self, entry: Entry, within: Duration) -> Result<Committed, ProposeError> {
-        // A leader of an older release would take what it does not know, and leave it out.
+        // Check before forwarding, because a leader on an older release would silently drop unknown fields.
         let entry = self.readable(entry)?;
         let deadline = Rt::Instant::now() + within;
         let mut hint = None;
@@ -232,22 +224,22 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         };
         let bytes = match answer {
             Ok(bytes) => bytes,
-            // Never sent, so certainly not taken.
+            // The request was never sent, so it is safe to retry.
             Err(PeerError::Unreachable { .. }) => return Err(ProposeError::NotLeader { leader: None }),
             Err(e @ (PeerError::Timeout { .. } | PeerError::Broken { .. })) => {
                 return Err(ProposeError::Unknown { why: e.to_string() });
             }
         };
         match decode::<Result<Committed, ProposeError>>(&bytes) {
-            // The other node is out of it, not this one.
+            // The error is fatal for the remote node, not for this one.
             Ok(Err(ProposeError::Fatal { why })) => Err(ProposeError::Unknown { why }),
             Ok(answer) => answer,
             Err(e) => Err(ProposeError::Unknown { why: format!("invalid response from node {to}: {e}") }),
         }
     }
 
-    /// Waits until this node knows another leader than that one. What was sent to a leader that is cut off would
-    /// otherwise be waited for in vain.
+    /// Waits until this node learns of a different leader, so that a request to an isolated leader can be abandoned
+    /// early.
     async fn superseded(&self, leader: NodeId) {
         let mut leadership = self.leadership();
         loop {
@@ -260,18 +252,18 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
-    /// Waits until this node has applied everything that was acknowledged anywhere before this call, and says how far
-    /// that is. Any node may ask; nothing rests on a leader's lease (`ReadIndex`).
+    /// Waits until this node has applied everything acknowledged anywhere before this call, and returns the applied
+    /// index. Works on any node, and uses `ReadIndex` instead of a leader lease.
     ///
     /// # Errors
-    /// When no leader can prove itself in time, or this node does not catch up.
+    /// When no leader can confirm its leadership in time, or this node does not catch up.
     pub async fn linearize(&self, within: Duration) -> Result<LogIndex, ReadError> {
         self.read_at(PeerCall::ReadIndex, within).await
     }
 
-    /// Waits until this node has applied what the leader had when it was asked. The leader's own word is enough as long as a
-    /// majority has answered it within an election timeout: one that was replaced within that time, and has not heard of it,
-    /// answers too. Nobody is asked on the leader itself.
+    /// Waits until this node has reached the leader's applied index. The leader responds without a quorum round if a
+    /// majority has acknowledged it within an election timeout, so a leader that was replaced during that time may
+    /// respond too. On the leader, no request is sent.
     ///
     /// # Errors
     /// When no leader answers in time, or this node does not catch up.
@@ -282,7 +274,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
-    /// Asks the leader by one of the two calls for an index, then waits for it.
+    /// Obtains an index from the leader with `ReadIndex` or `LedIndex`, then waits until it is applied.
     async fn read_at(&self, call: PeerCall, within: Duration) -> Result<LogIndex, ReadError> {
         let deadline = Rt::Instant::now() + within;
         let left = || deadline.saturating_duration_since(Rt::Instant::now());
@@ -312,7 +304,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         })
     }
 
-    /// How far a linearizable read must have applied, if this node leads and proves it now.
+    /// Confirms this node's leadership with a majority, and returns the index that a linearizable read must wait for.
     pub(super) async fn read_index(&self, within: Duration) -> ReadIndexed {
         let asking = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex);
         match Rt::timeout(within, asking).await {
@@ -324,8 +316,9 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
-    /// What is applied here, if this node leads, a majority has answered it within an election timeout, and it has applied an
-    /// entry of its own term: before that it may lack what was acknowledged under the leader before it.
+    /// The applied index, if this node is the leader and a majority has responded within an election timeout. The
+    /// leader must also have applied an entry of its own term, or its state might lack writes that its predecessor
+    /// acknowledged.
     pub(super) fn led_index(&self) -> ReadIndexed {
         let status = self.status();
         let last = self.last_applied();
@@ -343,12 +336,12 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         decode::<ReadIndexed>(&answer.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?
     }
 
-    /// Waits until this node has applied that entry, and says how far it is.
+    /// Waits until this node has applied `index`, and returns the applied index.
     ///
     /// # Errors
-    /// When it has not in time.
+    /// On timeout, or when Raft has stopped.
     pub async fn applied(&self, index: LogIndex, within: Duration) -> Result<LogIndex, ReadError> {
-        // The state is ahead of openraft's metrics; on the leader it mostly is there already.
+        // The state is updated before openraft's metrics. On the leader, the entry is usually applied already.
         let here = self.read(|state| state.applied);
         if here >= index {
             return Ok(here);
@@ -406,7 +399,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.inner.health.fault().map_or_else(|| fatal.to_string(), |fault| fault.to_string())
     }
 
-    /// Between two tries: a heartbeat, in which a new leader makes itself known.
+    /// Waits one heartbeat interval before a retry, which gives a new leader time to announce itself.
     async fn pause(&self, left: Duration) {
         Rt::sleep(self.profile().heartbeat().min(left)).await;
     }

@@ -1,4 +1,4 @@
-//! Raft's own facts as they go on disk and wire: our types, never openraft's, so that either side can change alone.
+//! Raft records as stored and transmitted. They are independent of openraft's types, so either can change separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,9 +14,7 @@ use crate::engine::command::Entry;
 /// One position in the log together with the term that wrote it. Later terms override earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogMark {
-    /// The leader's term.
     pub term: u64,
-    /// The position.
     pub index: u64,
 }
 
@@ -29,9 +27,8 @@ impl fmt::Display for LogMark {
 /// The last vote this node gave, or the leader it follows. A node that forgets it can elect two leaders of one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
-    /// For which term.
     pub term: u64,
-    /// For whom.
+    /// The node that received the vote.
     pub node: NodeId,
     /// Whether a quorum granted it, which makes that node the term's leader.
     pub committed: bool,
@@ -47,7 +44,7 @@ impl fmt::Display for Vote {
 /// How a member is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Where its agent answers (tcp).
+    /// The agent's TCP address.
     pub address: SocketAddr,
 }
 
@@ -57,17 +54,17 @@ impl Default for Member {
     }
 }
 
-/// Who takes part in Raft.
+/// The Raft membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// Voter sets; two while a change is under way, and then a majority of each is needed.
+    /// The voter sets. During a change there are two, and a majority of each is needed.
     pub configs: Vec<BTreeSet<NodeId>>,
     /// Voters and learners.
     pub members: BTreeMap<NodeId, Member>,
 }
 
 impl Membership {
-    /// Every voter, of both sets while a change is under way.
+    /// All voters, from both sets during a change.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.configs.iter().flatten().copied().collect()
     }
@@ -79,20 +76,20 @@ impl Membership {
     }
 }
 
-/// What an entry of Raft's log carries.
+/// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Payload {
-    /// Nothing: a new leader's first entry.
+    /// The empty first entry of a new leader.
     Blank,
-    /// A command of ours.
+    /// A pkgctl command.
     Command(Arc<Entry>),
-    /// Who takes part from here on.
+    /// A new membership.
     Membership(Membership),
 }
 
 impl Payload {
-    /// Whether it concerns only who reads the key/value tree: no keeper, no package, no member.
+    /// Whether this is a key/value transaction, which affects no keeper, package or member.
     pub fn is_about_keys(&self) -> bool {
         matches!(self, Payload::Command(entry) if matches!(entry.command, Command::Kv(_)))
     }
@@ -101,9 +98,7 @@ impl Payload {
 /// One entry of Raft's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRecord {
-    /// Where.
     pub mark: LogMark,
-    /// What.
     pub payload: Payload,
 }
 

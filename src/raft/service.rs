@@ -1,7 +1,8 @@
-//! Calls from other nodes: decoded, given to openraft, answered.
+//! Incoming Raft RPC: decodes requests and passes them to openraft.
 //!
-//! A call that speaks for another node than the one its certificate names is refused, and a restarted voter keeps quiet:
-//! for one election timeout it neither votes nor stands, because an old leader may still trust a lease that it gave.
+//! A request on behalf of a node other than the one in the caller's certificate is rejected. A restarted voter neither
+//! votes nor campaigns for one election timeout, because an old leader may still rely on a lease that the voter
+//! granted.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -27,8 +28,8 @@ use crate::engine::{Command, Level, NodeId, WallMillis};
 use crate::package::Millis;
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
-    /// Answers one call of another node. `from` was proved by its certificate. What it has put into the log is stamped `now`: all
-    /// stamps are the leader's, whose planner compares them.
+    /// Handles one request. `from` is authenticated by its certificate. A forwarded command is restamped with `now`,
+    /// because the planner compares timestamps and they must all come from the leader's clock.
     pub async fn serve(&self, from: NodeId, call: PeerCall, body: Vec<u8>, now: WallMillis) -> Vec<u8> {
         match call {
             PeerCall::Append => answer(self.append(from, &body).await),
@@ -152,7 +153,8 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     decode(body).map_err(|e| e.to_string())
 }
 
-/// What follows a level above this program's may be anything: better to stand still before it than behind it.
+/// Rejects an entry that raises the level beyond this release's, so that replication stops before any entry that this
+/// node could misread.
 fn readable(record: &LogRecord) -> Result<(), String> {
     match &record.payload {
         Payload::Command(entry) => match entry.command {

@@ -1,5 +1,5 @@
-//! The log of a node that goes on alone (docs/guides/standalone.md): all of it as one state, and the store of the cluster of
-//! one that begins with what became of that state.
+//! Support for force-standalone (docs/guides/standalone.md): applies this node's entire log, and creates the store of a
+//! one-node cluster from the resulting state.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,24 +18,25 @@ use super::store::load::OpenError;
 use super::store::snapshot::{Snapshot, SnapshotHead};
 use crate::engine::State;
 
-/// How far a node's log went. Another one later means that a leader has been there since.
+/// The position of a node's log. A later change shows that a leader has been in contact since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogEnd {
     last: Option<LogMark>,
     applied: Option<LogMark>,
-    /// The newest term that this node has heard of.
+    /// The highest term that this node has seen.
     term: u64,
 }
 
 impl LogEnd {
-    /// Whether nothing was written or applied between the two. Terms rise by this node's own attempts to be elected.
+    /// Whether nothing was written or applied between the two positions. The term is ignored, because this node's own
+    /// election attempts raise it.
     pub fn is_where(&self, other: &LogEnd) -> bool {
         (self.last, self.applied) == (other.last, other.applied)
     }
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
-    /// How far the log here goes.
+    /// The current position of this node's log.
     ///
     /// # Errors
     /// When the store has failed.
@@ -45,8 +46,8 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         Ok(LogEnd { last, applied: self.last_applied(), term: term.max(last.map_or(0, |last| last.term)) })
     }
 
-    /// The state that the whole log here adds up to, with the entries at its end that nobody has told this node are
-    /// committed: as if it had been elected.
+    /// The state after applying the entire local log, as if this node had been elected. It includes trailing entries
+    /// that are not known to be committed.
     ///
     /// # Errors
     /// When the store has failed.
@@ -60,7 +61,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     }
 }
 
-/// Makes the store of a cluster of one that begins with that state, in a term of its own.
+/// Creates the store of a one-node cluster that starts from `state` in a new term.
 ///
 /// # Errors
 /// As for [`super::create_store`].

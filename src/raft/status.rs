@@ -1,4 +1,4 @@
-//! What Raft says of itself on this node, for the agent, `status` and the API.
+//! This node's Raft status, for the agent, `status` and the API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,49 +15,44 @@ use super::bind::types::Types;
 use crate::engine::{LogIndex, NodeId};
 use crate::package::Millis;
 
-/// What this node is in Raft.
+/// A node's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It follows the log and has no vote.
+    /// Replicates the log without voting.
     Learner,
-    /// It follows a leader, or waits for one.
+    /// Follows a leader, or waits for one.
     Follower,
-    /// It stands for election.
+    /// Stands for election.
     Candidate,
-    /// It leads, as far as it knows; only `linearize` and a committed entry prove it.
+    /// Believes itself to be the leader. Only `linearize` or a committed entry proves it.
     Leader,
-    /// It takes part no more.
+    /// Has stopped or failed.
     Down,
 }
 
-/// How far another member is, as the leader sees it.
+/// Another member's replication progress, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerProgress {
     /// The last entry known to be on its disk.
     pub matched: Option<LogIndex>,
-    /// How long ago it was last heard of; none if not yet by this leader.
+    /// Time since the member's last response; `None` if it has not responded to this leader.
     pub heard: Option<Millis>,
 }
 
-/// Raft on this node.
+/// One node's Raft status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftStatus {
-    /// This node.
     pub node: NodeId,
-    /// What it is.
     pub role: Role,
-    /// The term it is in.
     pub term: u64,
-    /// Who leads, as far as it knows.
+    /// The last known leader.
     pub leader: Option<(NodeId, SocketAddr)>,
-    /// Who votes.
     pub voters: BTreeSet<NodeId>,
-    /// Who follows without a vote.
     pub learners: BTreeSet<NodeId>,
-    /// Where members answer.
+    /// The addresses of all members.
     pub addresses: BTreeMap<NodeId, SocketAddr>,
-    /// Whether a change of voters is under way: majorities of both sets are needed until it ends.
+    /// Whether a change of voters is in progress, during which both voter sets need a majority.
     pub changing: bool,
     /// Last entry in its log.
     pub last_log: Option<LogIndex>,
@@ -67,20 +62,20 @@ pub struct RaftStatus {
     pub applied: Option<LogIndex>,
     /// Last entry in its newest snapshot.
     pub snapshot: Option<LogIndex>,
-    /// Other members' progress; empty unless it leads.
+    /// The other members' progress; empty except on the leader.
     pub peers: BTreeMap<NodeId, PeerProgress>,
-    /// How long ago a majority last answered; none unless it leads, and where none has yet.
+    /// Time since a majority last responded; `None` before the first response, and on nodes other than the leader.
     #[serde(default)]
     pub majority_heard: Option<Millis>,
-    /// How long ago a leader last wrote here, or this agent began: `leader` goes on naming one that was lost.
+    /// Time since a leader's last append request, or since startup. `leader` stays set even after contact is lost.
     #[serde(default)]
     pub leader_heard: Option<Millis>,
-    /// Why it takes part no more.
+    /// The fatal error that stopped Raft on this node.
     pub fatal: Option<String>,
 }
 
 impl RaftStatus {
-    /// A node that has heard and stored nothing yet.
+    /// The status of a node without any Raft state.
     pub fn empty(node: NodeId, role: Role) -> Self {
         Self {
             node,
@@ -102,13 +97,13 @@ impl RaftStatus {
         }
     }
 
-    /// Whether it leads, as far as it knows.
+    /// Whether this node believes itself to be the leader.
     pub fn is_leader(&self) -> bool {
         self.role == Role::Leader
     }
 
-    /// Whether it leads and a majority has answered within that time. After an election timeout without one the others may
-    /// have elected somebody else.
+    /// Whether this node is the leader and a majority has responded within `ago`. After an election timeout without
+    /// such a response, another leader may have been elected.
     pub fn leads_within(&self, ago: Duration) -> bool {
         self.majority_heard.is_some_and(|heard| heard.duration() <= ago)
     }
@@ -123,7 +118,7 @@ pub(super) fn status_of<Rt: AsyncRuntime>(
     let node = NodeId(metrics.id);
     let membership = metrics.membership_config.membership();
     let addresses: BTreeMap<_, _> = membership.nodes().map(|(id, member)| (NodeId(*id), member.address)).collect();
-    // One that was told to stop has not failed.
+    // A requested shutdown is not a failure.
     let failed =
         metrics.running_state.as_ref().err().filter(|why| !matches!(why, Fatal::Stopped)).map(Fatal::to_string);
     let fatal = fatal.or(failed);
@@ -135,7 +130,7 @@ pub(super) fn status_of<Rt: AsyncRuntime>(
         ServerState::Leader => Role::Leader,
         ServerState::Shutdown => Role::Down,
     };
-    // A restarted leader still has its own vote from before; it leads nothing.
+    // A restarted leader still has its old vote, but is no longer the leader.
     let leader = metrics.current_leader.map(NodeId).filter(|leader| *leader != node || role == Role::Leader);
     RaftStatus {
         node,
@@ -157,7 +152,7 @@ pub(super) fn status_of<Rt: AsyncRuntime>(
     }
 }
 
-/// How long ago a majority last answered this leader. One that is the only voter is its own majority.
+/// Time since a majority last responded to this leader; zero if it is the only voter.
 fn majority_heard<Rt: AsyncRuntime>(metrics: &RaftMetrics<Types<Rt>>) -> Option<Millis> {
     if metrics.membership_config.membership().voter_ids().all(|id| id == metrics.id) {
         return Some(Millis(0));
@@ -184,8 +179,8 @@ fn progress<Rt: AsyncRuntime>(
     addresses.keys().filter(|id| **id != me).map(peer).collect()
 }
 
-/// Wakes whenever role, leader, term or membership of this node change, and not at every heartbeat as the metrics do that
-/// `status` reads.
+/// Notifies of changes to this node's role, leader, term or membership. Unlike the full metrics, it does not wake on
+/// every heartbeat.
 pub struct LeadershipWatch<Rt: AsyncRuntime> {
     server: WatchReceiverOf<Types<Rt>, RaftServerMetrics<Types<Rt>>>,
     all: WatchReceiverOf<Types<Rt>, RaftMetrics<Types<Rt>>>,
@@ -201,12 +196,13 @@ impl<Rt: AsyncRuntime> LeadershipWatch<Rt> {
         Self { server, all, has_ended: false }
     }
 
-    /// Waits for the next change, the last of which is the end of consensus; false after that.
+    /// Waits for the next change. Shutdown counts as a final change, after which this returns false.
     pub async fn changed(&mut self) -> bool {
         if self.server.changed().await.is_err() {
             return !std::mem::replace(&mut self.has_ended, true);
         }
-        // What `status` reads is published a moment later: who went on at once could read an old one, and sleep on.
+        // The metrics that `status` reads are published slightly later. Wait for them, or the caller could miss the
+        // change.
         while !self.is_in_status() && self.all.changed().await.is_ok() {}
         true
     }

@@ -1,7 +1,7 @@
-//! What was changed of the key/value tree lately, for whoever watches keys on this node.
+//! Recent key/value changes, for the watchers on this node.
 //!
-//! Kept in memory only, the newest changes: a watcher that has fallen behind them, or across a snapshot, is told so and
-//! reads the keys again. It never gets a gap.
+//! Only the newest changes are kept, in memory. A watcher that falls behind them, or behind an installed snapshot, gets
+//! an error and must reread the keys. It never silently misses a change.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -11,21 +11,20 @@ use async_channel::{Receiver, Sender};
 use crate::engine::kv::{Item, Key, Range};
 use crate::engine::{LogIndex, State};
 
-/// Changes kept at most.
+/// Maximum number of changes kept.
 pub const CHANGES_MAX: usize = 16_384;
-/// Bytes of keys and values among them at most.
+/// Maximum total size of the kept keys and values.
 pub const CHANGES_MAX_BYTES: usize = 8 << 20;
-/// Changes handed over at once, unless one entry alone made more.
+/// Changes per batch. A batch is extended to the end of its last entry.
 const BATCH: usize = 256;
 
 /// One key's change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KvChange {
-    /// The entry that made it.
+    /// The log index of the change.
     pub revision: LogIndex,
-    /// Which key.
     pub key: Key,
-    /// What it has now; none if it was taken away.
+    /// The new item; `None` if the key was deleted.
     pub item: Option<Item>,
 }
 
@@ -35,10 +34,10 @@ impl KvChange {
     }
 }
 
-/// Why a watch cannot go on.
+/// Why a watch has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchEnd {
-    /// Changes after the entry asked for are kept no more.
+    /// Some of the requested changes are no longer kept.
     #[error(
         "changes up to entry {kept_after} are no longer available: read the keys again, then watch from the `applied` \
          index in that response"
@@ -47,12 +46,12 @@ pub enum WatchEnd {
         /// All changes after this entry are kept.
         kept_after: LogIndex,
     },
-    /// This node's agent ends.
+    /// This node's agent is stopping.
     #[error("this node's agent is stopping: resume the watch on another node from the last index you received")]
     Closed,
 }
 
-/// The newest changes, and who waits for more.
+/// The buffer of recent changes, and its watchers.
 pub struct Watched {
     recent: Arc<Mutex<Recent>>,
 }
@@ -60,20 +59,21 @@ pub struct Watched {
 struct Recent {
     changes: VecDeque<KvChange>,
     bytes: usize,
-    /// All changes after this entry are there.
+    /// All changes after this entry are kept.
     kept_after: LogIndex,
     closed: bool,
     bells: Vec<Weak<Sender<()>>>,
 }
 
 impl Watched {
-    /// Nothing is known of what was changed up to that entry.
+    /// Creates an empty buffer for the changes after `kept_after`.
     pub fn new(kept_after: LogIndex) -> Self {
         let recent = Recent { changes: VecDeque::new(), bytes: 0, kept_after, closed: false, bells: Vec::new() };
         Self { recent: Arc::new(Mutex::new(recent)) }
     }
 
-    /// An entry was applied, and has touched these keys. Called in log order, under the lock of the applied state.
+    /// Records the keys that the last applied entry changed. Must be called in log order, under the lock of the applied
+    /// state.
     pub fn touched(&self, state: &State, mut keys: Vec<Key>) {
         if keys.is_empty() {
             return;
@@ -88,7 +88,7 @@ impl Watched {
         recent.ring();
     }
 
-    /// The state was replaced by one that reaches to that entry.
+    /// Discards all changes, after a snapshot ending at `applied` has replaced the state.
     pub fn replaced(&self, applied: LogIndex) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.changes.clear();
@@ -97,20 +97,20 @@ impl Watched {
         recent.ring();
     }
 
-    /// Nothing more will come.
+    /// Ends all watches once they have received their remaining changes.
     pub fn close(&self) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.closed = true;
         recent.ring();
     }
 
-    /// Whether anybody watches.
+    /// Whether any watch is open.
     pub fn is_watched(&self) -> bool {
         let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.bells.iter().any(|bell| bell.strong_count() > 0)
     }
 
-    /// Follows a range from that entry on.
+    /// Watches `range` for changes after the entry `after`.
     pub fn watch(&self, range: Range, after: LogIndex) -> Watch {
         let (bell, rung) = async_channel::bounded(1);
         let bell = Arc::new(bell);
@@ -134,7 +134,7 @@ impl Recent {
     fn ring(&mut self) {
         self.bells.retain(|bell| {
             let Some(bell) = bell.upgrade() else { return false };
-            // Full means that it rings already.
+            // A full channel means that a wakeup is already pending.
             let _ = bell.try_send(());
             true
         });
@@ -151,10 +151,10 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Waits for the next changes of the range: whole entries, in order, at least one.
+    /// Waits for the next nonempty batch of changes, which consists of whole entries in log order.
     ///
     /// # Errors
-    /// When some of them are kept no more, or this node ends.
+    /// When some changes are no longer kept, or the agent is stopping.
     pub async fn next(&mut self) -> Result<Vec<KvChange>, WatchEnd> {
         loop {
             let some = self.take()?;
@@ -165,12 +165,12 @@ impl Watch {
         }
     }
 
-    /// All changes up to this entry were handed over, or were of other keys.
+    /// The index up to which all changes in the range have been delivered.
     pub fn seen(&self) -> LogIndex {
         self.after
     }
 
-    /// The next changes if there are some.
+    /// The next batch of changes, without waiting. It may be empty.
     ///
     /// # Errors
     /// As for [`Self::next`].
@@ -203,7 +203,7 @@ mod tests {
         Key::new(text).unwrap()
     }
 
-    /// A state to which each entry gives a key the value of the entry's index.
+    /// A test log in which each entry sets its keys to the entry's index.
     struct Log {
         state: State,
         watched: Watched,

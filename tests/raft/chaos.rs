@@ -1,5 +1,5 @@
-//! Crashes, cuts and transfers in every order that a seed gives, in virtual time: nothing acknowledged is lost, no term
-//! has two leaders, all states agree in the end. `RAFT_SEED=n` replays one seed, `RAFT_SEEDS=n` runs that many.
+//! Random crashes, partitions and leadership transfers in virtual time. No acknowledged write may be lost, no term may
+//! have two leaders, and all states must converge. `RAFT_SEED=n` replays one seed, and `RAFT_SEEDS=n` runs n seeds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use pkgctl::raft::DiskTime;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const STEPS: u64 = 25;
-/// Seeds of an ordinary run.
+/// The default number of seeds.
 const SEEDS: u64 = 8;
 
-/// Leaders by term, as any node ever claimed them.
+/// The node that claimed leadership in each term.
 type Leaders = BTreeMap<u64, NodeId>;
 
 fn run(seed: u64) -> Vec<(LogIndex, String)> {
@@ -54,7 +54,7 @@ async fn disturb(testbed: &Testbed<SimRuntime>, chance: &mut Chance) {
         4 => testbed.isolate(id),
         5 | 6 => testbed.heal(),
         7 if is_up(testbed, id) && testbed.node(id).status().is_leader() => {
-            // It may fail in every way; what counts is what it leaves behind.
+            // The transfer may fail; only the invariants afterwards matter.
             let _ = testbed.node(id).transfer_leader(other).await;
         }
         8 if is_up(testbed, id) => testbed.node(id).trigger_snapshot().await.unwrap(),
@@ -63,7 +63,7 @@ async fn disturb(testbed: &Testbed<SimRuntime>, chance: &mut Chance) {
     SimRuntime::sleep(Duration::from_millis(chance.below(900))).await;
 }
 
-/// Two clients write through two nodes at once; what is refused or unknown is not remembered.
+/// Two clients write concurrently through random nodes. Only acknowledged writes are recorded.
 async fn write(testbed: &Testbed<SimRuntime>, chance: &mut Chance) {
     let up = testbed.up();
     if up.is_empty() {

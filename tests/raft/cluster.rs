@@ -1,4 +1,4 @@
-//! Consensus as a whole, each scenario twice: in virtual time with a seeded network, and in real time on threads.
+//! Raft cluster scenarios. Each runs in virtual time with a seeded network, and in real time on threads.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const N1: NodeId = FOUNDER;
 const N2: NodeId = NodeId(2);
 const N3: NodeId = NodeId(3);
 
-/// Long enough for a restarted process to be missed, on any runtime.
+/// Long enough for the other nodes to notice a restart, on either runtime.
 const RESTART_TAKES: Duration = Duration::from_millis(400);
 
 macro_rules! in_both_times {
@@ -121,7 +121,7 @@ async fn losing_the_leader_loses_nothing<Rt: AsyncRuntime>(testbed: Testbed<Rt>)
 async fn a_node_far_behind_gets_a_snapshot<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.cluster(2).await;
     let leader = testbed.leader().await;
-    // More than the log keeps beside a snapshot.
+    // More entries than the log retains after a snapshot.
     for _ in 0..12 {
         let writes = (0..100).map(|_| testbed.submit(&leader, 1, PATIENCE));
         for outcome in futures::future::join_all(writes).await {
@@ -230,9 +230,9 @@ async fn power_lost_everywhere_at_once_loses_nothing<Rt: AsyncRuntime>(testbed: 
         let nodes = testbed.up();
         let writes = (0..20).map(|n| testbed.submit(&nodes[n % 3], 1, Duration::from_secs(5)));
         let crash = async {
-            // In the middle of it.
+            // Crash while writes are in flight.
             testbed.eventually("some writes are acknowledged", || testbed.acknowledged().len() > round * 20 + 5).await;
-            // All at once: the first poll of each cuts its power.
+            // The nodes crash simultaneously, because each future cuts the power on its first poll.
             futures::future::join_all([N1, N2, N3].map(|id| testbed.crash(id))).await;
         };
         futures::join!(futures::future::join_all(writes), crash);
@@ -241,7 +241,7 @@ async fn power_lost_everywhere_at_once_loses_nothing<Rt: AsyncRuntime>(testbed: 
             testbed.start(id).await;
         }
         testbed.all_agree().await;
-        // Keep the count going for the next round.
+        // Reach the count that the next round expects.
         while testbed.acknowledged().len() < (round + 1) * 20 {
             testbed.write(&testbed.node(N1), 1).await;
         }
@@ -254,13 +254,13 @@ async fn a_minority_refuses_and_says_so<Rt: AsyncRuntime>(testbed: Testbed<Rt>) 
     testbed.write(&leader, 5).await;
     testbed.isolate(leader.node());
     let others: Vec<_> = testbed.up().into_iter().filter(|node| node.node() != leader.node()).collect();
-    // Sent to a leader that is cut off: the outcome is not known, and that is said as soon as another one leads.
+    // A command forwarded to the isolated leader fails with `Unknown` as soon as a new leader is known.
     let sent = testbed.submit(&others[0], 1, PATIENCE).await;
     assert!(matches!(sent, Ok(_) | Err(ProposeError::Unknown { .. })), "{sent:?}");
     let replaced = |leads: Option<(NodeId, _)>| leads.is_some_and(|(id, _)| id != leader.node());
     testbed.eventually("another one leads", || replaced(others[0].status().leader)).await;
     testbed.write(&others[0], 5).await;
-    // It may still believe that it leads; it cannot commit, and cannot claim to know the latest.
+    // The old leader may not know that it was replaced, but it can neither commit nor serve a linearizable read.
     let refused = testbed.submit(&leader, 1, Duration::from_millis(800)).await;
     assert!(matches!(refused, Err(ProposeError::NoLeader { .. } | ProposeError::Unknown { .. })), "{refused:?}");
     let late = leader.linearize(Duration::from_millis(800)).await;
@@ -294,7 +294,7 @@ async fn a_restarted_voter_keeps_quiet_for_a_while<Rt: AsyncRuntime>(testbed: Te
     Rt::sleep(RESTART_TAKES).await;
     let starting = Rt::Instant::now();
     let node = testbed.start(N1).await;
-    // Asked with a hopeless candidacy, a voter that is not quiet answers (and refuses); a quiet one does not.
+    // A voter normally denies a request for term 0. During the quiet period, it returns an error instead.
     let ask = || async {
         #[derive(serde::Serialize)]
         struct Ask {
@@ -308,7 +308,7 @@ async fn a_restarted_voter_keeps_quiet_for_a_while<Rt: AsyncRuntime>(testbed: Te
         String::from_utf8_lossy(&answer).contains("does not vote yet")
     };
     let quiet = ask().await;
-    // In real time the machine may have stood still until the pause was over.
+    // In real time, the machine may have stalled past the end of the quiet period.
     let stood_still = starting.elapsed() >= Profile::Default.election().1;
     assert!(quiet || stood_still, "it answered at once after its restart");
     testbed.start(N2).await;

@@ -1,6 +1,6 @@
-//! Endless overwrites of the same keys in a cluster of three: memory and disk stay flat.
+//! Memory and disk usage stay bounded while a three-node cluster overwrites the same keys.
 //!
-//! The gate runs a short form that asserts the bounds. The long one prints the curves:
+//! The default run asserts the bounds. A long run prints usage over time:
 //! `cargo test --release --test raft -- --ignored --nocapture overwrites` (`PKGCTL_FLAT_WRITES`, a million by default).
 
 use std::os::unix::fs::MetadataExt;
@@ -22,7 +22,7 @@ type Moment = <Real as AsyncRuntime>::Instant;
 const KEYS: u64 = 1000;
 const VALUE_BYTES: usize = 256;
 const IN_FLIGHT: usize = 128;
-/// sled's file with its segments of 4 MiB takes 21 MiB after a few thousand writes, and after a million.
+/// With 4 MiB segments, sled's file reaches 21 MiB after a few thousand writes and is no larger after a million.
 const DISK_MAX_BYTES: u64 = 40 << 20;
 
 async fn overwrite(node: &Node<Real>, from: u64, count: u64) {
@@ -34,7 +34,7 @@ async fn overwrite(node: &Node<Real>, from: u64, count: u64) {
     writes.buffer_unordered(IN_FLIGHT).for_each(|outcome| async { drop(outcome.unwrap()) }).await;
 }
 
-/// Bytes that files below a directory take on disk.
+/// The disk usage of a directory tree.
 fn disk_bytes(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
     let bytes = entries.map(|entry| match entry.metadata() {
@@ -76,7 +76,7 @@ fn overwrites_leave_the_log_and_the_disk_within_their_bounds() {
     });
 }
 
-/// The most memory this process has had since it was last asked.
+/// The peak resident memory since the previous call.
 fn peak_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();

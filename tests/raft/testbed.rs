@@ -1,5 +1,5 @@
-//! A cluster of consensus nodes in one process, generic over the runtime: a seeded network that delays, cuts and loses,
-//! nodes that stop, lose power and come back, and a client whose acknowledged commands are remembered.
+//! An in-process Raft cluster, generic over the runtime. Its seeded network delays and drops messages, its nodes can
+//! stop, crash and restart, and its client records acknowledged commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub type Node<Rt> = Consensus<Rt, Wire<Rt>>;
 
-/// splitmix64: chance from a seed.
+/// A seeded splitmix64 random number generator.
 pub struct Chance(u64);
 
 impl Chance {
@@ -51,14 +51,14 @@ impl Chance {
 /// The network between the nodes.
 pub struct Net<Rt: AsyncRuntime> {
     up: Mutex<BTreeMap<NodeId, Node<Rt>>>,
-    /// (from, to): messages that way are lost.
+    /// The (from, to) pairs whose messages are dropped.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     chance: Mutex<Chance>,
     delay_max: Duration,
     snapshots: Mutex<u64>,
 }
 
-/// One node's end of it.
+/// One node's endpoint on the network.
 pub struct Wire<Rt: AsyncRuntime> {
     me: NodeId,
     net: Arc<Net<Rt>>,
@@ -81,7 +81,7 @@ impl<Rt: AsyncRuntime> Wire<Rt> {
             *self.net.snapshots.lock().unwrap() += 1;
         }
         let from = self.me;
-        // A node finishes what it was asked even when nobody waits for the answer.
+        // Spawn a task, so that the node completes the request even if the caller times out.
         let answer = Rt::spawn(async move { node.serve(from, call, body, WallMillis(0)).await }).await.ok()?;
         Rt::sleep(self.net.delay()).await;
         if self.net.is_cut(to, self.me) { None } else { Some(Ok(answer)) }
@@ -103,7 +103,7 @@ impl<Rt: AsyncRuntime> Peers for Wire<Rt> {
             Ok(Some(Ok(answer))) => Ok(answer),
             Ok(Some(Err(()))) => Err(PeerError::Unreachable { node: to, address, why: "it is down".into() }),
             Ok(None) => {
-                // Lost on the way: nobody says so, and the caller waits in vain.
+                // The message was dropped, so the caller times out.
                 Rt::sleep(within).await;
                 Err(late)
             }
@@ -127,7 +127,7 @@ impl<Rt: AsyncRuntime> Net<Rt> {
     }
 }
 
-/// A disk that fails when told.
+/// A disk that can inject sync errors.
 #[derive(Default)]
 pub struct FailingDisk {
     error: AtomicI32,
@@ -157,10 +157,10 @@ pub struct Testbed<Rt: AsyncRuntime> {
     root: tempfile::TempDir,
     net: Arc<Net<Rt>>,
     disk_time: DiskTime,
-    /// Entries between two snapshots, of nodes started from now on.
+    /// The snapshot period of nodes started from now on.
     pub snapshot_period: u32,
     disks: Mutex<BTreeMap<NodeId, Arc<FailingDisk>>>,
-    /// Acknowledged commands: place in the log and the proposer's stamp.
+    /// Acknowledged commands: the log index and the unique `by` string.
     acknowledged: Mutex<Vec<(LogIndex, String)>>,
     next_stamp: Mutex<u64>,
 }
@@ -210,7 +210,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         node
     }
 
-    /// Makes a node's store and starts it.
+    /// Creates a node's store and starts the node.
     pub async fn make(&self, id: NodeId) -> Node<Rt> {
         let identity = Identity { cluster: CLUSTER, node: id, profile: Profile::Default };
         pkgctl::raft::create_store(&self.dir(id), identity).unwrap();
@@ -225,13 +225,13 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         self.net.up.lock().unwrap().values().cloned().collect()
     }
 
-    /// Ends a node in good order.
+    /// Stops a node gracefully.
     pub async fn stop(&self, id: NodeId) {
         let node = self.net.up.lock().unwrap().remove(&id).unwrap();
         node.shutdown().await;
     }
 
-    /// Ends a node as a crash does.
+    /// Stops a node, discarding its queued writes.
     pub async fn crash(&self, id: NodeId) {
         let node = self.net.up.lock().unwrap().remove(&id).unwrap();
         node.cut_power().await;
@@ -253,7 +253,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         self.net.cut.lock().unwrap().clear();
     }
 
-    /// Makes a snapshot of all that a node has applied, and waits until its log is as short as that allows.
+    /// Takes a snapshot of a node's applied state, and waits until its log is purged.
     pub async fn compact(&self, node: &Node<Rt>) {
         let (upto, deadline) = (node.status().applied, Rt::Instant::now() + PATIENCE);
         while node.status().snapshot < upto {
@@ -270,7 +270,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         *self.net.snapshots.lock().unwrap()
     }
 
-    /// Makes the first node and the cluster.
+    /// Creates the first node and initializes the cluster.
     pub async fn found(&self) -> Node<Rt> {
         let node = self.make(FOUNDER).await;
         let cluster = Cluster {
@@ -304,7 +304,8 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         node
     }
 
-    /// Changes members through whoever leads: on a busy machine that may change at any time.
+    /// Changes the membership through the leader, with retries, because a busy machine can cause an election at any
+    /// time.
     async fn through_the_leader(&self, change: impl AsyncFn(Node<Rt>) -> Result<LogIndex, MembersError>) {
         let deadline = Rt::Instant::now() + PATIENCE;
         loop {
@@ -327,7 +328,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         }
     }
 
-    /// Whoever leads, once all that are up agree and it has proved itself.
+    /// Waits for a leader that can serve a linearizable read.
     pub async fn leader(&self) -> Node<Rt> {
         let deadline = Rt::Instant::now() + PATIENCE;
         loop {
@@ -354,7 +355,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         }
     }
 
-    /// A command whose trace in the state can be found again.
+    /// A command that leaves a unique event in the ledger.
     pub fn command(&self, client: u8) -> Entry {
         let stamp = {
             let mut next = self.next_stamp.lock().unwrap();
@@ -362,11 +363,11 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
             WallMillis(*next)
         };
         let command = Command::IssueToken { digest: digest_of(client), expires: WallMillis(stamp.0 + 1_000_000) };
-        // Its time becomes the leader's.
+        // The leader replaces `wall`, so `by` identifies the command.
         Entry { wall: stamp, by: format!("client{client}, command {stamp}", stamp = stamp.0), command }
     }
 
-    /// A command that gives a key a value.
+    /// A command that writes a key.
     pub fn put(key: &str, value: Vec<u8>) -> Entry {
         let then = vec![Change::Put { key: Key::new(key).unwrap(), value: value.into() }];
         Entry { wall: WallMillis(1), by: "client".into(), command: Command::Kv(Txn { then, ..Txn::default() }) }
@@ -394,7 +395,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         self.acknowledged.lock().unwrap().clone()
     }
 
-    /// Everything acknowledged is in every node's state, and all states are equal.
+    /// Asserts that every running node has all acknowledged commands, and that their states are equal.
     pub async fn all_agree(&self) {
         let leader = self.leader().await;
         let last = leader.linearize(PATIENCE).await.unwrap();
@@ -404,13 +405,13 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
             self.holds_all_acknowledged(&node.state());
             states.push(node.state());
         }
-        // A write under way may have reached one and not yet another; states at one place are equal (I6).
+        // A write in flight may have reached only some nodes. States at the same index must be equal (I6).
         for pair in states.windows(2).filter(|pair| pair[0].applied == pair[1].applied) {
             assert_eq!(pair[0], pair[1]);
         }
     }
 
-    /// The ledger holds every acknowledged command at its place, as far back as it goes.
+    /// Asserts that the ledger has every acknowledged command at its index, as far back as the ledger reaches.
     pub fn holds_all_acknowledged(&self, state: &State) {
         let Some(oldest) = state.events.front().map(|event| event.index) else {
             assert!(self.acknowledged().is_empty());

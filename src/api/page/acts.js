@@ -1,4 +1,4 @@
-// What an operator can do: first what it would come to, then how it goes, then what came of it.
+// Operator actions: the dialog that shows a preview, the progress and the result.
 
 import { get, packagePath, poll, Refusal, tell } from "./api.js";
 import { byId, fill, h } from "./dom.js";
@@ -10,15 +10,15 @@ import { count, duration, plain } from "./words.js";
 /** @typedef {import("./api.js").Asker} Asker */
 
 /**
- * An act before it is done.
+ * An action that the user can confirm.
  * @typedef {object} Act
  * @property {PackageView} [view] The package that it may move.
- * @property {string} title The question.
- * @property {string} verb What the button says that does it.
+ * @property {string} title The title of the confirmation dialog.
+ * @property {string} verb The label of the confirmation button.
  * @property {string} [plan] The query that previews it.
- * @property {string} [note] What the preview says besides the forecast.
- * @property {string} path Where it is sent.
- * @property {unknown} body With what.
+ * @property {string} [note] Additional text for the preview.
+ * @property {string} path The request path.
+ * @property {unknown} body The request body.
  * @property {string} [method] POST by default.
  * @property {Finish} finish
  */
@@ -32,13 +32,13 @@ import { count, duration, plain } from "./words.js";
  * @returns {Promise<string | null>}
  */
 
-/** How long an outcome is waited for. */
+/** How long to wait for the outcome of an action. */
 export const PATIENCE_MS = 120_000;
-/** Most packages that a forecast names one by one. */
+/** Maximum number of packages that a preview lists by name. */
 const NAMED_MAX = 12;
 
 /**
- * Whether somebody may act for a package.
+ * Whether the user may operate a package.
  * @param {Asker} asker
  * @param {string} name
  */
@@ -47,7 +47,7 @@ export function may(asker, name) {
 }
 
 /**
- * The acts that fit a package as it is.
+ * The buttons that apply to a package in its current state.
  * @param {PackageView} view
  * @param {Asker} asker
  * @param {import("./dom.js").Child[]} more Further buttons for the same row.
@@ -137,7 +137,7 @@ export function button(words, act) {
 }
 
 /**
- * What would happen, or has: who goes where, and why.
+ * Renders a forecast: which packages move where, and why.
  * @param {Forecast} forecast
  */
 export function outcome({ majority, survives, packages }) {
@@ -175,7 +175,7 @@ export function outcome({ majority, survives, packages }) {
 }
 
 /**
- * Shows what an act would do, and does it when told to.
+ * Previews an action, and performs it when the user confirms.
  * @param {Act} act
  */
 async function ask(act) {
@@ -201,7 +201,7 @@ async function ask(act) {
 }
 
 /**
- * How long clients had no answer when the same was done last.
+ * Renders the downtime of the package's last switchover.
  * @param {Act} act
  */
 async function usual({ view }) {
@@ -221,7 +221,7 @@ function refusal(error, words) {
 }
 
 /**
- * Does it, and shows each state that the package goes through, with the time that it took.
+ * Performs an action, and shows each state of the package with the elapsed time.
  * @param {Act} act
  * @param {Forecast | null} forecast
  * @param {HTMLElement} body
@@ -255,7 +255,7 @@ async function perform(act, forecast, body, choices, dialog) {
  * Follows a package until it is in the wanted state.
  * @param {string} name
  * @param {(view: PackageView) => boolean} done
- * @param {boolean} [starts] Whether it is over once every node has failed it.
+ * @param {boolean} [starts] Whether to give up once the package has failed on every eligible node.
  * @returns {Finish}
  */
 export function until(name, done, starts = false) {

@@ -1,4 +1,4 @@
-// What is asked of the agent. Every answer is JSON; a refusal is an error with the agent's own sentence.
+// Client for the agent's API. An error response is thrown as a `Refusal` with the agent's message.
 
 /** @typedef {{name: string, address: string, voter: boolean, witness?: boolean, session: number | null, owns: string[], silent: boolean, leaving: boolean, ending: boolean, drained?: object}} ClusterNode */
 /** @typedef {{name: string, profile: string, leader: string | null, survives: number, warnings: string[], nodes: ClusterNode[]}} Cluster */
@@ -12,11 +12,11 @@
 /** @typedef {{majority: boolean, survives: number, packages: {package: string, from: string | null, to: string | null, why: string}[]}} Forecast */
 /** @typedef {{who: string, role: "viewer" | "operator" | "admin", packages?: string[]}} Asker */
 
-/** How long an agent may take to say that nothing has changed. */
+/** How long a long poll waits for a change. */
 const QUIET_MS = 4_000;
-/** How much longer an answer may take before the agent counts as gone. */
+/** Additional time allowed for a response before the agent counts as unreachable. */
 const LATE_MS = 5_000;
-/** Pause after an agent that did not answer. */
+/** Delay before a failed request is retried. */
 const PAUSE_MS = 1_000;
 /** How long a failed request is retried while an action is followed. */
 const RETRY_MS = 30_000;
@@ -50,7 +50,7 @@ export async function signIn() {
   }
 }
 
-/** An answer that is no success. */
+/** An error response. */
 export class Refusal extends Error {
   /**
    * @param {string} message
@@ -81,7 +81,7 @@ async function ask(path, how = {}, within = QUIET_MS) {
   try {
     said = JSON.parse(text).message ?? text;
   } catch {
-    // Some proxy's own words.
+    // Not JSON, for example a proxy's error page.
   }
   throw new Refusal(said || `the agent returned HTTP status ${answer.status}`, answer.status);
 }
@@ -112,7 +112,7 @@ export async function poll(path) {
 }
 
 /**
- * The end of a text that the agent keeps, such as a log.
+ * Fetches plain text, such as the tail of a log.
  * @param {string} path
  * @returns {Promise<string>}
  */
@@ -121,7 +121,7 @@ export async function text(path) {
 }
 
 /**
- * Tells the agent to do something.
+ * Sends a change request with a JSON body.
  * @param {string} path
  * @param {unknown} body
  * @param {string} [method]
@@ -133,7 +133,7 @@ export async function tell(path, body, method = "POST") {
 }
 
 /**
- * A package's route.
+ * The API path of a package.
  * @param {string} name
  * @param {string} [rest]
  */
@@ -144,7 +144,7 @@ export function packagePath(name, rest = "") {
 /**
  * Follows the overview for as long as the page is open.
  * @param {(overview: Overview) => void} changed
- * @param {(why: string | null) => void} lost Why there is no answer; null once there is one again.
+ * @param {(why: string | null) => void} lost Called with the error of a failed request, and with null after a success.
  */
 export async function follow(changed, lost) {
   let tag = "";

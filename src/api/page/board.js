@@ -1,4 +1,4 @@
-// The first screen: how the cluster stands, its nodes, and its packages as rows across them.
+// The main view: cluster health, and a table with a row per package and a column per node.
 
 import { byId, fill, h } from "./dom.js";
 import { ago, count, plain } from "./words.js";
@@ -7,9 +7,9 @@ import { ago, count, plain } from "./words.js";
 /** @typedef {import("./api.js").PackageSummary} PackageSummary */
 /** @typedef {import("./api.js").ClusterNode} ClusterNode */
 
-/** @type {Map<string, {said: string, row: HTMLElement}>} Rows that are shown, with what they were made of. */
+/** @type {Map<string, {said: string, row: HTMLElement}>} Rendered rows by package name, each with its cache key. */
 let rows = new Map();
-/** The nodes that the table was made for. */
+/** The node names of the current table columns. */
 let columns = "";
 /** @type {Overview | null} */
 let last = null;
@@ -23,7 +23,7 @@ export function show(overview) {
   document.title = `${trouble}${cluster?.name ?? "pkgctl"}: ${headline.sentence}`;
   const line = byId("headline");
   line.className = `headline ${headline.health}`;
-  // Said again, a screen reader would read it again.
+  // Assigning the same text would make a screen reader announce it again.
   if (line.textContent !== headline.sentence) line.textContent = headline.sentence;
   const warnings = cluster?.warnings ?? [];
   byId("warnings").hidden = warnings.length === 0;
@@ -40,7 +40,7 @@ export function show(overview) {
 }
 
 /**
- * How a node is, in a word.
+ * A node's state as a single word.
  * @param {ClusterNode} node
  */
 export function nodeState(node) {
@@ -108,7 +108,7 @@ function table(nodes, packages) {
     fill(place, h("table", {}, h("thead", {}, first), h("tbody", {})));
     place.classList.toggle("many", nodes.length > 6);
   } else {
-    // Only where it reads otherwise: whoever has the focus on one keeps it.
+    // Replace only the cells whose text changed, to preserve the keyboard focus.
     for (const [at, cell] of place.querySelectorAll("th.on").entries()) {
       const link = links[at];
       if (link && cell.textContent !== link.textContent) fill(cell, link);
@@ -134,7 +134,7 @@ function table(nodes, packages) {
 }
 
 /**
- * A row that is made anew, or moved, takes the focus along.
+ * Restores the keyboard focus after `change` recreates or moves the focused row.
  * @param {() => void} change
  */
 function keepFocus(change) {
@@ -183,7 +183,7 @@ function row(summary, nodes) {
 }
 
 /**
- * What a node is to a package: its owner, able to take it, or kept out.
+ * The cell that shows whether a node is the package's owner, a standby or ineligible.
  * @param {PackageSummary} summary
  * @param {string} node
  */
@@ -198,7 +198,7 @@ function cell(summary, node) {
   return h("td", { class: `on ${mark}`, title: words }, h("span", {}, words));
 }
 
-/** Rows are walked through by the arrow keys, and the filter is a slash away. */
+/** Installs the event listeners: arrow keys move between rows, and "/" focuses the filter. */
 export function listen() {
   byId("filter").addEventListener("input", () => last && table(last.cluster?.nodes ?? [], last.packages));
   document.addEventListener("keydown", (event) => {

@@ -1,9 +1,9 @@
-// Elements made of values. Text goes in as text only: nothing that a user wrote is ever read as markup.
+// DOM construction. Strings are always inserted as text, so user input is never parsed as markup.
 
 /** @typedef {Node | string | number | null | undefined | false} Child */
 
 /**
- * Makes an element. Properties that are functions listen to the event of their name; `false`, null and undefined are left out.
+ * Creates an element. Function properties become event listeners; `false`, null and undefined are omitted.
  * @param {string} tag
  * @param {Record<string, unknown>} [properties]
  * @param {...(Child | Child[])} children
@@ -32,7 +32,7 @@ function nodes(children) {
 }
 
 /**
- * Puts children in the place of those that are there.
+ * Replaces the children of an element.
  * @param {Element} parent
  * @param {...(Child | Child[])} children
  */
@@ -41,7 +41,7 @@ export function fill(parent, ...children) {
 }
 
 /**
- * The element of that id, which index.html has.
+ * Looks up an element of index.html, and throws if it is missing.
  * @param {string} id
  * @returns {HTMLElement}
  */

@@ -1,4 +1,4 @@
-// What happened: a line each, and where the time went as bars.
+// Incident history: one line per incident, with a bar chart of its phases.
 
 import { get, now } from "./api.js";
 import { fill, h } from "./dom.js";
@@ -8,10 +8,10 @@ import { duration, plain, when } from "./words.js";
 /** @typedef {import("./api.js").Phase} Phase */
 
 const DAY_MS = 24 * 60 * 60 * 1000;
-/** Most incidents that are shown at once. */
+/** Maximum number of incidents shown. */
 const SHOWN_MAX = 200;
 
-/** @type {Record<string, string>} What a phase was, in the words of `pkgctl history`. */
+/** @type {Record<string, string>} Phase labels, matching those of `pkgctl history`. */
 const PHASES = {
   silence: "failure detection",
   agreement: "waiting for lease expiry",
@@ -35,7 +35,7 @@ export async function incidents({ package: name, days = 7 } = {}) {
 let past = { of: "", list: [] };
 
 /**
- * What happened to a package. The agent reads that from its disk, so it is asked again only when something may have been added.
+ * A package's incidents. The agent reads them from disk, so they are cached until the token or state changes.
  * @param {import("./api.js").PackageView} view
  */
 export async function pastOf(view) {
@@ -66,7 +66,7 @@ export async function showAll(panel, heading) {
 
 /**
  * @param {Incident[]} all
- * @param {boolean} named Whether each says which package it is about.
+ * @param {boolean} named Whether to show each incident's package name.
  */
 export function list(all, named) {
   return h(

@@ -1,4 +1,4 @@
-// The page: what the address names is shown beside the packages, and follows the cluster by itself.
+// Entry point of the web UI. The URL fragment selects the detail panel, and all views update automatically.
 
 import { follow, get, Refusal, signIn } from "./api.js";
 import { listen, show } from "./board.js";
@@ -10,26 +10,26 @@ import { refreshTimes } from "./words.js";
 
 /** @typedef {import("./api.js").Overview} Overview */
 
-/** How often times that are shown are brought up to date. */
+/** Refresh interval of relative times. */
 const TICK_MS = 5_000;
 
 /** @type {Overview | null} */
 let overview = null;
 /** @type {import("./api.js").Asker} */
 let asker = { who: "", role: "viewer" };
-/** What the panel was asked to show last; an answer that comes late is not shown over a newer one. */
+/** Sequence number of the latest panel render, so that a late response does not overwrite a newer one. */
 let wanted = 0;
-/** Whether the panel is being made, and whether something has changed since that began. */
+/** Whether the panel is being rendered, and whether it must be rendered again afterwards. */
 let [busy, again] = [false, false];
 /** Where the focus was before the panel was opened. */
 let before = "";
 
 /**
- * Shows in the panel what the address names, in an element of its own until it is whole.
- * @param {boolean} opened Whether somebody asked for it just now.
+ * Renders the panel that the URL fragment selects. The content stays detached until it is complete.
+ * @param {boolean} opened True if the user has just opened the panel, false for a refresh.
  */
 async function panel(opened) {
-  // However fast things change, what was begun is shown.
+  // Let a render finish, or frequent changes would keep the panel from ever updating.
   again = busy && !opened;
   if (again) return;
   busy = true;
@@ -119,7 +119,7 @@ document.addEventListener("keydown", (event) => {
   if (event.key === "Escape" && !document.querySelector("dialog[open]")) close();
 });
 addEventListener("hashchange", () => panel(true));
-// What opened the dialog may have been made anew meanwhile.
+// The button that opened the dialog may have been replaced in the meantime.
 byId("act").addEventListener("close", () => {
   if (document.activeElement === document.body)
     /** @type {HTMLElement | null} */ (document.querySelector("#panel h2"))?.focus();
@@ -127,13 +127,13 @@ byId("act").addEventListener("close", () => {
 setInterval(refreshTimes, TICK_MS);
 listen();
 
-/** Asks who is looking, until somebody says it. */
+/** Fetches the user's identity and role. Called on each update until it succeeds. */
 async function introduce() {
   try {
     asker = await get("v1/whoami");
     byId("who").textContent = asker.role === "viewer" ? `${asker.who} (read-only)` : asker.who;
   } catch {
-    // An agent of the release before does not say it: then this page only looks.
+    // Older agents lack this route; the UI then stays read-only.
   }
 }
 

@@ -1,4 +1,4 @@
-// One node: how it is, what it has, and what its loss would do.
+// The node panel: state, owned packages, and a preview of the node's failure.
 
 import { outcome } from "./acts.js";
 import { get } from "./api.js";

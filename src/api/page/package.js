@@ -1,4 +1,4 @@
-// One package: how it is and why, what belongs to it, which nodes may have it, what happened, and what it wrote.
+// The package panel: state, resources, eligible nodes, history and log.
 
 import { buttons, moveButton } from "./acts.js";
 import { get, packagePath, text } from "./api.js";
@@ -15,7 +15,7 @@ import { ago, plain } from "./words.js";
 /** How many of the log's last bytes are shown. */
 const LOG_TAIL = 4096;
 
-/** @type {Record<string, string>} What ends a resource when its node's lease does. */
+/** @type {Record<string, string>} Description of each guarantee. */
 const GUARANTEES = {
   kernel: "stopped by the kernel when the lease expires",
   storage: "the storage rejects the old owner's writes after a takeover",

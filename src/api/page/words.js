@@ -1,4 +1,4 @@
-// Numbers and states as people read them.
+// Formatting of durations, times, counts and states.
 
 import { now } from "./api.js";
 import { h } from "./dom.js";
@@ -17,7 +17,7 @@ export function duration(ms) {
 }
 
 /**
- * A state's word in the agent's JSON as `pkgctl status` writes it.
+ * Formats a state name from the API as `pkgctl status` prints it.
  * @param {string} state
  */
 export function plain(state) {
@@ -25,7 +25,7 @@ export function plain(state) {
 }
 
 /**
- * How long ago something was; it goes on counting while it is shown.
+ * An element with the time elapsed since `at`, which `refreshTimes` keeps current.
  * @param {number | null | undefined} at
  * @returns {HTMLElement | string}
  */
@@ -36,7 +36,7 @@ export function ago(at) {
 }
 
 /**
- * When something was, by this machine's clock.
+ * An element with a timestamp in the browser's locale and time zone.
  * @param {number} at
  */
 export function when(at) {
@@ -50,7 +50,7 @@ function since(at) {
   return past < 5_000 ? "just now" : duration(past);
 }
 
-/** Brings every time that is shown up to date. */
+/** Updates all relative times on the page. */
 export function refreshTimes() {
   for (const element of document.querySelectorAll("time[datetime]")) {
     const text = since(Date.parse(element.getAttribute("datetime") ?? ""));
@@ -59,7 +59,7 @@ export function refreshTimes() {
 }
 
 /**
- * One thing or several.
+ * Formats a count with the singular or plural noun.
  * @param {number} number
  * @param {string} one
  * @param {string} [several]

@@ -53,7 +53,7 @@ pub(super) async fn restore<D: Backend>(
     backend.linearize().await?;
     let state = backend.read(ClusterState::clone);
     let mut warnings = warnings(&settings, &state);
-    // Rehearsing a thousand definitions would occupy a worker that Raft needs.
+    // Test-applying a thousand definitions would block a runtime worker that Raft needs.
     let plan = blocking::run("restore", move || settings.restore(&state, tokens_above, skip_missing_nodes)).await;
     let plan = plan.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", e.to_string()))?;
     let plan = plan.map_err(ApiError::conflict)?;

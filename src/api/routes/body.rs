@@ -1,4 +1,4 @@
-//! Requests as values: who asks, and names, queries and bodies with errors in our own form.
+//! Extractors for the caller, path, query and body of a request. They reject with an [`ApiError`].
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::package::{NodeName, PackageName};
 /// How long a body may take to arrive.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Who asks, in words for the ledger: `root`, `user 1000`, `operator anna`. The listener knows and says.
+/// The caller that the listener identified, as recorded in the ledger: `root`, `user 1000`, `operator anna`.
 #[derive(Clone, Debug)]
 pub struct By(pub String);
 
@@ -47,8 +47,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Called {
     }
 }
 
-/// Root on this machine, or the agent's own user, in words for the ledger. Nobody else may do what is asked for here: it
-/// is about this node's own files.
+/// Like [`By`], but admits only local root and the agent's own user. Guards requests that access this node's files.
 #[derive(Clone, Debug)]
 pub struct Root(pub String);
 
@@ -71,7 +70,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Root {
     }
 }
 
-/// A query, with errors in our own form.
+/// The parsed query string.
 pub struct QueryParams<T>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T> {
@@ -86,12 +85,12 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
     }
 }
 
-/// Whether a query is UTF-8 once its escapes are read; where it is not, its reader would put other characters in.
+/// Whether a query is valid UTF-8 after percent-decoding. Otherwise the parser would insert replacement characters.
 fn is_text(query: &str) -> bool {
     percent_encoding::percent_decode_str(query).decode_utf8().is_ok()
 }
 
-/// A body as it is.
+/// The unparsed body.
 pub struct Raw(pub Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Raw {
@@ -123,7 +122,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
         let Raw(bytes) = Raw::from_request(request, state).await?;
         let text: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
         let bad = |why: String| ApiError::bad_request(format!("invalid request body: {why}"));
-        // Serde would take an array for the fields in their order, and an empty one for defaults.
+        // Serde would accept an array as positional fields, and an empty array as all defaults.
         if text.trim_ascii_start().first() != Some(&b'{') {
             return Err(bad("expected a JSON object".to_owned()));
         }
@@ -131,12 +130,12 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     }
 }
 
-/// A node's name out of the path or the query.
+/// Parses a node name from the path or query.
 pub fn node(given: &str) -> Result<NodeName, ApiError> {
     NodeName::new(given).map_err(|e| ApiError::bad_request(e.to_string()))
 }
 
-/// A package's name out of the path.
+/// Parses a package name from the path or query.
 pub fn name(given: &str) -> Result<PackageName, ApiError> {
     PackageName::new(given).map_err(|e| ApiError::bad_request(e.to_string()))
 }

@@ -1,4 +1,4 @@
-//! Operators elsewhere: giving them a certificate, and making it void.
+//! Issuing and revoking the certificates of remote users.
 
 use axum::Json;
 use axum::extract::State;
@@ -13,7 +13,7 @@ use crate::engine::operator::{ClientName, Grant};
 use crate::engine::{Command, Rejected};
 use crate::net::identity::{Authority, IdentityError};
 
-/// `PUT /v1/cluster/clients/NAME`: the name goes into the log first, then the certificate is signed.
+/// `PUT /v1/cluster/clients/NAME`: signs a certificate, and returns it only after the name is committed to the log.
 pub async fn issue<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
@@ -32,7 +32,7 @@ pub async fn issue<D: Backend>(
     Ok(Json(ClientIssued { certificate, authority: cluster.ca_certificate, endpoints }))
 }
 
-/// `PUT /v1/cluster/clients/NAME/role`: what its certificates open from now on.
+/// `PUT /v1/cluster/clients/NAME/role`: changes the permissions of all the user's certificates.
 pub async fn permit<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,

@@ -1,4 +1,4 @@
-//! The cluster and this node in it: join tokens, and leaving in good order.
+//! Cluster administration: join tokens, node removal, key rotation, tuning and `node leave`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub async fn token<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<
     Ok(Json(IssuedToken { token: offer.token, valid_s: offer.valid_s }))
 }
 
-/// `POST /v1/cluster/remove`: takes a node out. Answers as soon as that has begun; `status` shows how far it is.
+/// `POST /v1/cluster/remove`: responds as soon as the removal has begun. `status` shows its progress.
 pub async fn remove<D: Backend>(
     State(backend): State<D>,
     by: By,
@@ -39,8 +39,8 @@ pub async fn remove<D: Backend>(
     change(&backend, Command::RemoveNode { node: request.node }, by).await
 }
 
-/// Sessions that this node's keeper does not hear and whose node's agent the leader does not hear: one of the two alone may be
-/// deaf itself, and what needs a majority would succeed without it.
+/// Sessions whose keeper is unresponsive to this node's keeper, and whose agent is unresponsive to the leader. Both
+/// must agree, because one observer may itself be isolated while a majority still works.
 async fn unheard<D: Backend>(backend: &D) -> BTreeSet<SessionId> {
     let silent = backend.local().silent;
     if silent.is_empty() {
@@ -59,14 +59,14 @@ fn unheard_by_both(
 ) -> BTreeSet<SessionId> {
     let unheard = |id: &&SessionId| {
         let Some(session) = state.sessions.get(id) else { return false };
-        // After so long a keeper calls a session silent too.
+        // The same threshold at which a keeper considers a session unresponsive.
         let quiet = Millis(session.ttl.0 / 4);
         peers.get(&session.node).is_some_and(|peer| peer.heard.is_none_or(|ago| ago >= quiet))
     };
     silent.iter().filter(unheard).copied().collect()
 }
 
-/// `POST /v1/cluster/keep`: takes the removal of a node back that has not ended.
+/// `POST /v1/cluster/keep`: cancels an unfinished node removal.
 pub async fn keep<D: Backend>(
     State(backend): State<D>,
     by: By,
@@ -75,12 +75,12 @@ pub async fn keep<D: Backend>(
     change(&backend, Command::KeepNode { node: request.node }, by).await
 }
 
-/// `POST /v1/cluster/rotate-key`: has the key of the datagrams replaced, step by step.
+/// `POST /v1/cluster/rotate-key`: starts the stepwise rotation of the datagram key.
 pub async fn rotate_key<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
     change(&backend, Command::RotateKey, by).await
 }
 
-/// `PUT /v1/cluster/profile`: another lease time, while everything runs on.
+/// `PUT /v1/cluster/profile`: changes the lease duration without interrupting packages.
 pub async fn set_profile<D: Backend>(
     State(backend): State<D>,
     by: By,
@@ -89,7 +89,7 @@ pub async fn set_profile<D: Backend>(
     change(&backend, Command::SetProfile { profile: request.profile }, by).await
 }
 
-/// `POST /v1/tune`: what each machine bears, measured for so long.
+/// `POST /v1/tune`: measures every member for the requested duration.
 pub async fn tune<D: Backend>(
     State(backend): State<D>,
     Body(request): Body<TuneRequest>,
@@ -100,7 +100,7 @@ pub async fn tune<D: Backend>(
     Ok(Json(backend.measure(Millis::from_secs(request.seconds)).await))
 }
 
-/// `POST /v1/notify/test`: whether those arrive whom this node would tell of what happens.
+/// `POST /v1/notify/test`: tests delivery to this node's notification targets.
 pub async fn test_notices<D: Backend>(State(backend): State<D>) -> Json<Vec<NotifyOutcome>> {
     Json(backend.test_notices().await)
 }
@@ -113,21 +113,21 @@ pub async fn member_already() -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "in_a_cluster", text)
 }
 
-/// Longest time for which machines are measured, in seconds.
+/// Maximum duration of a measurement, in seconds.
 const TUNE_MAX_S: u64 = 600;
-/// `POST /v1/node/leave` answers what happens to each package that was here.
+/// The response to `POST /v1/node/leave`: the outcome for each package that the node owned.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Leaving {
-    /// Packages that move, each with where.
+    /// Packages that move, with their targets.
     pub moving: Vec<Moving>,
-    /// Packages that no other node can take, each with why; they end with this node.
+    /// Packages that no other node can take, with the reason. They stop when this node does.
     pub staying: Vec<(PackageName, String)>,
 }
 
-/// How a node leaves, in the query.
+/// The query of `POST /v1/node/leave`.
 #[derive(Debug, Deserialize)]
 pub struct LeaveQuery {
-    /// Whether it goes down now: what nobody else can take is stopped here in good order.
+    /// Whether the node is shutting down. Packages that no other node can take are then stopped gracefully.
     #[serde(default)]
     ends: bool,
     /// Whether to skip the preflight, and to stop the packages that no other node can take.
@@ -135,7 +135,8 @@ pub struct LeaveQuery {
     force: bool,
 }
 
-/// `POST /v1/node/leave`: planned moves of everything this node owns, before it goes down. It bans nothing.
+/// `POST /v1/node/leave`: switches over all of this node's packages before a shutdown. The node is not disabled for any
+/// package.
 pub(super) async fn leave<D: Backend>(
     State(backend): State<D>,
     by: By,
@@ -145,7 +146,7 @@ pub(super) async fn leave<D: Backend>(
     let me = backend.local().node;
     // A shutdown stops the packages in any case, so even an unready standby is worth a try.
     let evacuation = Evacuation::prepare(&backend, me, query.force || query.ends, &by).await?;
-    // First, so that nothing comes here, or goes to another node that is told to end at the same time.
+    // Mark the session first, so that no package moves here or to another node that is leaving at the same time.
     let session = backend.read(|state| (state.level >= Level::SECOND).then(|| state.session_of(me)).flatten());
     if let Some(session) = session {
         evacuation.begin(Command::SayEnding { session, ends: true, stops: query.ends }).await?;
@@ -178,7 +179,7 @@ mod tests {
         let peers = [(2, heard(Some(374))), (3, heard(Some(375))), (4, heard(None))];
         let peers = peers.map(|(node, heard)| (NodeId(node), heard)).into();
         let sessions = |of: &[u64]| of.iter().map(|id| SessionId(*id)).collect::<BTreeSet<_>>();
-        // A keeper that hears nobody does not hear the leader and itself either; the last is of an earlier life.
+        // An isolated keeper also lists the leader's session and its own. Session 99 is of an earlier incarnation.
         let all = unheard_by_both(&state, &sessions(&[11, 12, 13, 14, 99]), &peers);
         assert_eq!(all, sessions(&[13, 14]));
         assert_eq!(unheard_by_both(&state, &sessions(&[12]), &peers), sessions(&[]));

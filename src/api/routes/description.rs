@@ -1,4 +1,4 @@
-//! What every route takes and answers, for programs: an OpenAPI 3.1 description, written by hand in `api/openapi.json`.
+//! Serves the OpenAPI 3.1 description, which is maintained manually in `api/openapi.json`.
 
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -23,7 +23,7 @@ mod tests {
         let mut all = BTreeSet::new();
         for source in sources {
             let flat: String = source.split("#[cfg(test)]").next().unwrap_or_default().split_whitespace().collect();
-            // What a route's methods are called by before it is added.
+            // Resolves a method router that is bound to a variable before it is added.
             let named = |name: &str| flat.split(&format!("let{name}=")).nth(1).and_then(|rest| rest.split(';').next());
             for route in flat.split(".route(\"").skip(1) {
                 let (path, rest) = route.split_once("\",").unwrap();

@@ -1,4 +1,4 @@
-//! External fencing: devices, tests of them, orders, confirmations. Secrets of a device come in and never go out.
+//! External fencing: devices, tests, orders and confirmations. Device secrets are accepted but never returned.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +22,13 @@ use crate::package::NodeName;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
-/// `GET /v1/fences`: of every node, without secrets.
+/// `GET /v1/fences`: every node's fencing status, without secrets.
 pub async fn list<D: Backend>(State(backend): State<D>) -> Answer<Vec<FenceView>> {
     backend.linearize().await?;
     Ok(Json(backend.read(|state| {
         let formers =
             state.standalone.iter().flat_map(|standalone| &standalone.formers).map(|(id, former)| (id, &former.name));
-        // Whoever is a member again is shown as that.
+        // A former member that has rejoined is listed only as a member.
         let formers = formers.filter(|(_, name)| state.nodes.values().all(|node| node.name != **name));
         let all = state.nodes.iter().map(|(id, node)| (id, &node.name)).chain(formers);
         all.map(|(id, name)| view(state, *id, name)).collect()
@@ -45,7 +45,7 @@ fn view(state: &ClusterState, id: NodeId, node: &NodeName) -> FenceView {
     }
 }
 
-/// `PUT /v1/fences/N`: checked against what the agent itself says it takes, on whichever member has it.
+/// `PUT /v1/fences/N`: validates the device against the fence agent's metadata, from any member that has the agent.
 pub async fn set<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
@@ -93,7 +93,7 @@ async fn validate<D: Backend>(
     unchecked: bool,
 ) -> Result<BTreeMap<NodeName, String>, ApiError> {
     let mut missing = BTreeMap::new();
-    // A path that is none is asked of nobody.
+    // Never ask members to run an invalid agent path.
     if problems.is_empty() && !unchecked {
         let ask = FenceAsk::Metadata { agent: device.agent.clone() };
         let mut known = None;
@@ -132,7 +132,7 @@ pub async fn delete<D: Backend>(State(backend): State<D>, Called(given): Called,
     change(&backend, Command::DeleteFence { node }, by).await
 }
 
-/// `POST /v1/fences/N/test`: `monitor` and `status`, from every member that is there.
+/// `POST /v1/fences/N/test`: runs `monitor` and `status` from every live member.
 pub async fn test<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<Vec<FenceTest>> {
     let (name, node) = named(&backend, &given)?;
     has_device(&backend, &name, node)?;
@@ -142,7 +142,7 @@ pub async fn test<D: Backend>(State(backend): State<D>, Called(given): Called) -
     Ok(Json(both.map(|((from, monitor), (_, status))| FenceTest { from, monitor, status }).collect()))
 }
 
-/// `POST /v1/fences/N/on`: from the first member that has the agent.
+/// `POST /v1/fences/N/on`: powers the node on from the first member that has the fence agent.
 pub async fn on<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<FenceSaid> {
     let (name, node) = named(&backend, &given)?;
     has_device(&backend, &name, node)?;
@@ -156,7 +156,7 @@ pub async fn on<D: Backend>(State(backend): State<D>, Called(given): Called) -> 
     Ok(Json(said))
 }
 
-/// `POST /v1/fences/N/order`: the leader carries it out.
+/// `POST /v1/fences/N/order`: orders the leader to fence the node.
 pub async fn order<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
@@ -167,7 +167,7 @@ pub async fn order<D: Backend>(
     change(&backend, Command::OrderFence { node, action: order.action, force: order.force }, by).await
 }
 
-/// `POST /v1/fences/N/confirm`: the operator answers for the node being off.
+/// `POST /v1/fences/N/confirm`: records the operator's confirmation that the node is off.
 pub async fn confirm<D: Backend>(State(backend): State<D>, Called(given): Called, by: By) -> Answer<Changed> {
     let (node, id) = named(&backend, &given)?;
     still_answers::check(&backend, id).await?;
@@ -188,7 +188,7 @@ fn has_device<D: Backend>(backend: &D, name: &NodeName, node: NodeId) -> Result<
     if has { Ok(()) } else { Err(Rejected::NoFenceDevice { node: name.clone() }.into()) }
 }
 
-/// Every member that is there, this one first.
+/// The live members, this node first.
 fn members<D: Backend>(backend: &D) -> Vec<(NodeId, NodeName)> {
     let local = backend.local();
     backend.read(|state| {

@@ -1,4 +1,4 @@
-//! What happened to packages, from the events that this node has kept.
+//! Package incidents, reconstructed from the events stored on this node.
 
 use axum::Json;
 use axum::extract::State;
@@ -10,17 +10,17 @@ use crate::api::failure::ApiError;
 use crate::engine::incident::{Incident, Incidents};
 use crate::engine::{LogIndex, WallMillis};
 
-/// What was under way when the time that is asked for began may have begun so much earlier.
+/// How far before the requested period events are read, to cover incidents that were already in progress.
 const BEFORE_MS: u64 = 60 * 60 * 1000;
 
 /// `GET /v1/incidents?last_ms=MS&package=P&id=N`.
 #[derive(Deserialize)]
 pub struct IncidentsQuery {
-    /// Only what was not over before these last milliseconds.
+    /// Only incidents that overlap the last `last_ms` milliseconds.
     last_ms: Option<u64>,
-    /// Only this package's.
+    /// Only incidents of this package.
     package: Option<String>,
-    /// Only what began with this entry.
+    /// Only incidents that began with this log entry.
     id: Option<u64>,
 }
 
@@ -33,7 +33,7 @@ pub async fn list<D: Backend>(
     let since = WallMillis(wanted.last_ms.map_or(0, |last| backend.wall().0.saturating_sub(last)));
     let mut incidents = Incidents::default();
     for event in backend.history(WallMillis(since.0.saturating_sub(BEFORE_MS))).await {
-        // What belongs to no package says how long the end of a session took.
+        // Events without a package provide the timing of session expiry.
         if package.is_none() || event.package.is_none() || event.package == package {
             incidents.read(&event);
         }

@@ -1,5 +1,5 @@
-//! What only root on the node itself may ask for: to go on alone, to leave the cluster, and words about the old one. What
-//! needs the node's own files is served on the local socket and nowhere else.
+//! Routes restricted to local root: force-standalone, leaving the cluster, and confirmations about the old cluster.
+//! Those that access the node's files are served only on the local socket.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use crate::api::types::raft::{LeavePlan, LeaveRequest, Left, StandaloneBegun, St
 use crate::engine::kv::Range;
 use crate::engine::{Command, State as ClusterState};
 
-/// What this node can do with its own files.
+/// Operations on this node's own files.
 pub trait LocalBackend: Clone + Send + Sync + 'static {
-    /// What it would give up by going on alone, and whether it may.
+    /// Previews force-standalone: whether it is allowed, and what would be lost.
     fn standalone_plan(&self) -> impl Future<Output = Result<StandalonePlan, BackendError>> + Send;
 
-    /// Prepares to go on alone; the agent then begins again.
+    /// Prepares force-standalone; the agent then restarts.
     fn go_standalone(
         &self,
         request: StandaloneRequest,
@@ -42,17 +42,17 @@ pub trait LocalBackend: Clone + Send + Sync + 'static {
         self.go_standalone(request, by)
     }
 
-    /// What its whole log adds up to, with entries at its end of which it does not know whether they are committed.
+    /// The state after applying this node's entire log, including trailing entries not known to be committed.
     fn whole_log(&self) -> Result<Arc<ClusterState>, BackendError>;
 
-    /// Whether it may leave the cluster, and what it knows.
+    /// Previews leaving the cluster, including whether it is allowed.
     fn leave_plan(&self) -> impl Future<Output = Result<LeavePlan, BackendError>> + Send;
 
-    /// Leaves the cluster; the agent then begins again.
+    /// Leaves the cluster; the agent then restarts.
     fn leave(&self, request: LeaveRequest, by: String) -> impl Future<Output = Result<Left, BackendError>> + Send;
 }
 
-/// The routes of the local socket alone.
+/// Routes served only on the local socket.
 pub fn local_routes<L: LocalBackend>(backend: L) -> Router {
     Router::new()
         .route("/v1/raft/force-standalone", get(plan::<L>).post(go_standalone::<L>))
@@ -62,7 +62,7 @@ pub fn local_routes<L: LocalBackend>(backend: L) -> Router {
         .with_state(backend)
 }
 
-/// `GET /v1/raft/force-standalone`: nothing is changed.
+/// `GET /v1/raft/force-standalone`: preview only.
 async fn plan<L: LocalBackend>(State(backend): State<L>, _root: Root) -> Result<Json<StandalonePlan>, ApiError> {
     Ok(Json(backend.standalone_plan().await?))
 }
@@ -76,7 +76,7 @@ async fn go_standalone<L: LocalBackend>(
     Ok(Json(backend.go_standalone(request, by).await?))
 }
 
-/// `GET /v1/cluster/leave`: nothing is changed.
+/// `GET /v1/cluster/leave`: preview only.
 async fn leave_plan<L: LocalBackend>(State(backend): State<L>, _root: Root) -> Result<Json<LeavePlan>, ApiError> {
     Ok(Json(backend.leave_plan().await?))
 }
@@ -95,7 +95,7 @@ async fn leave<L: LocalBackend>(
     Ok(Json(backend.leave(request, by).await?))
 }
 
-/// `POST /v1/raft/unlisted-off`: an operator answers for nobody else acting under the old cluster.
+/// `POST /v1/raft/unlisted-off`: an operator confirms that no unknown member of the old cluster is running.
 pub async fn confirm_unlisted<D: Backend>(State(backend): State<D>, Root(by): Root) -> Result<Json<Changed>, ApiError> {
     let changed = change(&backend, Command::ConfirmUnlisted, By(by.clone())).await?;
     tracing::warn!(
@@ -104,7 +104,7 @@ pub async fn confirm_unlisted<D: Backend>(State(backend): State<D>, Root(by): Ro
     Ok(changed)
 }
 
-/// `POST /v1/raft/whole`: an operator answers for the old cluster never coming back.
+/// `POST /v1/raft/whole`: an operator confirms that the old cluster will never return.
 pub async fn end_standalone<D: Backend>(State(backend): State<D>, Root(by): Root) -> Result<Json<Changed>, ApiError> {
     still_answers::check_formers(&backend).await?;
     let from = backend.read(|state| state.standalone.as_ref().map(|standalone| standalone.from));

@@ -1,4 +1,4 @@
-//! A package's log on this node, from an offset on, waiting for more when asked to.
+//! Reads a package's log on any node, optionally waiting for new output.
 
 use std::io::SeekFrom;
 use std::path::{Path as FilePath, PathBuf};
@@ -18,15 +18,15 @@ use crate::api::types::{LogPart, LogWindow};
 use crate::blocking;
 use crate::engine::{NodeId, Rejected};
 
-/// Most bytes in one answer.
+/// Maximum size of one response.
 const CHUNK_MAX_BYTES: u64 = 256 << 10;
-/// How often a followed file is looked at.
+/// Polling interval for a log on this node.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How often that of another node is.
+/// Polling interval for a log on another node.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Longest a request may wait, in milliseconds.
 const WAIT_MAX_MS: u64 = 30_000;
-/// The header that says where the next answer begins.
+/// Header with the offset at which to continue reading.
 pub const NEXT_OFFSET: &str = "x-next-offset";
 
 /// `GET /v1/packages/P/log?offset=N&within_ms=M&tail=B&node=N`.
@@ -34,14 +34,14 @@ pub const NEXT_OFFSET: &str = "x-next-offset";
 pub struct LogQuery {
     offset: Option<u64>,
     tail: Option<u64>,
-    /// How long to wait for more.
+    /// How long to wait for new output.
     #[serde(default)]
     within_ms: u64,
-    /// On which node; on this one if it is left out.
+    /// The node whose log is read; this node by default.
     node: Option<String>,
 }
 
-/// Bytes of the log; the header `x-next-offset` says where the next answer begins.
+/// Returns part of the log, with the next offset in the `x-next-offset` header.
 pub async fn log<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
@@ -74,7 +74,7 @@ pub async fn log<D: Backend>(
     }
 }
 
-/// The node of that name, if it is another one than this.
+/// Resolves a node name; `None` if it names this node.
 fn other<D: Backend>(backend: &D, given: &str) -> Result<Option<NodeId>, ApiError> {
     let found =
         backend.read(|state| state.nodes.iter().find(|(_, node)| node.name.as_str() == given).map(|(id, _)| *id));
@@ -82,10 +82,11 @@ fn other<D: Backend>(backend: &D, given: &str) -> Result<Option<NodeId>, ApiErro
     Ok((node != backend.local().node).then_some(node))
 }
 
-/// Reads a part of a log on this machine. Of one that was begun anew a moment ago, the end of its newest copy is read too.
+/// Reads part of a local log. If the log is shorter than the requested tail, the rest comes from the newest rotated
+/// file.
 ///
 /// # Errors
-/// The file cannot be read; that there is none yet is an empty log.
+/// The file cannot be read. A missing file counts as an empty log.
 pub async fn read_log(path: &FilePath, window: LogWindow) -> std::io::Result<LogPart> {
     // The task keeps its permit when a client gives up, so a hung disk cannot fill the blocking pool.
     static READERS: Semaphore = Semaphore::const_new(8);
@@ -101,7 +102,7 @@ async fn read_window(path: &FilePath, window: LogWindow) -> std::io::Result<LogP
     let Some(mut log) = open(path).await? else { return Ok(LogPart::default()) };
     let length = log.metadata().await?.len();
     if let Some(offset) = window.offset {
-        // A file shorter than the offset was rotated: it begins again.
+        // A file shorter than the offset was rotated, so read it from the start.
         let offset = if offset > length { 0 } else { offset };
         let bytes = read_from(&mut log, offset).await?;
         return Ok(LogPart { next: offset + bytes.len() as u64, bytes });
@@ -119,9 +120,9 @@ async fn read_window(path: &FilePath, window: LogWindow) -> std::io::Result<LogP
     Ok(LogPart { next, bytes })
 }
 
-/// None where there is no such file: nothing has run here yet.
+/// Opens a log; `None` if it does not exist, as when the package has never run here.
 async fn open(path: &FilePath) -> std::io::Result<Option<File>> {
-    // A link under the log's name would show any file, a pipe would keep us waiting.
+    // A symlink at this path could expose any file, and a FIFO would block.
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
     match OpenOptions::new().read(true).custom_flags(flags).open(path).await {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -129,7 +130,7 @@ async fn open(path: &FilePath) -> std::io::Result<Option<File>> {
     }
 }
 
-/// The name under which `service::logs` keeps what it copied last.
+/// The path of the newest file rotated by `service::logs`.
 fn newest_copy(path: &FilePath) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".1");
@@ -143,7 +144,7 @@ async fn read_from(file: &mut File, offset: u64) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The last bytes, from a whole line on if one begins in them, and where they end.
+/// Returns the next offset and the last `tail` bytes. A partial first line is dropped unless it is the only line.
 async fn end_of(file: &mut File, length: u64, tail: u64) -> std::io::Result<(u64, Vec<u8>)> {
     let offset = length.saturating_sub(tail);
     let mut bytes = read_from(file, offset).await?;

@@ -1,4 +1,4 @@
-//! What operators work on: nothing of it is started, stopped or moved meanwhile.
+//! Maintenance mode, during which the affected packages are not started, stopped or moved.
 
 use axum::Json;
 use axum::extract::State;
@@ -13,10 +13,10 @@ use crate::api::types::{Changed, WorkedOn};
 use crate::engine::maintenance::Scope;
 use crate::engine::{Command, WallMillis};
 
-/// How long it lasts where nobody says: what is forgotten ends by itself.
+/// Default duration, so that forgotten maintenance ends automatically.
 pub const LASTS_MS: u64 = 2 * 3_600_000;
 
-/// `GET /v1/maintenance`: everything that somebody works on.
+/// `GET /v1/maintenance`: all scopes that are in maintenance.
 pub async fn list<D: Backend>(State(backend): State<D>) -> Json<Vec<WorkedOn>> {
     let of = |(scope, word): (Scope, &_)| WorkedOn { scope, word: Clone::clone(word) };
     Json(backend.read(|state| state.worked_on().into_iter().map(of).collect()))
@@ -31,7 +31,7 @@ async fn begin<D: Backend>(backend: D, scope: Scope, by: By, request: &TermReque
     change(&backend, Command::BeginMaintenance { scope, until }, by).await
 }
 
-/// `POST /v1/maintenance`: of every package.
+/// `POST /v1/maintenance`: covers all packages.
 pub async fn begin_all<D: Backend>(
     State(backend): State<D>,
     by: By,
@@ -40,7 +40,7 @@ pub async fn begin_all<D: Backend>(
     begin(backend, Scope::Everything, by, &request).await
 }
 
-/// `POST /v1/maintenance/keep-running`: of every package, which keeps running without quorum.
+/// `POST /v1/maintenance/keep-running`: covers all packages, and keeps them running without quorum.
 pub(super) async fn begin_keep_running<D: Backend>(
     State(backend): State<D>,
     by: By,
@@ -64,7 +64,7 @@ pub async fn begin_package<D: Backend>(
     begin(backend, Scope::Package(name(&given)?), by, &request).await
 }
 
-/// `POST /v1/nodes/N/maintenance`: of what the node has; it is given nothing.
+/// `POST /v1/nodes/N/maintenance`: covers the node's packages. The node is assigned no new ones.
 pub async fn begin_node<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
@@ -74,7 +74,7 @@ pub async fn begin_node<D: Backend>(
     begin(backend, Scope::Node(node(&given)?), by, &request).await
 }
 
-/// `DELETE /v1/maintenance`: it is over, but for packages and nodes of which it was said by themselves.
+/// `DELETE /v1/maintenance`: ends cluster-wide maintenance, but not that of individual packages and nodes.
 pub async fn end_all<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
     change(&backend, Command::EndMaintenance { scope: Scope::Everything }, by).await
 }

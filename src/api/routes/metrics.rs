@@ -1,5 +1,4 @@
-//! `/metrics`, in the format that Prometheus reads. What is the cluster's is the same on every node; a node's own is its lease,
-//! its disk and its part in consensus.
+//! `/metrics` for Prometheus. Cluster metrics are the same on every node; lease, disk and Raft metrics are per node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,11 +46,11 @@ type Gauges = Family<Labels, Gauge>;
 /// `GET /metrics?names=ha_cluster_exporter`.
 #[derive(Debug, Default, Deserialize)]
 pub struct MetricsQuery {
-    /// Whose names what is counted has; pkgctl's own if it is left out.
+    /// The naming scheme: `pkgctl` (default) or `ha_cluster_exporter`.
     names: Option<String>,
 }
 
-/// Everything that this node counts, as it stands now.
+/// Renders this node's current metrics.
 pub async fn metrics<D: Backend>(
     State(backend): State<D>,
     QueryParams(wanted): QueryParams<MetricsQuery>,
@@ -81,7 +80,7 @@ pub async fn metrics<D: Backend>(
     Ok(([(CONTENT_TYPE, OPEN_METRICS)], text).into_response())
 }
 
-/// Every figure says of which cluster it is: one Prometheus may have several.
+/// A registry that labels every metric with the cluster name, because one Prometheus may scrape several clusters.
 fn registry(prefix: &str, overview: &Overview) -> Registry {
     let name = overview.cluster.as_ref().map(|cluster| cluster.name.clone()).unwrap_or_default();
     Registry::with_prefix_and_labels(prefix, [("cluster".into(), name.into())].into_iter())
@@ -95,7 +94,7 @@ fn seconds(registry: &mut Registry, name: &str, help: &str, value: Millis) {
     registry.register_with_unit(name, help, Unit::Seconds, ConstGauge::new(value.duration().as_secs_f64()));
 }
 
-/// A voter that is in no package's list is as good as a witness; elsewhere a node may own packages.
+/// The node's `role` label. A voter that no package lists counts as a witness, unless there are no packages.
 fn role(overview: &Overview, node: &NodeStatus) -> &'static str {
     let owns = overview.packages.iter().any(|package| package.nodes.contains(&node.name));
     match (node.voter, !node.witness && (owns || overview.packages.is_empty())) {
@@ -115,7 +114,7 @@ fn own(overview: &Overview, local: &Local, raft: &RaftStatus, figures: &Figures,
     build.get_or_create(&vec![("version", local.agent_version.clone())]).set(1);
     all.register("build_info", "Version of the agent", build);
     of_the_cluster(&mut all, overview);
-    // Who hears no leader only knows how packages were.
+    // Without a leader, the package states may be out of date.
     if !overview.stale {
         of_packages(&mut all, overview);
     }
@@ -231,7 +230,7 @@ fn of_replicas(all: &mut Registry, copies: &[ReplicaView]) {
     all.register_with_unit("replica_lag", "How far replay on the replica is behind the primary", Unit::Bytes, lag);
 }
 
-/// What ClusterLabs' exporter says of Pacemaker, where it has a meaning here, so that its dashboards show something.
+/// The applicable Pacemaker metrics of ClusterLabs' `ha_cluster_exporter`, for use with its dashboards.
 fn exporter(overview: &Overview) -> Registry {
     let mut all = registry("ha_cluster", overview);
     let [nodes, resources, votes] = [(); 3].map(|()| Gauges::default());

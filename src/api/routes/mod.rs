@@ -1,4 +1,4 @@
-//! The routes of a member node, a file per subject. Every change is a command through the backend.
+//! The routes of a member node, one file per topic. Every change is submitted as a command through the backend.
 
 mod backup;
 mod body;
@@ -61,7 +61,7 @@ pub(crate) use switchover::WithEffects;
 /// Longest body accepted, in bytes.
 const BODY_MAX_BYTES: usize = 1 << 20;
 
-/// The routes over a backend. The listener adds a [`Caller`] to every request.
+/// Builds the router of a member node. The listener adds a [`Caller`] to every request.
 pub fn routes<D: Backend>(backend: D) -> Router {
     let routes = Router::new()
         .route("/v1/openapi.json", get(description::describe))
@@ -143,12 +143,12 @@ pub fn routes<D: Backend>(backend: D) -> Router {
     closed(routes).with_state(backend)
 }
 
-/// What a route answers to a method that it does not take.
+/// The response to an unsupported HTTP method.
 pub async fn no_such_method() -> ApiError {
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", "method not allowed for this route")
 }
 
-/// With an answer to everything that is no route, and a limit on bodies where a route has none of its own.
+/// Adds the fallbacks for unknown routes and methods, and the default body size limit.
 fn closed<D: Backend>(routes: Router<D>) -> Router<D> {
     routes
         .fallback(async || {

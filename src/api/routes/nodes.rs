@@ -1,4 +1,4 @@
-//! What operators say of a node: that it is drained, and what it has for packages.
+//! Draining a node and setting its capacities.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +14,18 @@ use crate::api::failure::ApiError;
 use crate::api::types::Changed;
 use crate::engine::{Command, Rejected, Reply, WallMillis};
 
-/// Longest time for which something said counts.
+/// Maximum duration of a timed drain or maintenance.
 const TERM_MAX_MS: u64 = 365 * 24 * 3_600_000;
 
-/// For how long something is to count.
+/// The duration of a drain or maintenance.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct TermRequest {
-    /// In milliseconds; without it as long as is usual, a drain until somebody takes it back.
+    /// In milliseconds. If omitted, maintenance has its default duration and a drain lasts until it is undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<u64>,
 }
 
-/// When that is over.
+/// Validates the requested duration and converts it to an end time.
 pub(super) fn end_of_term<D: Backend>(backend: &D, request: &TermRequest) -> Result<Option<WallMillis>, ApiError> {
     if request.for_ms.is_some_and(|ms| !(1..=TERM_MAX_MS).contains(&ms)) {
         let text = format!(
@@ -36,7 +36,7 @@ pub(super) fn end_of_term<D: Backend>(backend: &D, request: &TermRequest) -> Res
     Ok(request.for_ms.map(|ms| WallMillis(backend.wall().0.saturating_add(ms))))
 }
 
-/// `POST /v1/nodes/N/drain`: what it has moves away, and it is given nothing.
+/// `POST /v1/nodes/N/drain`: moves the node's packages away and prevents new assignments.
 pub(super) async fn drain<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
@@ -56,8 +56,8 @@ pub(super) async fn drain<D: Backend>(
     Ok(Json(evacuation.with_effects(changed)))
 }
 
-/// `POST /v1/nodes/N/undrain`: it is given packages again, also if it was `node leave` that emptied it. A node that ends is
-/// given nothing all the same.
+/// `POST /v1/nodes/N/undrain`: allows assignments again after a drain or `node leave`, unless the node is shutting
+/// down.
 pub async fn undrain<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
@@ -77,12 +77,12 @@ pub async fn undrain<D: Backend>(
         None => None,
     };
     let Json(changed) = change(&backend, Command::UndrainNode { node }, by).await?;
-    // It was only one of the two.
+    // If the node was not drained, report the result of undoing `node leave`.
     let changed = stays.filter(|_| changed.reply == Reply::Already).map_or(changed, |Json(stays)| stays);
     Ok(Json(changed))
 }
 
-/// `PUT /v1/nodes/N/capacities`: what it has for the `needs` of packages; null takes a limit away.
+/// `PUT /v1/nodes/N/capacities`: sets the capacities available for the `needs` of packages. `null` removes a limit.
 pub async fn set_capacities<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,

@@ -1,4 +1,4 @@
-//! The overview, which pages and terminals watch: made once for all that look, and sent only where something has changed.
+//! The overview that the web UI and CLI poll. It is built once for all clients and sent only when it has changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,16 +27,15 @@ use crate::raft::RaftStatus;
 
 /// Longest a request may wait for a change, in milliseconds.
 const WAIT_MAX_MS: u64 = 60_000;
-/// What is no matter of the log, such as a node's silence, is looked for so often.
+/// Polling interval for changes that do not appear in the log, such as a node becoming unresponsive.
 const LOOK_EVERY_MS: u64 = 1000;
-/// Shortest time between two overviews, and what each package adds to it: however much happens, making them takes a
-/// hundredth of a core or two.
+/// Minimum interval between rebuilds, and its increase per package. This limits rebuilding to 1-2 % of a core.
 const PAUSE_MS: u64 = 100;
 const PAUSE_PER_PACKAGE_US: u64 = 500;
-/// How long the leader may take to say whose agents answer; without its word a warning is less precise.
+/// Timeout for queries to the leader. Without its response, warnings are less precise.
 const ASK_WITHIN: Duration = Duration::from_millis(100);
 
-/// The newest overview, for all that look.
+/// Cache of the latest overview, shared by all clients.
 #[derive(Default)]
 pub struct Board {
     made: Mutex<Option<Made>>,
@@ -52,7 +51,7 @@ struct Made {
     body: Bytes,
 }
 
-/// All that an overview is made of. While it is the same, so is the overview.
+/// The inputs of an overview, which need not be rebuilt while they are unchanged.
 #[derive(Clone, PartialEq)]
 struct Grounds {
     applied: LogIndex,
@@ -63,14 +62,14 @@ struct Grounds {
     local: Local,
     notes: Vec<Note>,
     waits: Option<String>,
-    /// How many seconds ago the leader has heard each agent, as far as that matters.
+    /// Seconds since each agent last responded to the leader, capped at `AGENT_GONE_AFTER`.
     heard: Vec<(NodeId, Option<u64>)>,
 }
 
 impl Grounds {
     fn of(applied: LogIndex, known: &Known) -> Self {
         let Known { local, raft, notes, stale, waits, leader } = known;
-        // What is left of a lease changes all the time; whether there is one, matters.
+        // The remaining lease time changes constantly; only whether it is zero matters.
         let left = Millis(u64::from(local.lease.left > Millis(0)));
         let lease = LeaseView { left, ..local.lease.clone() };
         let mut heard = Vec::new();
@@ -93,7 +92,7 @@ impl Grounds {
     }
 }
 
-/// What the node knows beside the state.
+/// The inputs of an overview that are not in the replicated state.
 struct Known {
     local: Local,
     raft: RaftStatus,
@@ -114,7 +113,7 @@ impl Known {
 }
 
 impl Board {
-    /// The overview as it is now, or was a moment ago.
+    /// Returns the cached overview, rebuilding it if it is out of date.
     async fn current<D: Backend>(&self, backend: &D) -> Made {
         let mut made = self.made.lock().await;
         if let Some(last) = made.as_ref() {
@@ -144,7 +143,7 @@ fn make<D: Backend>(backend: &D, known: Known) -> Made {
     Made { at: backend.wall(), applied, pause, grounds, tag, body }
 }
 
-/// How everything stands, and the newest entry that was taken into account.
+/// Builds an uncached overview, and returns it with the log index that it reflects.
 pub(super) async fn overview<D: Backend>(backend: &D) -> (LogIndex, Overview) {
     overview_of(backend, &Known::by(backend).await)
 }
@@ -163,7 +162,7 @@ fn overview_of<D: Backend>(backend: &D, known: &Known) -> (LogIndex, Overview) {
     })
 }
 
-/// By what this node knows itself: nothing is asked of anybody, so that the loss of a leader shows at once.
+/// Whether this node is in contact with a leader. Uses only local knowledge, so a lost leader shows immediately.
 fn hears_a_leader<D: Backend>(backend: &D, raft: &RaftStatus) -> bool {
     let within = backend.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl().duration()));
     match raft.leader {
@@ -176,12 +175,12 @@ fn hears_a_leader<D: Backend>(backend: &D, raft: &RaftStatus) -> bool {
 /// `GET /v1/overview?within_ms=MS`.
 #[derive(Deserialize)]
 pub struct OverviewQuery {
-    /// How long to wait until it differs from the one that `If-None-Match` names.
+    /// How long to wait for an overview whose ETag differs from `If-None-Match`.
     #[serde(default)]
     within_ms: u64,
 }
 
-/// The overview, once it is another one than the client has; 304 where it still is the same when the time is up.
+/// Returns the overview once it differs from the client's, or 304 on timeout.
 pub async fn overview_route<D: Backend>(
     State(backend): State<D>,
     Extension(board): Extension<Arc<Board>>,

@@ -1,4 +1,4 @@
-//! Packages: definitions, `run`, `stop`, `move`, `clear`, and who owns what.
+//! Package routes: definitions, `run`, `stop`, `clear`, ownership, and the choice of a target for `move`.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -27,7 +27,7 @@ use crate::package::{NodeName, Package, PackageName};
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
-/// Submits a command; a rejection becomes a refusal.
+/// Submits a command, and converts a rejection into an error response.
 pub(super) async fn change<D: Backend>(backend: &D, command: Command, by: By) -> Answer<Changed> {
     let (index, reply) = backend.submit(command, by.0).await?;
     Ok(Json(Changed { index, reply: reply.accepted()? }))
@@ -58,7 +58,7 @@ pub async fn define<D: Backend>(
     change(&backend, command, by).await
 }
 
-/// `GET /v1/packages/P/view`: this node's copy, so that it is there without a leader too.
+/// `GET /v1/packages/P/view`: reads this node's copy, so it works without a leader.
 pub async fn view<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<PackageView> {
     let (package, notes) = (name(&given)?, backend.notes());
     let view = backend.read(|state| super::status::detailed(state, &package, &notes));
@@ -72,7 +72,7 @@ pub(super) async fn readiness<D: Backend>(State(backend): State<D>) -> Answer<Ve
     Ok(Json(backend.read(verdicts)))
 }
 
-/// `POST /v1/packages/P/check`: nothing is changed by it.
+/// `POST /v1/packages/P/check`: checks the package's requirements on its nodes, without changing anything.
 pub async fn examine<D: Backend>(
     State(backend): State<D>,
     Called(given): Called,
@@ -80,7 +80,7 @@ pub async fn examine<D: Backend>(
     Body(request): Body<CheckRequest>,
 ) -> Answer<Vec<Examined>> {
     let package = name(&given)?;
-    // Scripts and agents are asked, as root, whether they could run.
+    // The check runs the definition's scripts and resource agents as root.
     if request.definition.is_some() && !sees_all(granted.as_ref()) {
         let text = "only an admin can check a definition that is not stored, because the check runs its scripts. Nothing \
              was run";
@@ -97,7 +97,7 @@ pub async fn examine<D: Backend>(
     Ok(Json(backend.examine(definition).await))
 }
 
-/// A definition that can be that package's.
+/// Validates a definition, including that its name is `package`.
 fn checked(package: &PackageName, definition: Package) -> Result<Package, ApiError> {
     if definition.name != *package {
         let text = format!("the definition is named '{}', but the request path specifies '{package}'", definition.name);
@@ -210,7 +210,7 @@ fn owner_name(state: &ClusterState, package: &PackageName) -> Option<NodeName> {
     state.packages.get(package).and_then(|entry| owner_of(state, entry).node)
 }
 
-/// Which node an entry has withdrawn from a package, by the ledger; none when it was withdrawn before.
+/// The node that the entry `index` disabled for a package, according to the ledger. `None` if it was already disabled.
 fn withdrawn_by(state: &ClusterState, index: LogIndex) -> Option<NodeName> {
     state.events.iter().rev().find(|event| event.index == index && event.what == "stopped")?.node.clone()
 }
@@ -235,14 +235,14 @@ pub async fn clear<D: Backend>(
     change(&backend, command, by).await
 }
 
-/// A move that can be asked for.
+/// A move that is ready to be submitted.
 pub(super) struct Choice {
     pub(super) command: Command,
     pub(super) from: NodeName,
     pub(super) to: NodeName,
 }
 
-/// Where a package can go from its owner: the node asked for, or the next of its list. `force` skips the preflight.
+/// Chooses the target of a move: `to`, or else the best other candidate. `force` skips the preflight.
 pub(super) fn choose(
     state: &ClusterState,
     package: &PackageName,
@@ -275,7 +275,7 @@ pub(super) fn choose(
     Ok(Choice { command, from, to: target.name.clone() })
 }
 
-/// Why it cannot be moved away from its owner, to a certain node or at all.
+/// Explains why the package cannot move to `to`, or to any node.
 fn why_not(from: &NodeName, to: Option<&NodeName>, listed: &[NodeName], placement: &Placement) -> String {
     let ruled = |to: &NodeName| placement.ruled_out.iter().find(|ruled| ruled.name == *to);
     match to {
@@ -292,7 +292,7 @@ fn why_not(from: &NodeName, to: Option<&NodeName>, listed: &[NodeName], placemen
     }
 }
 
-/// What to type if an operator's word is all that keeps a node out.
+/// Suggests `pkgctl run` if an operator has disabled the target node or never enabled it.
 fn remedy(entry: &PackageEntry, to: Option<&NodeName>) -> String {
     let is_told =
         |node| matches!(entry.eligibility.get(node), Some(Eligibility::Eligible | Eligibility::Failed { .. }));

@@ -1,4 +1,5 @@
-//! The page for people: fixed files out of the program. What it shows it asks of the other routes, as whoever looks at it.
+//! Serves the web UI's embedded static files. The UI fetches its content from the other routes, with the user's
+//! permissions.
 
 use axum::Router;
 use axum::http::header::{
@@ -13,7 +14,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const PICTURE: &str = "image/svg+xml";
 
-/// Every file of the page: where it is, what it is, and what is in it.
+/// The path, content type and content of each file.
 const FILES: &[(&str, &str, &str)] = &[
     ("/", HTML, include_str!("../page/index.html")),
     ("/page/page.css", CSS, include_str!("../page/page.css")),
@@ -30,11 +31,11 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page/operations.js", SCRIPT, include_str!("../page/operations.js")),
 ];
 
-/// Nothing comes from elsewhere, nothing is run that is written into the page, and no other page may frame it.
+/// Content security policy: no external resources, inline scripts or framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The page's files, with whatever state the other routes have.
+/// Routes for the web UI's files, which can be merged into a router with any state type.
 pub fn page_routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     let serve = |routes: Router<S>, (path, kind, text): &(&'static str, &'static str, &'static str)| {
         let (kind, text) = (*kind, *text);
@@ -49,7 +50,7 @@ fn file(kind: &'static str, text: &'static str) -> Response {
         (CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY)),
         (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
         (REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
-        // The next release's files have the same names.
+        // File names do not change between releases.
         (CACHE_CONTROL, HeaderValue::from_static("no-cache")),
     ];
     (headers, text).into_response()

@@ -1,4 +1,4 @@
-//! Who may ask for what: each route has the role that it takes, and what is not listed here is for admins alone.
+//! Authorization. Each route requires a role; routes that are not listed here require admin.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequestParts, MatchedPath, Request, State};
@@ -17,7 +17,7 @@ use crate::engine::output::hidden;
 use crate::net::http::Caller;
 use crate::net::identity::Subject;
 
-/// The role that a route takes; for what an operator does, whether it is about the package in its path.
+/// The role that a route requires, and whether an operator's grant must also cover the package in the path.
 fn needed(method: &Method, route: &str) -> (Role, bool) {
     let looks = *method == Method::GET || *method == Method::HEAD;
     let acts = *method == Method::POST;
@@ -63,7 +63,7 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
     }
 }
 
-/// What somebody may do. Whoever can open the agent's socket on a member is as good as root there.
+/// The caller's permissions. Access to the agent's local socket is equivalent to root.
 fn grant<D: Backend>(backend: &D, caller: Option<&Caller>) -> Grant {
     let viewer = || Grant { role: Role::Viewer, ..Grant::default() };
     match caller {
@@ -75,7 +75,7 @@ fn grant<D: Backend>(backend: &D, caller: Option<&Caller>) -> Grant {
     }
 }
 
-/// Lets a request through whose sender may ask for that, and refuses any other before anything is looked at.
+/// Middleware that rejects an unauthorized request before the handler runs.
 pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
     let granted = grant(&backend, parts.extensions.get::<Caller>());
@@ -102,7 +102,7 @@ pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next
     ApiError::new(StatusCode::FORBIDDEN, "not_permitted", text).into_response()
 }
 
-/// An answer without what programs have written.
+/// Removes quoted program output from a response.
 pub async fn without_output(answer: Response) -> Response {
     let (mut parts, body) = answer.into_parts();
     let Ok(whole) = to_bytes(body, usize::MAX).await else {
@@ -117,7 +117,7 @@ pub async fn without_output(answer: Response) -> Response {
     Response::from_parts(parts, shown)
 }
 
-/// Whether somebody is shown everything; where nobody has asked who it is, it is nobody.
+/// Whether the caller is an admin. False for a request that did not pass through the authorization middleware.
 pub fn sees_all(granted: Option<&Extension<Grant>>) -> bool {
     granted.is_some_and(|Extension(grant)| grant.role == Role::Admin)
 }
@@ -135,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// A row for each route, written down by hand: who may do more than look is decided here, and nowhere by accident.
+    /// The routes open to non-admins, listed manually so that access cannot widen by accident.
     const LESS_THAN_ADMIN: &[(&str, &str, Role)] = &[
         ("get", "/metrics", Role::Viewer),
         ("get", "/v1/openapi.json", Role::Viewer),

@@ -1,5 +1,5 @@
-//! What plain HTTP serves (`http_listen`): keys, watches, and the page for looking with what it reads. Never changes of packages
-//! or members, nor what packages write. `status_listen` serves the same without keys and watches.
+//! Routes served over plain HTTP. `http_listen` serves keys, watches and the read-only web UI, but neither changes to
+//! packages or members nor package output. `status_listen` serves the same without keys and watches.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::api::failure::ApiError;
 use crate::engine::NodeId;
 use crate::engine::state::State as ClusterState;
 
-/// The routes of the plain listener over a backend.
+/// The routes of `http_listen`.
 pub fn plain_routes<D: Backend>(backend: D) -> Router {
     let raft_stores = kv::raft_stores().layer(middleware::from_fn_with_state(backend.clone(), to_leader::<D>));
     finish(read_only().merge(kv::routes()).merge(raft_stores), backend)
@@ -52,8 +52,8 @@ fn finish<D: Backend>(routes: Router<D>, backend: D) -> Router {
     super::closed(routes).layer(middleware::from_fn(no_browser)).with_state(backend)
 }
 
-/// Sends a client on to the leader, as the programs before did, unless any node may answer or the client could not reach
-/// the leader there: then this node asks the leader itself.
+/// Redirects the client to the leader, for compatibility with raftdb and raftd. This node handles the request itself if
+/// it is a stale read or the client could not reach the leader's address.
 async fn to_leader<D: Backend>(State(backend): State<D>, request: Request, next: Next) -> Response {
     let stale = request.uri().query().is_some_and(|query| query.split('&').any(|part| part == "level=stale"));
     let raft = backend.raft();
@@ -67,17 +67,17 @@ async fn to_leader<D: Backend>(State(backend): State<D>, request: Request, next:
     }
 }
 
-/// Where the leader answers plain HTTP, as long as that is not only on a machine of its own.
+/// The leader's plain HTTP address, unless it is a loopback address on another machine.
 fn reachable(state: &ClusterState, me: NodeId, leader: NodeId) -> Option<SocketAddr> {
     let address = *state.http.get(&leader)?;
     let machine = |id| state.nodes.get(&id).map(|node| node.address.ip());
     (!address.ip().is_loopback() || machine(me) == machine(leader)).then_some(address)
 }
 
-/// A page that some browser on this machine shows must not use the node behind its user's back. Browsers say `Origin` with
-/// every request that changes something, or that asks another site.
+/// Prevents cross-site request forgery by rejecting requests with an `Origin` header. Browsers send it with every
+/// state-changing or cross-site request.
 async fn no_browser(request: Request, next: Next) -> Response {
-    // They say it too of a page's own scripts, which are everybody's.
+    // Browsers also send it when loading the web UI's own scripts, which are public.
     if request.headers().contains_key(ORIGIN) && !request.uri().path().starts_with("/page/") {
         let text = "this listener rejects requests from web pages (requests with an Origin header)";
         return ApiError::new(StatusCode::FORBIDDEN, "from_a_page", text).into_response();

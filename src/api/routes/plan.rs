@@ -1,4 +1,4 @@
-//! What would happen if a node were lost, or an operator said something: asked before it is done.
+//! Previews of the effects of a node failure or an operator's command.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ pub struct PlanQuery {
     force: bool,
 }
 
-/// Answers what would come of it; nothing is changed.
+/// Returns the forecast for the query, without changing anything.
 pub async fn plan<D: Backend>(
     State(backend): State<D>,
     By(by): By,
@@ -52,7 +52,7 @@ pub async fn plan<D: Backend>(
     foresee(&backend, &by, |state, local| wanted.read(state, local, &by)).await
 }
 
-/// What would come of something, by the newest state.
+/// Forecasts the effects of a hypothetical event on the latest state.
 async fn foresee<D: Backend>(
     backend: &D,
     by: &str,
@@ -67,7 +67,7 @@ async fn foresee<D: Backend>(
     answer.map(Json)
 }
 
-/// `POST /v1/plan`: what would come of a definition if it were stored; nothing is.
+/// `POST /v1/plan`: previews a definition without storing it.
 pub async fn of_definition<D: Backend>(
     State(backend): State<D>,
     By(by): By,
@@ -89,7 +89,7 @@ pub(super) async fn of_batch<D: Backend>(
     Ok(Json(batch::plan(backend.read(ClusterState::clone), &changes)))
 }
 
-/// `GET /v1/packages/P/why`: what speaks for and against each node of its list.
+/// `GET /v1/packages/P/why`: explains why each listed node can or cannot run the package.
 pub async fn why<D: Backend>(State(backend): State<D>, Called(given): Called) -> Result<Json<Verdict>, ApiError> {
     let package = name(&given)?;
     backend.linearize().await?;
@@ -166,7 +166,7 @@ impl PlanQuery {
     }
 }
 
-/// What a leader in this node's place would see.
+/// The observations that the planner would have if this node were the leader.
 pub(super) fn observations(state: &ClusterState, local: &Local, wall: WallMillis) -> Observations {
     Observations {
         wall,

@@ -22,7 +22,7 @@ use crate::package::{Finding, NodeName, Package, PackageName};
 const SURVEY_CONCURRENCY: usize = 8;
 /// After this time, the background reports stand in for the missing answers.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often, and how many times, a switchover looks whether the nodes that have just come up have become eligible.
+/// Interval and maximum number of checks for whether newly started nodes have become eligible.
 const ARRIVAL_POLLS: (Duration, u32) = (Duration::from_millis(50), 60);
 
 /// Waits briefly for nodes that have just come up, so that a switchover neither avoids them nor stops a package for lack of them.
@@ -39,7 +39,7 @@ pub(super) async fn await_arrivals<D: Backend>(backend: &D) {
 /// The packages that a request may stop, with their fencing tokens before it.
 pub(super) type Affected = BTreeMap<PackageName, Token>;
 
-/// The selected packages and their dependents, as far as they have an owner.
+/// Those of the selected packages and their dependents that have an owner.
 pub(super) fn affected(state: &State, is_selected: impl Fn(&PackageEntry) -> bool) -> Affected {
     let selected = state.packages.values().filter(|entry| is_selected(entry));
     let all = selected.flat_map(|entry| dependents(state, entry).into_iter().chain([entry]));
@@ -67,7 +67,8 @@ impl Survey {
         let proposed = |name: &PackageName| proposed.filter(|definition| definition.name == *name);
         let questions: Vec<Package> = backend.read(|state| {
             let question = |entry: &PackageEntry| {
-                // The resources of an owner that is starting or stopping would be in their own way.
+                // On an owner that is starting or stopping, the check would report the package's own resources as
+                // conflicts.
                 let is_steady = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
                 let can_answer = |node: NodeId| {
                     let is_up = state.session_of(node).is_some_and(|session| barred.get(session).is_none());

@@ -34,7 +34,7 @@ pub async fn reload<D: Backend>(
     let targets = backend.read(|state| reload_targets(state, &package, &request, &me))?;
     let (mut results, mut failed) = (Vec::new(), BTreeSet::new());
     for (resource, id, node) in targets {
-        // What has failed on one node is not tried on the next.
+        // A reload that has failed on one node is not attempted on the others.
         if failed.contains(&resource) {
             let detail = "not attempted, because the reload failed on another node".to_owned();
             results.push(Reloaded { resource, node, ok: false, detail });
@@ -75,7 +75,7 @@ fn reload_targets(
     }
 }
 
-/// The named resource, or all that have processes; never none.
+/// The named resource, or all resources that have processes. Fails if there are none.
 fn select<'s>(
     state: &'s ClusterState,
     package: &PackageName,

@@ -1,4 +1,4 @@
-//! Consensus: how it stands, and who is to lead.
+//! Raft status and leadership transfer.
 
 use axum::Json;
 use axum::extract::State;
@@ -16,7 +16,7 @@ pub async fn show<D: Backend>(State(backend): State<D>) -> Json<RaftView> {
     Json(backend.read(|state| view(state, &here, leader.as_ref())))
 }
 
-/// `POST /v1/raft/step-down`: the leader, whoever that is, hands over. Answers who leads then.
+/// `POST /v1/raft/step-down`: makes the leader transfer leadership, and returns the new leader.
 pub async fn step_down<D: Backend>(
     State(backend): State<D>,
     Body(request): Body<StepDownRequest>,
@@ -32,15 +32,15 @@ pub async fn step_down<D: Backend>(
     Ok(leading(&backend).await)
 }
 
-/// `POST /v1/raft/start-election`: this node is to lead.
+/// `POST /v1/raft/start-election`: makes this node stand for election.
 pub async fn stand<D: Backend>(State(backend): State<D>) -> Result<Json<Leading>, ApiError> {
     backend.stand().await?;
     Ok(leading(&backend).await)
 }
 
-/// Who leads, once somebody has proved it.
+/// The current leader, confirmed by a linearizable read.
 async fn leading<D: Backend>(backend: &D) -> Json<Leading> {
-    // Without a proof in time, whoever is known.
+    // If the read fails, report the last known leader.
     let _ = backend.linearize().await;
     let raft = backend.raft();
     Json(Leading { leader: raft.leader.map(|(id, _)| backend.read(|state| state.name_of(id))), term: raft.term })

@@ -1,5 +1,4 @@
-//! What an operator would want to know of packages that run: that clients get no answer, that another machine has the same
-//! address, and that nobody could take over.
+//! Status warnings about packages, such as an unreachable service, a duplicate address or a missing standby.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,10 +11,10 @@ use crate::engine::state::{Desired, Ownership, PackageEntry, State};
 use crate::engine::view::unserved;
 use crate::package::PackageName;
 
-/// Most packages that a sentence names.
+/// Maximum number of packages that a warning lists by name.
 const NAMED_MAX: usize = 3;
 
-/// Warnings about packages that run; of standbys only where the loss of a node is not already said to stop them.
+/// Collects the warnings. Missing standbys are omitted if the cluster cannot tolerate a node failure anyway.
 pub(super) fn warnings(state: &State, local: &Local, survives: usize) -> Vec<String> {
     let mut all: Vec<String> = contested(state);
     for package in state.owed_stops.keys() {
@@ -117,8 +116,7 @@ fn unanswered(state: &State) -> Option<String> {
 fn without_standby(state: &State, local: &Local) -> Option<String> {
     let (barred, occupancy) = (local.barred(), Occupancy::of(state));
     let alone = |(name, entry, owner): (_, &PackageEntry, &Ownership)| {
-        // That one node alone may run it, its file says.
-        // What runs with another has its standby where that has one.
+        // A package that lists one node has no standby by design. A colocated package shares the standby of its base.
         if entry.definition.nodes.len() < 2 || !entry.definition.wishes.with.is_empty() {
             return None;
         }

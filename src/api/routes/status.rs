@@ -29,7 +29,7 @@ use crate::raft::{PeerProgress, RaftStatus};
 /// Longest a request may wait for a change, in milliseconds.
 const WAIT_MAX_MS: u64 = 60_000;
 
-/// `GET /v1/status`: linearizable when a leader can be asked, this node's copy, and marked so, when not.
+/// `GET /v1/status`: linearizable if a leader is reachable, and otherwise this node's copy, marked as stale.
 pub(super) async fn status<D: Backend>(State(backend): State<D>) -> Json<StatusJson> {
     Json(status_json(&backend).await)
 }
@@ -42,7 +42,8 @@ pub async fn status_of<D: Backend>(backend: &D) -> Status {
 async fn status_json<D: Backend>(backend: &D) -> StatusJson {
     let stale = backend.linearize().await.is_err();
     let (local, raft, notes, waits) = (backend.local(), backend.raft(), backend.notes(), backend.change_waits().await);
-    // Who votes is no use whose agent has stopped, and whose keeper alone is not heard is no machine that is down.
+    // The leader knows which agents respond. A voter without an agent cannot vote, and a node is not down if only its
+    // keeper is unresponsive.
     let leader = if stale { None } else { backend.leaders_raft().await };
     let answer = backend.read(|state| Status {
         cluster: state
@@ -66,11 +67,10 @@ async fn status_json<D: Backend>(backend: &D) -> StatusJson {
     json
 }
 
-/// After so long without a word an agent has stopped: one that is only started again is back before.
+/// An agent that is unresponsive for this long counts as stopped. A restart takes less time.
 pub(super) const AGENT_GONE_AFTER: Millis = Millis(4000);
 
-/// A package's view; why nobody takes it, the planner knows, and on another node than the leader's what the state says of it.
-/// The same for whoever looks at one package: nodes that have no room for it are told too.
+/// Like [`view`], but also marks the nodes that placement rules out, for example for lack of capacity.
 pub(super) fn detailed(state: &ClusterState, name: &PackageName, notes: &[Note]) -> Option<PackageView> {
     let mut view = view(state, name, notes)?;
     let placement = place(state, state.packages.get(name)?, &Barred::default());
@@ -82,13 +82,14 @@ pub(super) fn detailed(state: &ClusterState, name: &PackageName, notes: &[Note])
     Some(view)
 }
 
+/// A package's view. The reason for a missing owner comes from the planner on the leader, and from the state elsewhere.
 pub(super) fn view(state: &ClusterState, name: &PackageName, notes: &[Note]) -> Option<PackageView> {
     let mut view = package_view(state, name)?;
     let note = notes.iter().find(|n| n.package == *name);
     if let Some(held) = note.filter(|_| view.unreached) {
         view.reason = format!("{}; {}", view.reason, held.why);
     }
-    // One that has never run starts, or waits for a node.
+    // A package that has never run is also `Starting` while it waits for an owner.
     if view.state == StateWord::FailingOver || (view.state == StateWord::Starting && view.owner.is_none()) {
         let entry = state.packages.get(name)?;
         let nobody = || {
@@ -184,9 +185,9 @@ fn node_status(state: &ClusterState, id: NodeId, node: &Node, local: &Local) -> 
     }
 }
 
-/// Nodes with a session that is not silent, as far as this node knows.
+/// Nodes with a responsive session, as far as this node knows.
 fn present(state: &ClusterState, local: &Local) -> BTreeSet<NodeId> {
-    // Nobody is silent to itself.
+    // This node never considers itself unresponsive.
     let own = |id: &SessionId| state.sessions.get(id).is_some_and(|session| session.node == local.node);
     let silent = local.silent.iter().filter(|id| !own(id)).copied().collect();
     state.present(&silent)
@@ -210,7 +211,7 @@ pub(super) fn silence(leader: &RaftStatus, peer: &PeerProgress) -> Option<Millis
     peer.heard.or(leader.leader_heard)
 }
 
-/// Voters whose keepers are heard and whose agents are not.
+/// Voters whose keeper responds but whose agent does not.
 fn mute(state: &ClusterState, local: &Local, leader: &RaftStatus) -> BTreeSet<NodeId> {
     let silent = |id: &NodeId| {
         leader.peers.get(id).and_then(|peer| silence(leader, peer)).is_some_and(|ago| ago >= AGENT_GONE_AFTER)
@@ -218,7 +219,7 @@ fn mute(state: &ClusterState, local: &Local, leader: &RaftStatus) -> BTreeSet<No
     there(state, local).into_iter().filter(silent).collect()
 }
 
-/// Nodes whose agents the leader has heard lately, itself among them.
+/// The leader, and the nodes whose agents have responded to it within one lease duration.
 fn answering(cluster: &Cluster, leader: &RaftStatus) -> BTreeSet<NodeId> {
     let lately = cluster.profile.ttl();
     let heard = leader.peers.iter().filter(|(_, peer)| peer.heard.is_some_and(|ago| ago < lately)).map(|(id, _)| *id);
@@ -232,7 +233,7 @@ const TWO_VOTERS: &str = "two voters: the cluster cannot tolerate a failure, bec
 const ONE_AND_A_WITNESS: &str =
     "one node and a witness: the cluster cannot tolerate a failure; add a second node with `pkgctl cluster join`";
 
-/// What the cluster cannot survive now, and why.
+/// Warnings about reduced fault tolerance.
 fn losses(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
     let voters = state.raft_voters.len();
     let absent: Vec<NodeId> = state.raft_voters.difference(&there(state, local)).copied().collect();
@@ -300,7 +301,7 @@ fn names(state: &ClusterState, nodes: &[NodeId]) -> String {
     nodes.iter().map(|id| state.name_of(*id)).collect::<Vec<_>>().join(", ")
 }
 
-/// What it means that keepers are not heard whose agents answer.
+/// Explains why the keepers of `nodes` may be unresponsive although their agents respond.
 fn unheard_words(state: &ClusterState, nodes: &[NodeId]) -> String {
     let port = nodes.first().and_then(|id| state.nodes.get(id)).map_or(0, |node| node.address.port());
     let who = match nodes.len() {
@@ -310,8 +311,8 @@ fn unheard_words(state: &ClusterState, nodes: &[NodeId]) -> String {
     format!("{who}: a firewall at either end is blocking UDP port {port}, or the keeper has stopped")
 }
 
-/// The last word of a node that is down may be old: that it has no watchdog matters no more, and that it is being reset is
-/// told as what it said last.
+/// Warnings about watchdogs. A down node's report may be stale, so an unusable watchdog is omitted and a pending reset
+/// is presented as the node's last report.
 fn watchdog_warnings(state: &ClusterState, local: &Local) -> Vec<String> {
     let present = present(state, local);
     let warning = |(id, watchdog): (&NodeId, &Watchdog)| {
@@ -325,7 +326,7 @@ fn watchdog_warnings(state: &ClusterState, local: &Local) -> Vec<String> {
     state.watchdogs.iter().filter_map(warning).collect()
 }
 
-/// That it went on alone, for as long as nobody has said that it is whole.
+/// The warning shown after force-standalone, until an operator runs `pkgctl raft whole`.
 fn standalone_warning(state: &ClusterState) -> Option<String> {
     let standalone = state.standalone.as_ref()?;
     let (from, by) = (standalone.from, &standalone.by);
@@ -442,7 +443,7 @@ pub struct ChangesQuery {
     within_ms: u64,
 }
 
-/// Waits until more than `after` has been applied here, or the time is up.
+/// Waits until this node has applied an entry beyond `after`, or until the timeout.
 pub async fn changes<D: Backend>(
     State(backend): State<D>,
     QueryParams(wait): QueryParams<ChangesQuery>,
@@ -462,7 +463,7 @@ mod tests {
     use crate::package::Millis;
     use crate::raft::Role;
 
-    /// Three voters, of which this one, the first, hears nobody.
+    /// Three voters as seen by node 1, which receives no heartbeats from the others.
     fn deaf() -> (ClusterState, Local) {
         let mut state = ClusterState::default();
         for id in 1..=3 {
@@ -506,7 +507,7 @@ mod tests {
         assert!(warning.contains("No package can fail over"), "{warning}");
     }
 
-    /// A lease as keepers of the version before tell it.
+    /// The lease view that older keepers send.
     #[derive(Serialize)]
     struct OldView {
         session: Option<SessionId>,

@@ -1,4 +1,4 @@
-//! A word that a machine is off is not taken while that machine answers: whoever takes a connection is not off.
+//! Rejects an operator's confirmation that a node is off while that node still accepts connections.
 
 use std::net::SocketAddr;
 
@@ -10,18 +10,19 @@ use crate::engine::standalone::Former;
 use crate::engine::{NodeId, State};
 use crate::package::NodeName;
 
-/// Refuses the word that this node is off while it answers.
+/// Fails if `node` still responds.
 pub(super) async fn check<D: Backend>(backend: &D, node: NodeId) -> Result<(), ApiError> {
     let found: Vec<_> = backend.read(|state| place(state, node)).into_iter().collect();
     refuse(backend, &found, "run `pkgctl fence confirm` again").await
 }
 
-/// Refuses the word that no former member will come back while one answers.
+/// Fails if any former member still responds.
 pub(super) async fn check_formers<D: Backend>(backend: &D) -> Result<(), ApiError> {
     refuse(backend, &backend.read(formers), "repeat this command").await
 }
 
-/// Where a former member, or else a member, has its cluster port; none where a member of this cluster has the former's.
+/// The name and cluster address of a former or current member. `None` for a former member whose address a current
+/// member uses.
 fn place(state: &State, node: NodeId) -> Option<(NodeName, SocketAddr)> {
     match state.standalone.iter().find_map(|standalone| standalone.formers.get(&node)) {
         Some(former) => at(state, former),
@@ -29,7 +30,7 @@ fn place(state: &State, node: NodeId) -> Option<(NodeName, SocketAddr)> {
     }
 }
 
-/// All former members but those at whose address a member of this cluster is now.
+/// All former members, except those whose address a current member uses.
 fn formers(state: &State) -> Vec<(NodeName, SocketAddr)> {
     let all = state.standalone.iter().flat_map(|standalone| standalone.formers.values());
     all.filter_map(|former| at(state, former)).collect()

@@ -52,7 +52,7 @@ impl<T> WithEffects<T> {
     }
 }
 
-/// The losses of moving the affected databases to the node `to`, or to any standby.
+/// Warnings about moving the affected databases to the node `to`, or to any standby.
 fn copy_warnings<D: Backend>(backend: &D, affected: &Affected, to: Option<&NodeName>) -> Vec<String> {
     let mut warnings = Vec::new();
     for copy in backend.read(replicas) {
@@ -209,7 +209,7 @@ impl<'a, D: Backend> Evacuation<'a, D> {
     }
 }
 
-/// Adds what has become, or will become, of the affected packages.
+/// Adds the affected packages that are expected to restart or stop.
 fn with_effects<D: Backend, T>(backend: &D, affected: &Affected, answer: T) -> WithEffects<T> {
     let mut effects = WithEffects::none(answer);
     if affected.is_empty() {

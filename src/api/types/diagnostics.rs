@@ -9,7 +9,6 @@ use crate::package::NodeName;
 /// `GET /v1/diagnostics`, one element for each member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeDiagnostics {
-    /// The member.
     pub node: NodeName,
     /// The number of cluster networks that it uses.
     pub networks: usize,
@@ -35,7 +34,7 @@ pub struct HostDiagnostics {
     pub settings: BTreeMap<String, String>,
     /// Checksums of the files that the node's packages use, by path or unit name.
     pub files: BTreeMap<String, String>,
-    /// What could not be read.
+    /// Errors encountered while collecting the report.
     pub errors: Vec<String>,
     /// The end of each log, without secrets; only if requested.
     pub logs: BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! The key/value tree as JSON: items and lists, transactions and what came of them, changes that are watched.
+//! JSON types of the key/value API: items, lists, transactions and watch events.
 //!
 //! A value that is UTF-8 text is `"value"`, any other is `"base64"`.
 
@@ -15,7 +15,7 @@ use crate::engine::kv::{Change, Changed, Compare, Condition, Guard, Item, Kept, 
 use crate::engine::kv::{Outcome, TXN_MAX_BYTES, Test, Txn, Unmet, Value};
 use crate::engine::{ClusterId, LogIndex};
 
-/// Longest transaction as JSON, in bytes: any value is at most six times as long there.
+/// Maximum size of a transaction in JSON. Encoding expands a value at most sixfold.
 pub const TXN_TEXT_MAX_BYTES: usize = 8 * TXN_MAX_BYTES;
 
 /// A value within a JSON object: a field `value` or `base64`.
@@ -47,7 +47,7 @@ impl<'de> Deserialize<'de> for Shown {
     }
 }
 
-/// A value in the JSON of `/key`: text, or `{"base64":…}` where it is none.
+/// A value in the JSON of the raftdb-compatible `/key` routes: a string, or `{"base64":…}` if it is not UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedValue(pub Value);
 
@@ -75,7 +75,7 @@ impl<'de> Deserialize<'de> for SeedValue {
     }
 }
 
-/// A value as it is sent: as text, in base64, or not at all.
+/// The wire form of an optional value, as text or base64.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Given {
     #[serde(default)]
@@ -101,19 +101,17 @@ impl Given {
 /// One key, in lists and in watches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvItem {
-    /// Which key.
     pub key: Key,
-    /// Its value; none where only keys were asked for.
+    /// `None` if only keys were requested.
     #[serde(flatten)]
     pub value: Option<Shown>,
-    /// The entry that made it.
+    /// The log index at which the key was created.
     pub created: LogIndex,
-    /// The entry that wrote it last.
+    /// The log index of the last write.
     pub revision: LogIndex,
 }
 
 impl KvItem {
-    /// A key with its value.
     pub fn new(key: Key, item: Item) -> Self {
         Self { key, value: Some(Shown(item.value)), created: item.created, revision: item.revision }
     }
@@ -122,9 +120,8 @@ impl KvItem {
 /// `GET /v1/kv/KEY?json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvOne {
-    /// The newest entry this answer takes into account.
+    /// The last log index that this response reflects.
     pub applied: LogIndex,
-    /// The key.
     #[serde(flatten)]
     pub item: KvItem,
 }
@@ -132,16 +129,16 @@ pub struct KvOne {
 /// `GET /v1/kv/DIR/`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvList {
-    /// The newest entry this answer takes into account; all items are as they were then.
+    /// The log index at which all items were read.
     pub applied: LogIndex,
-    /// Keys in their order.
+    /// Sorted by key.
     pub items: Vec<KvItem>,
-    /// Directories that lie directly below, with `/` at their end; only with `?depth=1`.
+    /// Immediate subdirectories, with a trailing `/`; only with `?depth=1`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dirs: Vec<String>,
-    /// Whether there are more than this answer holds.
+    /// Whether another page follows.
     pub more: bool,
-    /// The first key that is not in this answer, for `?from=`.
+    /// The first key of the next page, for `?from=`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
 }
@@ -149,39 +146,37 @@ pub struct KvList {
 /// The first line of `GET /v1/save/DIR/`; a [`KvItem`] for each key follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvSaved {
-    /// Whose keys.
     pub cluster: ClusterId,
-    /// The newest entry that is taken into account: all keys are as they were then.
+    /// The log index at which all keys were read.
     pub revision: LogIndex,
-    /// How many follow.
+    /// The number of keys that follow.
     pub keys: u64,
 }
 
-/// `PUT /v1/kv/KEY`, and raftdb's `POST /db/K`.
+/// The response to `PUT /v1/kv/KEY` and raftd's `POST /db/K`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvPut {
-    /// The entry that wrote it.
+    /// The log index of the write.
     pub revision: LogIndex,
-    /// The entry that had written the value before; none where the key is new.
+    /// The key's previous revision; `None` if the key is new.
     pub replaced: Option<LogIndex>,
 }
 
 /// `DELETE /v1/kv/KEY` and `/v1/kv/DIR/`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvDeleted {
-    /// The entry that did it.
+    /// The log index of the deletion.
     pub revision: LogIndex,
-    /// How many keys are gone.
+    /// The number of keys deleted.
     pub deleted: u64,
 }
 
-/// What a key had whose condition did not hold.
+/// The current value of a key whose condition failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvFound {
-    /// The value.
     #[serde(flatten)]
     pub value: Shown,
-    /// The entry that wrote it last.
+    /// The log index of the last write.
     pub revision: LogIndex,
 }
 
@@ -194,11 +189,10 @@ impl From<Kept> for KvFound {
 /// A condition that did not hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvUnmet {
-    /// Its place among the conditions, from 0.
+    /// The zero-based index of the condition.
     pub at: usize,
-    /// Its key.
     pub key: Key,
-    /// What the key had; none where it has no value.
+    /// The key's current value; `None` if the key does not exist.
     pub found: Option<KvFound>,
 }
 
@@ -208,16 +202,16 @@ impl From<Unmet> for KvUnmet {
     }
 }
 
-/// `POST /v1/kv` answers this.
+/// The response to `POST /v1/kv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvOutcome {
     /// Whether all conditions held, so that `then` was carried out and not `else`.
     pub met: bool,
     /// The first condition that did not hold.
     pub unmet: Option<KvUnmet>,
-    /// What came of each change that was made, in order.
+    /// The result of each applied change, in order.
     pub changed: Vec<Changed>,
-    /// The entry that carried it out.
+    /// The log index of the transaction.
     pub revision: LogIndex,
 }
 
@@ -228,12 +222,11 @@ impl From<Outcome> for KvOutcome {
     }
 }
 
-/// A watch's event `delete`; its event `put` is a [`KvItem`].
+/// The payload of a watch's `delete` event. A `put` event carries a [`KvItem`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvGone {
-    /// Which key.
     pub key: Key,
-    /// The entry that took it away.
+    /// The log index of the deletion.
     pub revision: LogIndex,
 }
 
@@ -241,19 +234,19 @@ pub struct KvGone {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct KvTxn {
-    /// All of these must hold.
+    /// The conditions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub when: Vec<KvCondition>,
-    /// Changes if they do.
+    /// Changes to apply if all conditions hold.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub then: Vec<KvChange>,
-    /// Changes if they do not.
+    /// Changes to apply otherwise.
     #[serde(rename = "else", skip_serializing_if = "Vec::is_empty")]
     pub otherwise: Vec<KvChange>,
-    /// Refuse everything unless this is the current owner's word.
+    /// Rejects the transaction unless this fencing token belongs to the package's current owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guard: Option<Guard>,
-    /// Names this request; the header `Idempotency-Key` says the same.
+    /// The request ID, equivalent to the `Idempotency-Key` header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<RequestId>,
 }
@@ -262,21 +255,20 @@ pub struct KvTxn {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KvCondition {
-    /// Which key.
     pub key: Key,
-    /// Whether it has a value.
+    /// Whether the key must exist or be absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exists: Option<bool>,
-    /// How it compares.
+    /// The comparison operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     op: Option<Compare>,
-    /// With this text.
+    /// Text to compare the value with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// With these bytes.
+    /// Bytes to compare the value with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
-    /// Its revision, with this one.
+    /// A revision to compare the key's revision with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     revision: Option<LogIndex>,
 }
@@ -285,21 +277,20 @@ pub struct KvCondition {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KvChange {
-    /// Gives this key a value.
+    /// The key to write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     put: Option<Key>,
-    /// This text.
+    /// The new value as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// These bytes.
+    /// The new value as bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
-    /// Takes this away.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     delete: Option<KvWhich>,
 }
 
-/// What is deleted: a key, a directory by the `/` at its end (`/` alone: everything), or an interval.
+/// The target of a deletion: a key, a directory with a trailing `/` (`/` alone means all keys), or an interval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 enum KvWhich {
@@ -307,7 +298,7 @@ enum KvWhich {
     Interval(KvInterval),
 }
 
-/// By hand, because an array would be read as an interval, and one of two nulls as everything there is.
+/// Not derived, because serde would read an array as an interval, and `[null, null]` as all keys.
 impl<'de> Deserialize<'de> for KvWhich {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Either;
@@ -330,7 +321,7 @@ impl<'de> Deserialize<'de> for KvWhich {
     }
 }
 
-/// From the first key on (itself included) up to the second (itself excluded).
+/// The keys from `from` (inclusive) to `to` (exclusive).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct KvInterval {
@@ -341,7 +332,7 @@ struct KvInterval {
 }
 
 impl KvInterval {
-    /// One that has no bound, or holds no key, was meant otherwise.
+    /// Rejects an unbounded or empty interval, which is probably a mistake.
     fn read(self) -> Result<Range, String> {
         match (&self.from, &self.to) {
             (None, None) => Err("`delete` has neither `from` nor `to`; use / to delete all keys".to_owned()),
@@ -351,20 +342,20 @@ impl KvInterval {
     }
 }
 
-/// What a path in an address or a transaction means.
+/// The key or directory that a path in a URL or transaction refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Meant {
     /// One key.
     Key(Key),
-    /// What is below a directory, or everything.
+    /// All keys below a directory or the root.
     Below(Range),
 }
 
 impl Meant {
-    /// A path with `/` at its end is a directory, an empty one or `/` is everything.
+    /// Parses a path. A trailing `/` denotes a directory; an empty path or `/` denotes all keys.
     ///
     /// # Errors
-    /// What is wrong with it, for people.
+    /// A message that explains why the path is invalid.
     pub fn read(path: &str) -> Result<Self, String> {
         let key = |path| Key::new(path).map_err(|e| e.to_string());
         match path.strip_suffix('/') {
@@ -377,10 +368,10 @@ impl Meant {
 }
 
 impl KvTxn {
-    /// As the log takes it.
+    /// Converts the transaction to the form stored in the log.
     ///
     /// # Errors
-    /// The first thing that is wrong with it, and where.
+    /// The first problem, with its position.
     pub fn read(self) -> Result<Txn, String> {
         fn all<T, U>(part: &str, given: Vec<T>, read: fn(T) -> Result<U, String>) -> Result<Vec<U>, String> {
             let one = |(at, one): (usize, T)| read(one).map_err(|why| format!("{part}[{at}]: {why}"));

@@ -45,7 +45,7 @@ pub struct ReloadRequest {
     pub resource: Option<ResourceName>,
     /// A signal's name or number, to send instead of the default action.
     pub signal: Option<String>,
-    /// Only what runs on the responding node, which may be nothing.
+    /// Reloads only on the responding node, and succeeds even if nothing runs there.
     pub local: bool,
 }
 
@@ -61,9 +61,7 @@ pub(crate) fn reload_limit(resource: &Resource) -> Duration {
 /// The result of reloading one resource on one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Reloaded {
-    /// The resource.
     pub resource: ResourceName,
-    /// The node.
     pub node: NodeName,
     /// Whether it succeeded.
     pub ok: bool,

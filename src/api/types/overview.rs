@@ -1,4 +1,4 @@
-//! What is seen first: the cluster in a sentence, its nodes and packages in few words each.
+//! The cluster overview: a one-sentence headline, and summaries of nodes and packages.
 
 use std::collections::BTreeMap;
 
@@ -12,64 +12,56 @@ use crate::package::{NodeName, PackageName};
 /// `GET /v1/overview`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Overview {
-    /// The node that answers.
+    /// The responding node.
     pub node: NodeName,
-    /// No leader is heard: this is what the node knew last.
+    /// No leader is reachable, so this is the node's last known state.
     pub stale: bool,
-    /// How everything stands.
     pub headline: Headline,
-    /// The cluster; none on a node that has not heard of it yet.
+    /// `None` on a node that has not received the cluster state yet.
     pub cluster: Option<ClusterStatus>,
     /// Every package, by name.
     pub packages: Vec<PackageSummary>,
 }
 
-/// How the cluster stands, in a sentence.
+/// A one-sentence summary of the cluster's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Headline {
-    /// In a word.
     pub health: Health,
-    /// For people.
     pub sentence: String,
 }
 
-/// How the cluster stands, in a word.
+/// The overall health of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
-    /// What should run is served, and nothing is to be done.
+    /// Healthy: all packages that should run are available, and no action is needed.
     Well,
-    /// What should run is served; the next failure may be one too many, or somebody should look at something.
+    /// Degraded: the packages are available, but there are warnings or the cluster cannot tolerate a failure.
     Weakened,
-    /// Something that should run is not served.
+    /// A package that should run is unavailable, or this node has no current cluster state.
     Down,
 }
 
-/// A package in few words.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackageSummary {
-    /// Its name.
     pub name: PackageName,
-    /// How it is.
     pub state: StateWord,
-    /// Whether clients should get an answer from it, and do not.
+    /// Whether the package should be serving clients but is unavailable.
     pub missed: bool,
-    /// Who owns it.
     pub owner: Option<NodeName>,
     /// Its fencing token, while owned.
     pub token: Option<Token>,
-    /// Since when it is in this state.
+    /// When the package entered this state.
     pub since: Option<WallMillis>,
     /// Why it is in this state.
     pub reason: String,
-    /// The nodes of its list, in its order of preference.
+    /// The package's nodes, in order of preference.
     pub nodes: Vec<NodeName>,
-    /// Those of them that cannot take it now, each with why.
+    /// The nodes that cannot run the package now, with the reason.
     pub out: BTreeMap<NodeName, String>,
 }
 
 impl PackageSummary {
-    /// The same package in few words.
     pub fn of(view: PackageView) -> Self {
         let missed = view.is_missed();
         let nodes = view.nodes.iter().map(|node| node.name.clone()).collect();
@@ -79,11 +71,11 @@ impl PackageSummary {
     }
 }
 
-/// Most packages that a sentence names.
+/// Maximum number of packages that the headline lists by name.
 const NAMED_MAX: usize = 3;
 
 impl Headline {
-    /// What matters most first: who is not served, then what would not survive a failure, then what else is to be done.
+    /// Builds the headline. Unavailable packages take precedence over warnings and fault tolerance.
     pub fn of(cluster: Option<&ClusterStatus>, packages: &[PackageSummary], stale: bool) -> Self {
         let prefix = if cluster.is_some_and(ClusterStatus::is_failover_off) { "Failover is off. " } else { "" };
         let say = |health, sentence: String| Self { health, sentence: format!("{prefix}{sentence}") };

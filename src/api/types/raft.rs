@@ -1,4 +1,4 @@
-//! Consensus, as JSON.
+//! JSON types for Raft status, leadership transfer, force-standalone and leaving the cluster.
 
 use std::net::SocketAddr;
 
@@ -11,54 +11,45 @@ use crate::raft::Role;
 /// `GET /v1/raft`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RaftView {
-    /// The cluster; none on a node that has not heard of it yet.
+    /// `None` on a node that has not received the cluster state yet.
     pub cluster: Option<ClusterId>,
-    /// Its profile, from which the election timeout and the heartbeat follow.
+    /// The cluster's profile, which determines the election timeout and heartbeat interval.
     pub profile: Option<Profile>,
-    /// The node that answers.
+    /// The responding node, which the following fields describe.
     pub node: String,
-    /// Its id.
     pub id: NodeId,
-    /// What it is.
     pub role: Role,
-    /// The term it is in.
     pub term: u64,
-    /// Who leads, as far as it knows.
+    /// The last known leader.
     pub leader: Option<String>,
-    /// Whether a change of voters is under way: majorities of both sets are needed until it ends.
+    /// Whether a change of voters is in progress, during which both voter sets need a majority.
     pub changing: bool,
-    /// Last entry in its log.
+    /// The last entry in the log.
     pub last_log: Option<LogIndex>,
-    /// Last entry that it knows to be committed.
+    /// The last entry known to be committed.
     pub committed: Option<LogIndex>,
-    /// Last entry applied there.
+    /// The last applied entry.
     pub applied: Option<LogIndex>,
-    /// Last entry in its newest snapshot.
+    /// The last entry in the newest snapshot.
     pub snapshot: Option<LogIndex>,
-    /// How long ago a majority last answered the leader; none where no leader answers.
+    /// Time since a majority last responded to the leader; `None` if no leader is reachable.
     pub majority_heard: Option<Millis>,
-    /// Whether the members' progress is the leader's word; without a leader nobody knows it.
+    /// Whether `members` comes from the leader. Otherwise their progress is unknown.
     pub by_the_leader: bool,
-    /// Every member of Raft.
     pub members: Vec<RaftMember>,
 }
 
 /// One member of Raft.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RaftMember {
-    /// Its id.
     pub id: NodeId,
-    /// Its name.
     pub name: String,
-    /// Where it answers.
     pub address: SocketAddr,
-    /// Whether it votes.
     pub voter: bool,
-    /// Whether it leads.
     pub leader: bool,
     /// The last entry known to be on its disk.
     pub matched: Option<LogIndex>,
-    /// How long ago the leader last heard of it.
+    /// Time since the member last responded to the leader.
     pub heard: Option<Millis>,
 }
 
@@ -66,57 +57,51 @@ pub struct RaftMember {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StepDownRequest {
-    /// Who is to lead; whoever is best placed when absent.
+    /// The new leader; by default the best candidate.
     #[serde(default)]
     pub to: Option<NodeName>,
 }
 
-/// What `step-down` and `start-election` answer.
+/// The response to `step-down` and `start-election`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Leading {
-    /// Who leads now, if that is known yet.
+    /// The current leader, if known yet.
     pub leader: Option<String>,
-    /// In which term.
     pub term: u64,
 }
 
-/// `GET /v1/raft/force-standalone`: what a node that goes on alone gives up.
+/// `GET /v1/raft/force-standalone`: a preview of forcing this node standalone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StandalonePlan {
-    /// The cluster's name, which the operator types.
+    /// The cluster's name, which the operator must type to confirm.
     pub cluster: String,
-    /// Its id.
     pub id: ClusterId,
-    /// The node that would go on.
+    /// The node that would become standalone.
     pub node: NodeName,
-    /// Voters of the cluster, this node included.
+    /// The number of voters, including this node.
     pub voters: usize,
-    /// Last entry in this node's log; what was written after it is lost here.
+    /// The last entry in this node's log. Later entries are lost to the new cluster.
     pub last_log: Option<LogIndex>,
     /// Every other member.
     pub others: Vec<OtherMember>,
-    /// Why it is refused as things are; none when it is not.
+    /// The reason, if the request would be refused.
     pub refused: Option<String>,
-    /// What is given up, a sentence each.
+    /// Human-readable descriptions of what would be lost.
     pub gives_up: Vec<String>,
 }
 
-/// A member beside the one that would go on alone.
+/// A member other than the one that would become standalone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OtherMember {
-    /// Its id.
     pub id: NodeId,
-    /// Its name.
     pub name: NodeName,
-    /// Where it answered.
     pub address: SocketAddr,
-    /// Whether it votes.
     pub voter: bool,
-    /// Whether it answers now; only voters are asked.
+    /// Whether the member responds now. Only voters are probed.
     pub answers: bool,
-    /// Whether a fence device can switch it off.
+    /// Whether the member has a fence device.
     pub fence_device: bool,
-    /// What it owned, as far as is known here.
+    /// The packages that the member was last known to own.
     pub owned: Vec<PackageName>,
 }
 
@@ -126,39 +111,38 @@ pub struct OtherMember {
 pub struct StandaloneRequest {
     /// The cluster's name, as the operator typed it.
     pub cluster: String,
-    /// Have former members with a fence device switched off.
+    /// Powers off the former members that have a fence device.
     #[serde(default)]
     pub fence: bool,
 }
 
-/// What it answers; the agent then begins again as the cluster of one.
+/// The response to a [`StandaloneRequest`]. The agent then restarts as a one-node cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StandaloneBegun {
     /// The new cluster.
     pub cluster: ClusterId,
-    /// The one before.
+    /// The old cluster.
     pub from: ClusterId,
     /// Where the old store and identity are kept.
     pub kept: String,
 }
 
-/// `GET /v1/cluster/leave`: whether this node may leave, and what it knows.
+/// `GET /v1/cluster/leave`: a preview of leaving the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeavePlan {
-    /// The cluster's name, which the operator types.
+    /// The cluster's name, which the operator must type to confirm.
     pub cluster: String,
-    /// Its id.
     pub id: ClusterId,
     /// The node that would leave.
     pub node: NodeName,
-    /// Why it is refused as things are; none when it is not.
+    /// The reason, if the request would be refused.
     pub refused: Option<String>,
-    /// The last entry of its log, of which it may not know whether it is committed.
+    /// The last entry in this node's log, which may be uncommitted.
     pub upto: LogIndex,
-    /// Where its own log begins, if it went on alone: what was written later is not known to the old cluster.
+    /// After force-standalone, the index at which the logs diverge. The old cluster lacks all later entries.
     #[serde(default)]
     pub alone_after: Option<LogIndex>,
-    /// Every definition that it knows.
+    /// All package definitions that this node knows.
     pub packages: Vec<Package>,
 }
 
@@ -168,18 +152,18 @@ pub struct LeavePlan {
 pub struct LeaveRequest {
     /// The cluster's name, as the operator typed it.
     pub cluster: String,
-    /// The entry up to which keys and packages were written down elsewhere; none when nobody wants them.
+    /// The log index up to which keys and packages were exported; `None` if no export is wanted.
     #[serde(default)]
     pub exported: Option<LogIndex>,
 }
 
-/// What it answers; the agent then begins again, in no cluster.
+/// The response to a [`LeaveRequest`]. The agent then restarts without a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Left {
     /// The cluster that was left.
     pub cluster: ClusterId,
-    /// Which node this was in it.
+    /// The node's former ID.
     pub node: NodeId,
-    /// Where its store and identity will be kept once it joins another.
+    /// Where the old store and identity will be kept once the node joins another cluster.
     pub kept: String,
 }

@@ -1,4 +1,4 @@
-//! A real cluster in the lab: agents on every node, `testpkg1` on the first two that may own it.
+//! A real cluster in the lab, with an agent on every node. `testpkg1` may run on the first two nodes.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -13,22 +13,21 @@ use crate::engine::Profile;
 use crate::lab::{Lab, LabNode, LabSpec, Moment, Observer, floating_address, loopback, wait_until};
 use crate::package::On;
 
-/// The package everybody watches.
+/// The package that the demo observes.
 pub const PACKAGE: &str = "testpkg1";
-/// Where its program answers.
+/// The port of the package's program.
 const PORT: u16 = 8080;
-/// Restarts in place before the package moves: more than a benchmark kills its program in ten minutes.
+/// Local restarts before a failover; more than a benchmark can cause in ten minutes.
 const RESTARTS: u32 = 1000;
 /// The port of every agent.
 const AGENT_PORT: u16 = 7420;
-/// Longest that a verb may take.
+/// Timeout of a pkgctl subcommand.
 const VERB_WITHIN: Duration = Duration::from_secs(90);
-/// Longest that the cluster may take to be whole again.
+/// Timeout for the cluster to recover fully.
 pub const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A cluster in the lab.
 pub struct DemoCluster {
-    /// Its namespaces.
     pub lab: Lab,
     /// Its nodes, in order of preference.
     pub nodes: Vec<String>,
@@ -57,7 +56,7 @@ fn agent_at(place: &LabNode, port: u16) -> Vec<String> {
     words.to_vec()
 }
 
-/// A node with leases that end nothing: the agent is told that somebody else runs its keeper.
+/// The command of a node that does not enforce leases. `lab-unleased` acts as the keeper, so the agent starts none.
 fn unleased(place: &LabNode) -> Vec<String> {
     let (binary, root) = (place.binary.display().to_string(), place.disk.display().to_string());
     let role = [binary, "lab-unleased".into(), root];
@@ -65,12 +64,13 @@ fn unleased(place: &LabNode) -> Vec<String> {
 }
 
 impl DemoCluster {
-    /// Builds the lab, founds the cluster, joins the other nodes and runs the package. `say` hears each step.
+    /// Builds the lab, creates the cluster, joins the other nodes and runs the package. `say` receives progress
+    /// messages.
     pub fn build(binary: PathBuf, nodes: &[&str], profile: Profile, say: &dyn Fn(&str)) -> Result<Self> {
         Self::build_of(agent, binary, nodes, profile, say)
     }
 
-    /// The same with leases that end nothing: a node that is cut off goes on acting. To show that the observer sees it.
+    /// Like [`Self::build`], without lease enforcement, so an isolated node stays active. Used to test the observer.
     pub fn build_unleased(binary: PathBuf, nodes: &[&str], profile: Profile, say: &dyn Fn(&str)) -> Result<Self> {
         Self::build_of(unleased, binary, nodes, profile, say)
     }
@@ -152,7 +152,7 @@ impl DemoCluster {
         Ok(cluster)
     }
 
-    /// An address, and a program that runs where it is.
+    /// The package file in which the program runs only on the owner.
     fn owned(&self, node: &str) -> String {
         let (owners, service) = (self.owners(), self.service());
         let address = match self.loopback_service {
@@ -167,7 +167,8 @@ impl DemoCluster {
         )
     }
 
-    /// An address, and a program that runs on every node: no beats tell of who is acting.
+    /// The package file in which the program runs on every node. It records no heartbeats, which would not identify the
+    /// owner.
     fn on_every_node(&self) -> String {
         let owners = self.owners();
         format!(
@@ -183,7 +184,7 @@ impl DemoCluster {
         self.nodes.iter().take(2).collect()
     }
 
-    /// Has the package's program run there, and waits until it does.
+    /// Redefines where the package's program runs, and waits until it runs there.
     pub fn run_program_on(&self, on: On) -> Result<()> {
         if self.program_on.replace(on) == on {
             return Ok(());
@@ -202,7 +203,7 @@ impl DemoCluster {
         runs.context("the package is not running with its latest definition")
     }
 
-    /// Stores another definition of the package, although that restarts it.
+    /// Stores a new definition of the package, allowing a restart.
     pub fn define(&self, text: &str) -> Result<()> {
         let node = self.nodes.first().context("a cluster needs a node")?;
         let file = self.lab.scratch().join(format!("{PACKAGE}.toml"));
@@ -215,7 +216,7 @@ impl DemoCluster {
         up.map(|_| ()).with_context(|| format!("the agent of {node} does not answer: {}", self.lab.console(node)))
     }
 
-    /// Runs a verb of ours inside a node; what it printed.
+    /// Runs a pkgctl subcommand on a node and returns its standard output.
     pub fn verb(&self, node: &str, words: &[&str]) -> Result<String> {
         let (binary, disk) = (self.binary.display().to_string(), self.lab.place(node).disk.display().to_string());
         let argv: Vec<&str> = [binary.as_str(), "--root", &disk].into_iter().chain(words.iter().copied()).collect();
@@ -226,7 +227,7 @@ impl DemoCluster {
         Ok(output.stdout)
     }
 
-    /// A node's answer in JSON, if it can be had and is up to date.
+    /// A subcommand's JSON output on `node`; `None` if it fails or is stale.
     fn json(&self, node: &str, words: &[&str]) -> Option<Value> {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let said = self.verb(node, &words).ok()?;
@@ -234,19 +235,19 @@ impl DemoCluster {
         (value["stale"] != true).then_some(value)
     }
 
-    /// The answer of whichever node can give one.
+    /// A subcommand's JSON output from any node that can provide it.
     fn ask(&self, words: &[&str]) -> Result<Value> {
         let powered = || self.nodes.iter().filter(|n| self.lab.init_pid(n).is_ok());
         let found = wait_until(WHOLE_WITHIN, || powered().find_map(|node| self.json(node, words)));
         found.with_context(|| format!("no node answers `pkgctl {}`", words.join(" ")))
     }
 
-    /// What `status` says of the package.
+    /// The package's view from `status`.
     pub fn view(&self) -> Result<Value> {
         Ok(self.ask(&["status", PACKAGE])?["view"].clone())
     }
 
-    /// The nodes on which what runs on every node is well.
+    /// The eligible nodes on which all every-node resources are up.
     pub fn well_nodes(&self, view: &Value) -> Vec<String> {
         let is_up = |resource: &Value| resource["state"] == "up";
         let is_well = |node: &&Value| {
@@ -263,12 +264,12 @@ impl DemoCluster {
         Ok((text("owner"), view["token"].as_u64().unwrap_or_default(), text("reason")))
     }
 
-    /// What the cluster has written down about the package, oldest first.
+    /// The package's events, oldest first.
     pub fn ledger(&self) -> Result<Vec<Value>> {
         Ok(self.ask(&["status", PACKAGE])?["events"].as_array().cloned().unwrap_or_default())
     }
 
-    /// The same by the word of one node, if it can give it now.
+    /// Like [`Self::ledger`], from one node and without retrying.
     pub fn ledger_of(&self, node: &str) -> Option<Vec<Value>> {
         self.json(node, &["status", PACKAGE])?["events"].as_array().cloned()
     }
@@ -278,7 +279,7 @@ impl DemoCluster {
         Ok(self.ask(&["status"])?["cluster"]["leader"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// What the scheduler grants on the owner: `fifo` or `best-effort`.
+    /// The keeper's scheduling mode on the first responding node: `fifo` or `best-effort`.
     pub fn scheduling(&self) -> Result<String> {
         Ok(self.ask(&["status"])?["local"]["scheduling"].as_str().unwrap_or_default().to_owned())
     }
@@ -297,7 +298,7 @@ impl DemoCluster {
         Ok(serde_json::from_value::<crate::package::Millis>(lease).context("the first node has no lease")?.duration())
     }
 
-    /// Waits until every node has a live session and is heard, then makes every node eligible again.
+    /// Waits for a leader and a responsive session on every node, then makes every node eligible again.
     pub fn whole(&self) -> Result<()> {
         let whole = wait_until(WHOLE_WITHIN, || {
             let status = self.ask(&["status"]).ok()?;
@@ -306,12 +307,12 @@ impl DemoCluster {
             (live && nodes.len() == self.nodes.len() && status["cluster"]["leader"].is_string()).then_some(())
         });
         whole.context("the cluster did not recover in time")?;
-        // The agent of the node asked may just be coming back.
+        // The node's agent may still be restarting.
         let ran = wait_until(WHOLE_WITHIN, || self.verb(&self.nodes[0], &["run", PACKAGE]).ok());
         ran.map(|_| ()).with_context(|| format!("the agent of {} does not answer", self.nodes[0]))
     }
 
-    /// Watches the package from the client, from its first answer on, with a new connection that often.
+    /// Starts probing the package from the client at the given interval, and waits for the first response.
     pub fn watch(&self, every: Duration) -> Result<Observer> {
         let since = Moment::now();
         let observer = Observer::start_every(&self.lab, self.service(), every)?;

@@ -1,4 +1,4 @@
-//! The faults of the demo and the benchmark: what is done, what must follow, and how it is undone.
+//! The faults of the demo and the benchmark: injection, expected outcome and recovery.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::lab::verdict::{FaultWindow, Verdict, judge};
 use crate::lab::{Direction, Moment, NodeProcess, Observer, PROBE_EVERY, wait_until};
 use crate::package::On;
 
-/// How long the client goes on watching after the package answers again.
+/// How long the client keeps probing after the package has recovered.
 const AFTERMATH: Duration = Duration::from_millis(500);
-/// The same after a program was killed: the next one in a row is to be killed after a good run, so that it is restarted
-/// without a pause.
+/// How long the client keeps probing after a program was killed. The restarted program must run this long so that the
+/// next kill is followed by a restart without backoff.
 const GOOD_RUN: Duration = Duration::from_millis(1200);
 
 /// A fault.
@@ -65,7 +65,7 @@ impl Fault {
         Fault::Stop,
     ];
 
-    /// What runs without `--fault`.
+    /// The faults injected without `--fault`.
     pub const HANDFUL: [Fault; 6] =
         [Fault::PowerOff, Fault::ProgramKill, Fault::AgentKill, Fault::LinkCut, Fault::Move, Fault::Stop];
 
@@ -88,7 +88,7 @@ impl Fault {
         }
     }
 
-    /// What is done to whom.
+    /// Describes the fault for the demo's output.
     fn sentence(self, owner: &str, leader: &str) -> String {
         match self {
             Fault::PowerOff => format!("{owner} loses power"),
@@ -107,7 +107,7 @@ impl Fault {
         }
     }
 
-    /// The word in the ledger after which the cluster has done all that the fault asks of it.
+    /// The ledger event that marks the end of the recovery.
     fn ends_with(self) -> Option<&'static str> {
         if self.changes_owner() || self == Fault::QuorumLoss {
             return Some("running");
@@ -115,7 +115,7 @@ impl Fault {
         (self == Fault::ProgramKill).then_some("report")
     }
 
-    /// Whether another node must answer after it.
+    /// Whether the package is expected to move to another node.
     fn changes_owner(self) -> bool {
         match self {
             Fault::LeaderKill | Fault::ProgramKill | Fault::AgentKill | Fault::QuorumLoss => false,
@@ -131,7 +131,7 @@ impl Fault {
         }
     }
 
-    /// Time between two probes: an outage seems longer by up to twice that.
+    /// The probe interval. An outage is overestimated by up to twice this time.
     fn probe_every(self) -> Duration {
         if self == Fault::MoveAddress { Duration::from_millis(1) } else { PROBE_EVERY }
     }
@@ -142,22 +142,21 @@ impl Fault {
     }
 }
 
-/// What came of a fault.
+/// The result of injecting a fault.
 #[derive(Clone, Debug)]
 pub struct FaultOutcome {
-    /// Which one.
     pub fault: Fault,
-    /// When it was done.
+    /// When the fault was injected.
     pub at: Moment,
-    /// What the observer saw.
+    /// The observer's measurements.
     pub verdict: Verdict,
-    /// It was healed, by whom it should have been, and never were two nodes acting.
+    /// Whether the package recovered on the expected node, without split-brain.
     pub good: bool,
-    /// What happened, in a sentence.
+    /// A one-sentence summary.
     pub story: String,
 }
 
-/// Does it, watches, undoes it. `say` hears what happens, as it happens.
+/// Injects a fault, observes the recovery and undoes the fault. `say` receives progress messages.
 pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<FaultOutcome> {
     prepare(cluster, fault)?;
     let (owner, token, _) = cluster.owner()?;
@@ -185,18 +184,18 @@ pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<Fa
     Ok(FaultOutcome { fault, at: done.at, verdict, good, story })
 }
 
-/// Brings about the circumstances that the fault is about.
+/// Establishes the fault's preconditions, such as whether the owner is the leader.
 fn prepare(cluster: &DemoCluster, fault: Fault) -> Result<()> {
     cluster.run_program_on(fault.program_on())?;
     let leader = cluster.leader()?;
     let owners: Vec<&String> = cluster.nodes.iter().take(2).collect();
     match fault {
         Fault::PowerOffLeader => {
-            // The package can go to two nodes; where the third leads, it loses power until one of them does.
+            // Only two nodes can own the package. Power-cycle any other leader until one of them is elected.
             let mut leader = leader;
             while !owners.contains(&&leader) {
                 cluster.lab.power_off(&leader)?;
-                // One that is back before it is missed leads on.
+                // A leader that returns before a new election would remain the leader.
                 let missed =
                     wait_until(WHOLE_WITHIN, || cluster.leader().ok().filter(|now| !now.is_empty() && *now != leader));
                 missed.context("no other node became the leader")?;
@@ -224,7 +223,7 @@ fn prepare(cluster: &DemoCluster, fault: Fault) -> Result<()> {
     }
 }
 
-/// What was done, and what undoing it needs.
+/// An injected fault, with the state needed to undo it.
 struct Done {
     at: Moment,
     node: String,

@@ -11,7 +11,7 @@ use super::mode::Mode;
 use super::report::Teller;
 use crate::config::Places;
 
-/// Prints the commands, and waits until this process is told to end.
+/// Prints the commands, and waits for a termination signal.
 pub(super) fn wait(cluster: &DemoCluster, mode: &Mode, teller: &Teller) -> Result<()> {
     cluster.delete_package()?;
     let commands = commands(cluster, mode)?;

@@ -1,10 +1,13 @@
-//! `pkgctl demo`: a three-node cluster and a client on this machine, faults, and what an outside observer saw.
+//! `pkgctl demo`: runs a three-node cluster on this machine, injects faults and measures their effect on a client.
 //!
-//! - [`cluster`]: the cluster in the lab. [`fault`]: what is done to it. `story`: what happens then, as it happens.
-//! - [`observed`]: a fault without leases, to show that the observer sees two nodes acting.
-//! - [`postgresql`]: the same with a replicated database.
+//! - [`cluster`]: the cluster in the lab.
+//! - [`fault`]: fault injection.
+//! - `story`: the timeline printed after each fault.
+//! - [`observed`]: a self-test that the observer detects split-brain.
+//! - [`postgresql`]: the demo with a replicated database.
 //! - `mode`: namespaces, or loopback where they are denied.
-//! - `report`: what people and machines read. `kept`: the cluster left running.
+//! - `report`: text and JSON output.
+//! - `kept`: `--keep`, which leaves the cluster running.
 
 pub mod cluster;
 pub mod fault;
@@ -79,7 +82,7 @@ impl From<DemoProfile> for Profile {
     }
 }
 
-/// Runs the demo; 0 only if every fault was healed and never two nodes were acting.
+/// Runs the demo. Exits with 0 only if the cluster recovered from every fault without split-brain.
 pub fn run(args: &DemoArgs, json: bool) -> ExitCode {
     exit_code(show(args, json))
 }
@@ -168,7 +171,7 @@ fn show_database(args: &DemoArgs, json: bool) -> Result<bool> {
     Ok(good)
 }
 
-/// The fault without leases alone: never good, because two nodes act.
+/// Runs only the fault without leases. The result is always a failure, because it causes split-brain.
 fn show_unleased(binary: PathBuf, profile: Profile, teller: &Teller) -> Result<bool> {
     let seen = unleased(binary, profile, teller)?;
     teller.observed(&seen);
@@ -177,7 +180,7 @@ fn show_unleased(binary: PathBuf, profile: Profile, teller: &Teller) -> Result<b
     Ok(false)
 }
 
-/// Two nodes act for a while, and the observer must have seen it.
+/// Causes split-brain deliberately, and fails unless the observer detects it.
 fn unleased(binary: PathBuf, profile: Profile, teller: &Teller) -> Result<FaultOutcome> {
     let seen = observed::run_unleased(binary, &NODES, profile, &|text| teller.say(text));
     let seen = seen.context("without leases")?;

@@ -1,5 +1,5 @@
-//! Before anything else the observer is shown what it is there to see: with the leases switched off, a cut-off owner goes
-//! on acting while its standby takes over. If the observer does not see that, its word about leases is worth nothing.
+//! The observer's self-test. With leases disabled, an isolated owner stays active while its standby takes over. An
+//! observer that misses this cannot show that leases prevent it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::engine::Profile;
 use crate::lab::verdict::{FaultWindow, judge};
 use crate::lab::{Direction, Moment, PROBE_EVERY};
 
-/// How long both may act before the demonstration ends.
+/// How long both nodes stay active before the test ends.
 const BOTH_ACT: Duration = Duration::from_millis(500);
 
-/// Builds a cluster without leases, cuts its owner's link, and answers what the observer saw; it is never good. The
-/// cluster is taken down again. `say` hears each step.
+/// Builds a temporary cluster without lease enforcement, cuts the owner's link and returns the outcome, which is never
+/// `good`. `say` receives progress messages.
 pub fn run_unleased(binary: PathBuf, nodes: &[&str], profile: Profile, say: &dyn Fn(&str)) -> Result<FaultOutcome> {
     let cluster = DemoCluster::build_unleased(binary, nodes, profile, say)?;
     let (owner, token, _) = cluster.owner()?;

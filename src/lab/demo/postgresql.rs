@@ -13,7 +13,7 @@ use crate::engine::Profile;
 use crate::lab::verdict::Verdict;
 use crate::lab::{Database, Direction, Moment, Stalls, Writer, wait_until};
 
-/// What runs without `--fault`.
+/// The faults injected without `--fault`.
 pub(super) const FAULTS: [Fault; 5] = [Fault::PowerOff, Fault::ProgramKill, Fault::Freeze, Fault::LinkCut, Fault::Move];
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -23,9 +23,7 @@ const POLL_MS: u16 = 100;
 pub struct DatabaseCluster {
     /// Commits rows through the floating address.
     pub writer: Writer,
-    /// The cluster.
     pub cluster: DemoCluster,
-    /// The installation.
     pub database: Database,
 }
 
@@ -75,7 +73,7 @@ impl DatabaseCluster {
     /// Waits until writes that were sent after `since` are acknowledged.
     ///
     /// # Errors
-    /// None are.
+    /// The wait timed out.
     pub fn until_written(&self, since: Moment) -> Result<()> {
         until("writes are acknowledged", || self.writer.has_written(since, 20))
     }

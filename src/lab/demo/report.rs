@@ -1,4 +1,4 @@
-//! What people and machines read of a demo.
+//! The demo's text and JSON output.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::engine::Profile;
 use crate::lab::Moment;
 use crate::table::print_table;
 
-/// Tells what happens, as it happens, with the time since the start.
+/// Prints timestamped progress messages and the final results.
 pub(super) struct Teller {
     json: bool,
     start: Moment,
@@ -23,14 +23,14 @@ impl Teller {
 
     pub(super) fn say(&self, text: &str) {
         let at = Moment::now().since(self.start);
-        // Machines read standard output; people who also want to watch read standard error.
+        // In JSON mode, standard output is reserved for the result.
         match self.json {
             true => anstream::eprintln!("{:8.3} s  {text}", at.as_secs_f64()),
             false => anstream::println!("{:8.3} s  {text}", at.as_secs_f64()),
         }
     }
 
-    /// A line to be copied.
+    /// Prints a line without a timestamp, so that it can be copied.
     pub(super) fn plain(&self, text: &str) {
         match self.json {
             true => anstream::eprintln!("    {text}"),

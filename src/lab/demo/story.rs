@@ -1,5 +1,4 @@
-//! What happens after a fault, told with times: what the client sees, as it sees it, and then why, by the cluster's own
-//! ledger.
+//! The timeline printed after a fault: first the client's observations, then the cluster's events that explain them.
 
 use std::time::Duration;
 
@@ -7,13 +6,13 @@ use serde_json::Value;
 
 use crate::lab::{Moment, Observer, Probe, ProbeResult, wait_until};
 
-/// How long the ledger may lag behind an answer that the client has had.
+/// How long the ledger may lag behind a response to the client.
 const LEDGER_LAG: Duration = Duration::from_millis(500);
 
 /// The wall clock counts whole milliseconds.
 const TICK_MS: f64 = 1.0;
 
-/// Waits for the answer that ends the fault, and tells what the client sees meanwhile.
+/// Waits for a response from a node that `ends` accepts. Reports the first failed probe and the recovery.
 pub(super) fn follow(
     observer: &Observer,
     at: Moment,
@@ -45,12 +44,12 @@ pub(super) fn follow(
     })
 }
 
-/// Tells what the cluster has written down since the fault, once `complete` is among it.
+/// Reports the ledger's events since the fault, after waiting briefly for the event `complete`.
 pub(super) fn reasons(ledger: impl Fn() -> Option<Vec<Value>>, at: Moment, complete: Option<&str>, say: &dyn Fn(&str)) {
     let from = at.wall();
     let since = |event: &Value| event["wall"].as_f64().map(|wall| wall - from).filter(|after| *after >= -TICK_MS);
     let mut events = Vec::new();
-    // A ledger that cannot be had now is no reason to end a demonstration; the verdict is the observer's alone.
+    // An unavailable ledger does not fail the demo, because the verdict depends only on the observer.
     let _ = wait_until(LEDGER_LAG, || {
         events = ledger()?.into_iter().filter(|event| since(event).is_some()).collect();
         complete.is_none_or(|word| events.iter().any(|event| event["what"] == word)).then_some(())

@@ -1,4 +1,4 @@
-//! Where waiting for the disk happens: never on a thread that tasks run on.
+//! Keeps blocking disk I/O off the async runtime's threads.
 
 use std::io;
 use std::time::Duration;
@@ -6,21 +6,21 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use openraft::AsyncRuntime;
 
-/// Where waiting for the disk happens.
+/// How blocking disk I/O is executed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskTime {
-    /// On threads of their own.
+    /// On dedicated threads.
     #[default]
     Threads,
-    /// As a pause of that length on the runtime's clock, for simulated runtimes, in which real threads have no time.
+    /// Inline, after this delay on the runtime's clock. For simulations, whose virtual time cannot account for threads.
     Simulated(Duration),
 }
 
 impl DiskTime {
-    /// Does what takes long or waits for the disk.
+    /// Runs slow or blocking work without blocking the runtime.
     ///
     /// # Errors
-    /// The work's own, or when there is no thread for it.
+    /// When `work` fails, or its thread cannot be started.
     pub async fn aside<Rt: AsyncRuntime, T: Send + 'static>(
         self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,

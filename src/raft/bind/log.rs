@@ -1,4 +1,4 @@
-//! Openraft's log storage on our store.
+//! Implements openraft's log storage on [`LogStore`].
 
 use std::fmt::Debug;
 use std::io;
@@ -13,7 +13,7 @@ use super::types::{LogEntry, LogId, RaftVote, Types, entry_of, log_id, mark, rec
 use crate::raft::store::log::LogStore;
 use crate::raft::store::writer::Done;
 
-/// Entries of one read for replication, at most; a follower that is far behind gets them in several requests.
+/// Maximum number of entries per replication read. A follower that is far behind needs several requests.
 const READ_MAX: u64 = 256;
 
 /// The store as openraft sees it.
@@ -23,7 +23,6 @@ pub struct RaftLog<Rt> {
 }
 
 impl<Rt> RaftLog<Rt> {
-    /// The same store.
     pub fn new(store: LogStore) -> Self {
         Self { store, _runtime: PhantomData }
     }

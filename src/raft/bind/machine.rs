@@ -21,15 +21,15 @@ use crate::raft::feed::Feed;
 use crate::raft::store::snapshot::{Snapshot, SnapshotFile, SnapshotFiles};
 use crate::raft::watched::Watched;
 
-/// What was applied, shared with everyone who reads it.
+/// The applied state, shared between the state machine and its readers.
 pub struct Shared {
-    /// The state. Locked before any line of the feed.
+    /// Lock order: this lock first, then any subscriber's queue in the feed.
     pub applied: Arc<RwLock<AppliedState>>,
-    /// Who follows the log.
+    /// The subscribers to applied entries.
     pub feed: Feed,
-    /// What was changed of the key/value tree lately.
+    /// Recent key/value changes.
     pub watched: Watched,
-    /// The lease rules that `apply` holds: all of them; simulations drop one.
+    /// The lease rules that `apply` enforces. Only simulations disable any.
     pub rules: Rules,
 }
 
@@ -38,14 +38,13 @@ pub struct Machine<Rt> {
     shared: Arc<Shared>,
     snapshots: SnapshotFiles,
     disk_time: DiskTime,
-    /// Rung when so much was applied that somebody should look at the log.
+    /// Wakes the compaction task after every [`LOOK_EVERY`] applied entries.
     bell: Sender<()>,
     unseen: u64,
     _runtime: PhantomData<fn() -> Rt>,
 }
 
 impl<Rt: AsyncRuntime> Machine<Rt> {
-    /// A state machine over that state and those files.
     pub fn new(shared: Arc<Shared>, snapshots: SnapshotFiles, disk_time: DiskTime, bell: Sender<()>) -> Self {
         Self { shared, snapshots, disk_time, bell, unseen: 0, _runtime: PhantomData }
     }
@@ -54,7 +53,7 @@ impl<Rt: AsyncRuntime> Machine<Rt> {
         self.unseen += 1;
         if self.unseen >= LOOK_EVERY {
             self.unseen = 0;
-            // Full means that it rings already, closed that nobody listens.
+            // A full channel means that a wakeup is pending, and a closed one that the task has exited.
             let _ = self.bell.try_send(());
         }
     }
@@ -122,7 +121,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<Types<Rt>> for Machine<Rt> {
             self.shared.watched.replaced(applied.state.applied);
             replaced
         };
-        // A large tree takes its time to go.
+        // Dropping a large tree is slow.
         let forget = move || {
             drop(replaced);
             Ok(())
@@ -135,7 +134,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<Types<Rt>> for Machine<Rt> {
     }
 }
 
-/// One snapshot being made.
+/// Builds one snapshot.
 pub struct Builder<Rt> {
     applied: AppliedState,
     snapshots: SnapshotFiles,

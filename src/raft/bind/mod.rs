@@ -1,10 +1,10 @@
-//! Openraft's own ports on our parts. Nothing outside `raft/` sees any of these types.
+//! Implementations of openraft's traits. No openraft type is visible outside `raft`.
 //!
-//! - `types`: the type configuration, and conversions from and to our own records.
-//! - `log`: Raft's log storage on the store. `machine`: its state machine on `engine::apply`.
-//! - `network`: calls to other nodes. `wire`: what those calls carry.
-//! - `disk_time`: where waiting for the disk happens.
-//! - `settings`: its configuration, from a profile.
+//! - `types`: the type configuration, and conversions to and from pkgctl's records.
+//! - `log`: log storage. `machine`: the state machine, on top of `engine::apply`.
+//! - `network`: outgoing RPC. `wire`: RPC messages.
+//! - `disk_time`: execution of blocking disk I/O.
+//! - `settings`: openraft's configuration for a profile.
 
 pub mod disk_time;
 pub mod log;

@@ -1,4 +1,4 @@
-//! Openraft's calls to other nodes, over the `Peers` port.
+//! Implements openraft's outgoing RPC on the `Peers` trait.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -25,36 +25,33 @@ use crate::raft::record::{Member, Vote};
 use crate::raft::reverted::Acknowledgements;
 use crate::raft::store::snapshot::SnapshotFile;
 
-/// Bytes of one append, unless its first entry alone is larger; well below what `net` accepts.
+/// Maximum size of an append request, unless its first entry alone is larger. Well below the limit of `net`.
 const APPEND_BYTES: usize = 2 << 20;
-/// Bytes of one part of a snapshot. Parts go over connections of their own, so that heartbeats pass them by.
+/// Size of a snapshot chunk. Chunks use separate connections, so they do not delay heartbeats.
 const PART_BYTES: usize = 1 << 20;
-/// How long a part may take.
+/// Timeout for sending one chunk.
 const PART_WITHIN: Duration = Duration::from_secs(10);
 /// How long the whole snapshot may take to be synced, read and installed once it has arrived.
 const INSTALL_WITHIN: Duration = Duration::from_secs(60);
-/// How often parts may fail, once the first has arrived, before all is begun again.
+/// Chunk failures tolerated after the first chunk has arrived, before the transfer starts over.
 const SETBACKS_MAX: u32 = 20;
 
-/// Makes connections to nodes.
+/// Creates the RPC client for each peer.
 pub struct Network<Rt, P> {
-    /// This node.
     pub me: NodeId,
-    /// The port.
     pub peers: P,
-    /// How long a request with entries may take.
+    /// Timeout of an append request that carries entries.
     pub append_within: Duration,
-    /// Where snapshots are read.
+    /// Executes the reads of snapshot files.
     pub disk_time: DiskTime,
-    /// Who is being sent a snapshot.
+    /// The snapshot transfers in progress.
     pub sendings: Sendings,
     /// What followers have acknowledged; none if reverted logs are not tolerated.
     pub acknowledgements: Option<Acknowledgements>,
-    /// The runtime.
     pub runtime: PhantomData<fn() -> Rt>,
 }
 
-/// One other node.
+/// The RPC client for one peer.
 pub struct Remote<Rt, P> {
     me: NodeId,
     peers: P,
@@ -97,7 +94,8 @@ impl<Rt: AsyncRuntime, P: Peers> Remote<Rt, P> {
             PeerError::Timeout { within, .. } => {
                 RPCError::Timeout(Timeout { action: kind(call), id: self.me.0, target: self.to.0, timeout: within })
             }
-            // Openraft waits before it tries an unreachable node again; a broken connection breaks again at once.
+            // Report a broken connection as unreachable so that openraft backs off; an immediate retry would fail
+            // again.
             PeerError::Unreachable { .. } | PeerError::Broken { .. } => unreachable(e),
         })?;
         let answer: Answer<A> = decode(&bytes).map_err(unreachable)?;
@@ -113,7 +111,7 @@ impl<Rt: AsyncRuntime, P: Peers> Remote<Rt, P> {
         self.call(call, encode(question), within).await
     }
 
-    /// Sends a snapshot part by part, and goes on where it stopped when a part is lost.
+    /// Sends a snapshot in chunks, resuming from the last acknowledged offset after a failure.
     async fn send(&self, vote: Vote, snapshot: SnapshotFile) -> Result<Vote, RPCError<Types<Rt>>> {
         let (last, total) = (snapshot.head.last, snapshot.bytes);
         let (mut at, mut setbacks) = (0, 0);
@@ -166,7 +164,7 @@ impl<Rt: AsyncRuntime, P: Peers> RaftNetworkV2<Types<Rt>> for Remote<Rt, P> {
         rpc: AppendEntriesRequest<Types<Rt>>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<Rt>>, RPCError<Types<Rt>>> {
-        // Openraft gives up a heartbeat itself; until then an answer over a long line may come.
+        // Openraft times out heartbeats itself. Allow the full time, for high-latency links.
         let within = if rpc.entries.is_empty() { option.hard_ttl() } else { self.append_within };
         let mut append = Append {
             vote: vote(&rpc.vote),
@@ -246,7 +244,7 @@ impl<Rt: AsyncRuntime, P: Peers> RaftNetworkV2<Types<Rt>> for Remote<Rt, P> {
     }
 }
 
-/// Encodes a request, leaving away its last entries as long as it is too large and has more than one.
+/// Encodes a request, dropping trailing entries until it fits or only one remains.
 fn encode_bounded(append: &mut Append) -> Vec<u8> {
     loop {
         let body = encode(append);

@@ -7,14 +7,14 @@ use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
 
 use crate::engine::Profile;
 
-/// A new member is waited for until it is no further behind than this.
+/// Maximum lag, in entries, at which openraft considers a new member caught up.
 const BEHIND_MAX: u64 = 6000;
-/// Entries of one append to a follower.
+/// Maximum number of entries per append request.
 const APPEND_ENTRIES: u64 = 256;
-/// Entries of one write to the log.
+/// Maximum number of entries per write to the log.
 const WRITE_ENTRIES: u64 = 1024;
 
-/// How long a request with entries may take: a follower answers once they are durable there.
+/// Timeout of an append request with entries, which includes the follower's disk sync.
 pub fn append_within(profile: Profile) -> Duration {
     2 * profile.election().1
 }
@@ -39,17 +39,18 @@ pub fn settings(profile: Profile, witness: bool, cluster: String, quiet: bool) -
         max_payload_entries: APPEND_ENTRIES,
         max_append_entries: Some(WRITE_ENTRIES),
         replication_lag_threshold: BEHIND_MAX,
-        // `raft::compact` decides about both.
+        // `raft::compact` schedules snapshots and purges.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_elect: !quiet,
-        // A removed leader goes when the agent says so, after the lease sets have followed (rule 14).
+        // The agent makes a removed leader step down, after the lease sets have been updated (rule 14).
         removed_leader_step_down: StepDownPolicy::Never,
-        // A leader that can send but not hear falls silent in turns, so that the others can elect.
+        // A leader that can send but not receive pauses its heartbeats periodically, so the others can hold an
+        // election.
         quorum_loss_probe_interval: Some(2 * millis(max)),
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
-        // A node that comes back is found again within a heartbeat, not within the default second.
+        // Reconnect to a returning node within a heartbeat interval instead of the default second.
         backoff: format!("{heartbeat}ms {heartbeat}ms {heartbeat}ms"),
         ..Config::default()
     };

@@ -28,7 +28,7 @@ pub type RaftVote = openraft::Vote<LeaderId>;
 pub type LogEntry = openraft::Entry<Committed, EntryPayload<Proposal, u64, Member>>;
 /// Openraft's membership.
 pub type Members = openraft::Membership<u64, Member>;
-/// Openraft's membership with its place in the log.
+/// Openraft's membership with its log position.
 pub type StoredMembers = openraft::StoredMembership<Committed, u64, Member>;
 /// Openraft's description of a snapshot.
 pub type SnapshotMeta = openraft::SnapshotMeta<Committed, u64, Member>;
@@ -38,7 +38,7 @@ pub type RaftSnapshot = openraft::Snapshot<Committed, u64, Member, SnapshotFile>
 /// Openraft's types on a given runtime.
 pub struct Types<Rt>(PhantomData<fn() -> Rt>);
 
-/// A command on its way through openraft.
+/// A command as the payload of an openraft entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Proposal(pub Arc<Entry>);
@@ -71,7 +71,7 @@ impl<Rt: AsyncRuntime> RaftTypeConfig for Types<Rt> {
     type ErrorSource = BoxedErrorSource;
 }
 
-// Derives would ask the same of the runtime, which it need not have.
+// Derived implementations would require `Rt` to implement these traits too.
 impl<Rt> fmt::Debug for Types<Rt> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Types")
@@ -105,28 +105,28 @@ impl<Rt> Ord for Types<Rt> {
     }
 }
 
-/// Our mark of openraft's log id.
+/// Converts from openraft's log ID.
 pub fn mark(id: LogId) -> LogMark {
     LogMark { term: id.leader_id.term, index: id.index }
 }
 
-/// Openraft's log id of our mark.
+/// Converts to openraft's log ID.
 pub fn log_id(mark: LogMark) -> LogId {
     LogId { leader_id: mark.term.into(), index: mark.index }
 }
 
-/// Our vote of openraft's.
+/// Converts from openraft's vote.
 pub fn vote(vote: &RaftVote) -> Vote {
     Vote { term: vote.leader_id.term, node: NodeId(vote.leader_id.voted_for), committed: vote.committed }
 }
 
-/// Openraft's vote of ours.
+/// Converts to openraft's vote.
 pub fn vote_of(vote: Vote) -> RaftVote {
     let leader_id = LeaderId { term: vote.term, voted_for: vote.node.0 };
     RaftVote { leader_id, committed: vote.committed }
 }
 
-/// Our membership of openraft's.
+/// Converts from openraft's membership.
 pub fn membership(from: &Members) -> Membership {
     Membership {
         configs: from.get_joint_config().iter().map(|set| set.iter().map(|id| NodeId(*id)).collect()).collect(),
@@ -134,10 +134,10 @@ pub fn membership(from: &Members) -> Membership {
     }
 }
 
-/// Openraft's membership of ours.
+/// Converts to openraft's membership.
 ///
 /// # Errors
-/// When voters are missing among the members, which no membership that openraft made has.
+/// When a voter is not a member, which cannot happen if openraft created the membership.
 pub fn membership_of(from: &Membership) -> Result<Members, String> {
     if from.configs.is_empty() {
         return Ok(Members::default());
@@ -147,7 +147,7 @@ pub fn membership_of(from: &Membership) -> Result<Members, String> {
     Members::new(configs, members).map_err(|e| format!("membership: {e}"))
 }
 
-/// Our record of openraft's entry.
+/// Converts from openraft's log entry.
 pub fn record(entry: LogEntry) -> LogRecord {
     let payload = match entry.payload {
         EntryPayload::Blank => Payload::Blank,
@@ -157,10 +157,10 @@ pub fn record(entry: LogEntry) -> LogRecord {
     LogRecord { mark: mark(entry.log_id), payload }
 }
 
-/// Openraft's entry of our record.
+/// Converts to openraft's log entry.
 ///
 /// # Errors
-/// When its membership is not one.
+/// When the membership is invalid.
 pub fn entry_of(record: &LogRecord) -> Result<LogEntry, String> {
     let payload = match &record.payload {
         Payload::Blank => EntryPayload::Blank,
@@ -170,19 +170,19 @@ pub fn entry_of(record: &LogRecord) -> Result<LogEntry, String> {
     Ok(LogEntry::new(log_id(record.mark), payload))
 }
 
-/// Openraft's stored membership of a snapshot's head.
+/// Converts a snapshot's head to openraft's stored membership.
 ///
 /// # Errors
-/// When its membership is not one.
+/// When the membership is invalid.
 pub fn stored_membership(head: &SnapshotHead) -> Result<StoredMembers, String> {
     let at = head.membership_at.map(log_id);
     Ok(StoredMembers::new(at, membership_of(&head.membership)?))
 }
 
-/// Openraft's snapshot of ours.
+/// Converts to openraft's snapshot.
 ///
 /// # Errors
-/// When its membership is not one.
+/// When the membership is invalid.
 pub fn described(snapshot: SnapshotFile) -> Result<RaftSnapshot, String> {
     let head = &snapshot.head;
     let meta = SnapshotMeta { last_log_id: head.last.map(log_id), last_membership: stored_membership(head)? };

@@ -1,4 +1,4 @@
-//! What calls between nodes carry: our own values, encoded by `engine::codec`, never openraft's types.
+//! Raft RPC messages. They are encoded by `engine::codec` and contain no openraft types.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,11 +10,11 @@ use crate::raft::record::{LogMark, LogRecord, Vote};
 pub struct Append {
     /// The leader's vote.
     pub vote: Vote,
-    /// The entry before the first of these.
+    /// The entry that precedes `entries`.
     pub after: Option<LogMark>,
-    /// None for a heartbeat.
+    /// Empty for a heartbeat.
     pub entries: Vec<LogRecord>,
-    /// How far the leader knows the log to be committed.
+    /// The leader's commit position.
     pub committed: Option<LogMark>,
 }
 
@@ -22,33 +22,32 @@ pub struct Append {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Appended {
-    /// All entries are there.
+    /// All entries were stored.
     All,
-    /// Entries up to there are.
+    /// The entries up to this one were stored.
     UpTo(Option<LogMark>),
-    /// The entry before the first one is another here.
+    /// The follower's log does not contain the entry `after`.
     Conflict,
-    /// There is a later vote.
+    /// The follower has seen a higher vote.
     HigherVote(Vote),
 }
 
-/// `PeerCall::Vote` and `PeerCall::PreVote`.
+/// A vote request: `PeerCall::Vote` or `PeerCall::PreVote`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ask {
     /// The candidate's vote.
     pub vote: Vote,
-    /// Its last entry.
+    /// The candidate's last entry.
     pub last: Option<LogMark>,
-    /// Whether the leader told it to stand.
+    /// Whether a leadership transfer triggered the election.
     pub transfer: bool,
 }
 
-/// The answer to an [`Ask`].
+/// The response to a vote request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {
     /// The voter's vote afterwards.
     pub vote: Vote,
-    /// Whether it was given.
     pub granted: bool,
     /// The voter's last entry.
     pub last: Option<LogMark>,
@@ -59,9 +58,9 @@ pub struct Asked {
 pub struct Transfer {
     /// The leader's vote.
     pub from: Vote,
-    /// Who is to lead.
+    /// The intended leader.
     pub to: NodeId,
-    /// Which entry it must have.
+    /// The entry that the intended leader must have.
     pub last: Option<LogMark>,
 }
 
@@ -69,32 +68,31 @@ pub struct Transfer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Transferred {
-    /// It stands for election, if it was meant.
+    /// Accepted. If the receiver is the intended leader, it stands for election.
     Taken,
-    /// The sender leads no more.
+    /// The sender is no longer the leader.
     VoteChanged(Vote),
-    /// It has not yet written the entry.
+    /// The receiver has not written the required entry yet.
     Behind(Option<LogMark>),
 }
 
-/// A node's answer, or why it gives none; the request was not carried out then.
+/// A node's response, or the reason why it did not execute the request.
 pub type Answer<T> = Result<T, String>;
 
 /// The answer to `PeerCall::ReadIndex` and `PeerCall::LedIndex`.
 pub type ReadIndexed = Result<LogIndex, String>;
 
-/// `PeerCall::Snapshot`: a part of a snapshot, as sealed on disk; an empty one behind the last asks to install it.
+/// `PeerCall::Snapshot`: a chunk of a snapshot file. An empty chunk after the last one requests installation.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotPart {
     /// The leader's vote.
     pub vote: Vote,
     /// The last entry that the snapshot covers.
     pub last: Option<LogMark>,
-    /// How long all of it is, in bytes.
+    /// The size of the whole snapshot in bytes.
     pub total: u64,
-    /// Where this part begins.
+    /// The offset of this chunk.
     pub at: u64,
-    /// The part.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
@@ -103,8 +101,8 @@ pub struct SnapshotPart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotTaken {
-    /// All before this place is there.
+    /// The offset of the next expected chunk.
     Next(u64),
-    /// It was installed, or there is a later vote: the vote afterwards.
+    /// The snapshot was installed, or the follower has a higher vote. Carries the follower's current vote.
     Done(Vote),
 }

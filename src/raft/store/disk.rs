@@ -1,10 +1,10 @@
-//! The two moments at which a disk says no: room for bytes, and making them durable. Tests inject errors here.
+//! Hooks at the two points where a disk can fail: writing and syncing. Tests inject errors here.
 
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Which of the store's files it is about.
+/// The kind of file that an operation affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// Raft's log, vote and marks.
@@ -13,26 +13,26 @@ pub enum Part {
     Tail,
     /// A snapshot file.
     Snapshot,
-    /// A directory, after a file in it was made, renamed or removed.
+    /// A directory, after a file in it was created, renamed or removed.
     Directory,
 }
 
-/// The disk as the store sees it. An error from here is final for the store.
+/// The store's interface to the disk. Any error from it is fatal to the store.
 pub trait Disk: Send + Sync + 'static {
     /// Called before that many bytes are written.
     ///
     /// # Errors
-    /// When they may not be (tests: a full disk).
+    /// To reject the write; tests simulate a full disk this way.
     fn admit(&self, part: Part, bytes: usize) -> io::Result<()>;
 
     /// Makes everything written to `file` durable.
     ///
     /// # Errors
-    /// Whatever the kernel says; after that nothing is known about what was written since the last success.
+    /// Any I/O error. All writes since the last successful sync are then in an unknown state.
     fn sync(&self, part: Part, file: &File) -> io::Result<()>;
 
-    /// Carries out what makes writes of the log durable, all of it: an engine may have waited for the disk long before it comes
-    /// to `sync`, which then finds nothing to do. Who measures the disk measures this.
+    /// Runs `work`, the complete flush and sync of the log. Disk latency must be measured here, because an engine may
+    /// do most of its waiting before it calls `sync`.
     ///
     /// # Errors
     /// Those of `work`.
@@ -58,7 +58,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// Makes names in a directory durable.
+/// Makes a directory's entries durable.
 ///
 /// # Errors
 /// When it cannot be opened or synced.

@@ -1,11 +1,11 @@
-//! How a store fails: once and for good, with a message for the operator and a signal for the agent.
+//! Permanent store failure, with a message for the operator and a notification for the agent.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// A store that failed while it was open. Final: after a failed fsync nothing is known about the disk's contents, and
-/// trying again would report success for bytes that are gone.
+/// The failure of an open store. It is permanent: after a failed fsync the disk's contents are unknown, and a retry
+/// would report success for lost data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the store in {} failed while {doing}: {why}. Acknowledged writes are safe; this node no longer writes, votes or \
@@ -15,16 +15,15 @@ use std::sync::{Arc, OnceLock};
 pub struct StoreFailure {
     /// The store's directory.
     pub dir: PathBuf,
-    /// What it was doing.
+    /// The operation that failed.
     pub doing: &'static str,
-    /// What the system said.
+    /// The underlying error.
     pub why: String,
     /// Whether the disk was full.
     pub full: bool,
 }
 
 impl StoreFailure {
-    /// What to do now.
     fn remedy(&self) -> &'static str {
         if self.full {
             "Free space on that filesystem, then restart pkgctl-agent on this node"
@@ -46,16 +45,16 @@ pub struct Health {
 }
 
 impl Health {
-    /// A working store in that directory.
+    /// The health of a working store in `dir`.
     pub fn new(dir: &Path) -> Self {
         let (alarm, raised) = async_channel::bounded(1);
         Self { dir: dir.into(), fault: Arc::default(), alarm, raised }
     }
 
-    /// Why the store failed, if it did.
+    /// Checks that the store has not failed.
     ///
     /// # Errors
-    /// The first fault, for ever.
+    /// The first failure, on every later call.
     pub fn check(&self) -> Result<(), StoreFailure> {
         self.fault.get().map_or(Ok(()), |fault| Err(fault.clone()))
     }
@@ -65,7 +64,7 @@ impl Health {
         self.fault.get().cloned()
     }
 
-    /// Ends the store. The first caller's reason stays.
+    /// Marks the store as failed. Only the first failure is recorded.
     pub fn fail(&self, doing: &'static str, why: &io::Error) -> StoreFailure {
         let full = matches!(why.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         let made = || {

@@ -1,7 +1,7 @@
-//! Whose store this is (`node.json`, beside it), the lock that keeps a second process out, and the making of a store.
+//! The store's identity file (`node.json`), its lock, and store creation.
 //!
-//! A node's id is promised for ever: its vote and its acknowledged entries belong to it. A store that is missing while
-//! `node.json` names a node is therefore never replaced by an empty one (leases.md rule 18).
+//! A node ID is permanently tied to the node's vote and acknowledged entries. If `node.json` exists, a missing store is
+//! therefore never replaced by an empty one (leases.md rule 18).
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
@@ -26,20 +26,18 @@ use crate::raft::record::Vote;
 pub const IDENTITY_FILE: &str = "node.json";
 /// The store's directory in a node's state directory.
 pub const STORE_DIR: &str = "raft";
-/// Mode of every file that is made here.
+/// Permissions of the files that the store creates.
 pub(super) const FILE_MODE: u32 = 0o600;
-/// What a file's name ends with until it is whole.
+/// Extension of a file that is still being written.
 pub(super) const TEMPORARY: &str = "tmp";
 const LOCK_FILE: &str = "raft.lock";
 const BUILDING_DIR: &str = "raft.new";
 const VERSION: u8 = 1;
 
-/// Which node of which cluster, and the intervals that it was made with.
+/// The cluster and node that a store belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The node.
     pub node: NodeId,
     /// The profile that the cluster was created with.
     pub profile: Profile,
@@ -57,10 +55,10 @@ struct NodeFile {
 }
 
 impl Identity {
-    /// Who this node is, according to `node.json` in its state directory; none if it has not joined a cluster yet.
+    /// Reads `node.json` from the state directory; `None` if the node has not joined a cluster.
     ///
     /// # Errors
-    /// When the file is there but cannot be read or understood, or names another storage engine than this build has.
+    /// When the file is unreadable or invalid, or names a different storage engine.
     pub fn read<T: Table>(dir: &Path) -> Result<Option<Self>, OpenError> {
         let path = dir.join(IDENTITY_FILE);
         let text = match std::fs::read_to_string(&path) {
@@ -84,7 +82,7 @@ impl Identity {
     }
 }
 
-/// Keeps every other process out of a node's state directory while it lives.
+/// An exclusive lock on a node's state directory, held until dropped.
 pub struct StoreLock {
     _file: Flock<File>,
 }
@@ -107,8 +105,8 @@ impl StoreLock {
     }
 }
 
-/// Makes the empty store of a new node and, last of all, its `node.json`. Nothing half made is ever mistaken for a
-/// store: it is built beside its place and moved there whole.
+/// Creates the empty store of a new node, and writes `node.json` last. The store is built in a temporary directory and
+/// renamed, so a partial store is never mistaken for a complete one.
 ///
 /// # Errors
 /// [`OpenError::Exists`] when this directory already belongs to a node or holds a store that was in use.
@@ -116,7 +114,7 @@ pub fn create<T: Table>(dir: &Path, identity: Identity, disk: Arc<dyn Disk>) -> 
     create_with::<T>(dir, identity, disk, None)
 }
 
-/// The same with a log that begins after this snapshot, and this vote given.
+/// Like [`create`], optionally with an initial snapshot and vote.
 ///
 /// # Errors
 /// As for [`create`].
@@ -159,12 +157,12 @@ pub fn create_with<T: Table>(
     write_identity::<T>(dir, identity, &*disk).map_err(|e| OpenError::io(dir, "writing node.json", &e))
 }
 
-/// Removes a store that was made but never used: its maker died before `node.json` was written.
+/// Removes an unused store left by a crash before `node.json` was written.
 fn discard_unused(place: &Path, disk: Arc<dyn Disk>) -> Result<(), OpenError> {
     if !place.exists() {
         return Ok(());
     }
-    // A store in use has given a vote, and its tail mark says so durably.
+    // A store that has been used has a vote durably recorded in its tail mark.
     let unused = TailFile::open(place, disk).is_ok_and(|(_, tail)| tail.vote.is_none() && tail.last.is_none());
     if !unused {
         return Err(OpenError::Exists { path: place.to_path_buf() });
@@ -184,26 +182,26 @@ fn write_identity<T: Table>(dir: &Path, identity: Identity, disk: &dyn Disk) -> 
     write_file(&dir.join(IDENTITY_FILE), text.as_bytes(), disk)
 }
 
-/// Replaces a file so that either the old or the new one is there whole after any crash.
+/// Replaces a file atomically and durably.
 ///
 /// # Errors
-/// Whatever the disk says; the old file is then still there.
+/// Any I/O error. The old file remains unless the rename has already succeeded.
 pub fn write_file(path: &Path, bytes: &[u8], disk: &dyn Disk) -> io::Result<()> {
     disk.admit(Part::Snapshot, bytes.len())?;
     replace_file(path, disk, |mut file| file.write_all(bytes)).map(drop)
 }
 
-/// The same with contents that are written as they are made.
+/// Like [`write_file`], with content that `fill` streams to the file.
 ///
 /// # Errors
-/// Whatever the disk or `fill` says; the old file is then still there.
+/// As for [`write_file`], and any error of `fill`.
 pub fn replace_file(path: &Path, disk: &dyn Disk, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
     let temporary = temporary_name(path);
     match std::fs::remove_file(&temporary) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
         Ok(()) | Err(_) => {}
     }
-    // Private from its first moment: a snapshot holds the cluster's keys.
+    // Create the file with private permissions, because a snapshot contains the cluster's keys.
     let file = File::options().read(true).write(true).create_new(true).mode(FILE_MODE).open(&temporary)?;
     fill(&file)?;
     disk.sync(Part::Snapshot, &file)?;

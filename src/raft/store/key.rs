@@ -1,7 +1,7 @@
-//! Where each record lives in a table, and how one record becomes several small values.
+//! The table's key layout, and the splitting of records into small values.
 //!
-//! An entry of the log is sealed as a whole and cut into parts of [`PART_BYTES`]; reading puts the parts together and
-//! lets the seal say whether all of them are there.
+//! A log entry is sealed (encoded with a checksum) and split into parts of [`PART_BYTES`]. On reading, the checksum
+//! shows whether the reassembled entry is complete.
 
 use super::Write;
 use crate::engine::codec::seal;
@@ -11,7 +11,7 @@ use crate::raft::record::LogRecord;
 /// never syncs; 17 of these stay below that.
 pub const PART_BYTES: usize = 7 << 10;
 
-/// Key of the store's own description.
+/// Key of the store's identity record.
 pub const ABOUT: &[u8] = b"about";
 /// Key of the vote.
 pub const VOTE: &[u8] = b"vote";
@@ -22,7 +22,7 @@ pub const PURGED: &[u8] = b"purged";
 
 const ENTRY: u8 = b'e';
 
-/// What a key stands for.
+/// A parsed table key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyMeaning {
     /// [`ABOUT`].
@@ -37,12 +37,12 @@ pub enum KeyMeaning {
     Entry {
         /// The entry's index.
         index: u64,
-        /// Which part, from 0.
+        /// The zero-based part number.
         part: u16,
     },
 }
 
-/// What a key stands for; none for a key that is not ours.
+/// Parses a table key; `None` if it is unknown.
 pub fn place(key: &[u8]) -> Option<KeyMeaning> {
     match key {
         ABOUT => return Some(KeyMeaning::About),
@@ -68,7 +68,7 @@ pub fn entry(index: u64, part: u16) -> Vec<u8> {
     key
 }
 
-/// Whether two writes are about parts of one entry.
+/// Whether two writes affect parts of the same entry.
 pub fn same_entry(one: &Write, other: &Write) -> bool {
     let index = |write: &Write| {
         let (Write::Put(key, _) | Write::Delete(key)) = write;

@@ -1,4 +1,4 @@
-//! Opening a store: everything on it is read and verified, and a store that lacks anything it once promised is refused.
+//! Opens a store, reading and verifying all its contents. A store that has lost acknowledged data is refused.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,20 +24,18 @@ const REJOIN: &str = "Any other voters still hold every committed write. Do not 
      cluster remove` for this node on another member, then start pkgctl here and run `pkgctl cluster join` with a \
      token from that member. If this was the only member, restore the directory from a backup";
 
-/// Why a store is not opened. Nothing was changed.
+/// A failure to open a store. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The system refused.
+    /// An I/O error.
     #[error("{}: {doing} failed: {why}. Nothing was changed; fix the problem and start the agent again", .path.display())]
     Io {
-        /// Which file or directory.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
-        /// What it said.
         why: String,
     },
-    /// Another process has it.
+    /// Another process holds the lock.
     #[error("{} is locked: another pkgctl agent is using this state directory; stop it first", .path.display())]
     Locked {
         /// The lock file.
@@ -52,13 +50,13 @@ pub enum OpenError {
         /// The state directory.
         dir: PathBuf,
     },
-    /// There is a node here already.
+    /// The directory already belongs to a node.
     #[error("{} exists: the state directory already belongs to a node; rename the directory to create a new node", .path.display())]
     Exists {
-        /// What is in the way.
+        /// The existing file or directory.
         path: PathBuf,
     },
-    /// `node.json` is there and the store is not.
+    /// `node.json` exists, but the store is missing.
     #[error("{}: {IDENTITY_FILE} exists but the node's store is missing: {what}. {REJOIN}", .dir.display())]
     Lost {
         /// The state directory.
@@ -66,7 +64,7 @@ pub enum OpenError {
         /// What is missing.
         what: String,
     },
-    /// The store is not what it was.
+    /// The store is corrupt or inconsistent.
     #[error("the store in {} is damaged: {what}. {REJOIN}", .dir.display())]
     Damaged {
         /// The state directory.
@@ -74,7 +72,7 @@ pub enum OpenError {
         /// What is wrong.
         what: String,
     },
-    /// Another build made it.
+    /// The store was created with a different storage engine.
     #[error(
         "the store in {} was created with the storage engine {made_by}, but this program was built with {this}. \
          Nothing was changed; install the build that created it", .dir.display()
@@ -82,15 +80,15 @@ pub enum OpenError {
     Engine {
         /// The state directory.
         dir: PathBuf,
-        /// The engine that made it.
+        /// The store's engine.
         made_by: String,
-        /// This program's.
+        /// This build's engine.
         this: &'static str,
     },
 }
 
 impl OpenError {
-    /// The system's refusal as an error.
+    /// Wraps an I/O error.
     pub fn io(path: &Path, doing: &'static str, error: &io::Error) -> Self {
         Self::Io { path: path.into(), doing, why: error.to_string() }
     }
@@ -98,24 +96,20 @@ impl OpenError {
 
 /// An open store.
 pub struct OpenStore<T> {
-    /// Whose.
     pub identity: Identity,
     /// Log, vote, marks.
     pub log: LogStore,
     /// Must be run for anything to be written.
     pub writer: Writer<T>,
-    /// Snapshots.
     pub snapshots: SnapshotFiles,
-    /// The newest snapshot.
     pub newest: Option<Snapshot>,
-    /// Whether it still works.
     pub health: Health,
 }
 
 /// Opens and verifies the store of the node that `node.json` names.
 ///
 /// # Errors
-/// Every way in which it is not whole, or not this node's, or in use.
+/// When the store is missing, damaged, locked or belongs to another node.
 pub fn open<T: Table>(dir: &Path, disk: Arc<dyn Disk>) -> Result<OpenStore<T>, OpenError> {
     if !dir.is_dir() {
         return Err(OpenError::NoNode { dir: dir.into() });
@@ -153,17 +147,16 @@ fn explain(dir: &Path, part: &'static str, error: &io::Error) -> OpenError {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
             OpenError::Damaged { dir: dir.into(), what: format!("{part}: {error}") }
         }
-        // Engines report some damage as errors of no kind; the difference to a disk that cannot be read is its number.
+        // Engines report some corruption without an error kind. Only a real I/O failure has an OS error number.
         _ if error.raw_os_error().is_none() => OpenError::Damaged { dir: dir.into(), what: format!("{part}: {error}") },
         _ => OpenError::io(dir, "reading the store", error),
     }
 }
 
-/// What a table holds, verified.
+/// The verified contents of a table.
 pub struct Loaded {
     /// The log after the purge mark, without gaps.
     pub entries: Vec<Held>,
-    /// The vote.
     pub vote: Option<Vote>,
     /// The commit mark.
     pub committed: Option<LogMark>,
@@ -173,7 +166,7 @@ pub struct Loaded {
     pub leftovers: Vec<Purged>,
 }
 
-/// What a table holds, as read.
+/// The raw, unverified contents of a table.
 #[derive(Default)]
 struct Gathered {
     about: Option<Vec<u8>>,
@@ -237,7 +230,7 @@ fn unseal<V: DeserializeOwned>(what: &str, bytes: Option<&[u8]>) -> Result<Optio
     bytes.map(codec::open).transpose().map_err(|e| format!("{what}: {e}"))
 }
 
-/// Puts entries together again and checks that they follow one another.
+/// Reassembles entries from their parts and checks that they are consecutive.
 fn decode_entries(purged: Option<LogMark>, kept: BTreeMap<u64, Vec<(u16, Vec<u8>)>>) -> Result<Vec<Held>, String> {
     let mut entries: Vec<Held> = Vec::with_capacity(kept.len());
     let mut before = purged;
@@ -292,7 +285,7 @@ fn consistent(
     Ok(())
 }
 
-/// Checks the table against its independent witness: engines mend damage by dropping the end of what was written.
+/// Checks the table against the tail mark, because engines recover from damage by dropping the latest writes.
 fn witnessed(
     tail: Tail,
     vote: Option<Vote>,

@@ -1,4 +1,5 @@
-//! Raft's log above a table: read from memory, written in groups, purged in the background.
+//! The Raft log on top of a table: reads come from memory, writes are group-committed, and purges run in the
+//! background.
 //!
 //! The whole log after the purge mark is held in memory: it is what replication and apply read, and snapshots bound it
 //! (`raft::compact`). So no read of a running node touches the disk.
@@ -16,39 +17,37 @@ use super::{Write, key};
 use crate::engine::codec::seal;
 use crate::raft::record::{LogMark, LogRecord, Vote};
 
-/// An entry in memory, and in how many parts it is on disk.
+/// A log entry in memory, with its size accounting.
 #[derive(Clone, Debug)]
 pub struct Held {
-    /// The entry.
     pub record: Arc<LogRecord>,
-    /// Its parts.
+    /// The number of values that the entry occupies in the table.
     pub parts: u16,
-    /// Memory of it and of all entries before it that this process has held, in bytes.
+    /// Running total of entry memory in bytes, up to and including this entry.
     pub upto_bytes: u64,
 }
 
 impl Held {
-    /// An entry that takes that many bytes on disk, after others of so much memory.
+    /// `bytes` is the entry's size on disk, and `before_bytes` is the previous entry's running total.
     pub fn new(record: LogRecord, parts: u16, bytes: usize, before_bytes: u64) -> Self {
         Self { record: Arc::new(record), parts, upto_bytes: before_bytes + ENTRY_BYTES + bytes as u64 }
     }
 
-    /// Bytes on disk of each of its parts, on average, after entries of so much memory.
+    /// The average size of the entry's parts on disk, given the previous entry's running total.
     fn value_bytes(&self, before_bytes: u64) -> usize {
         let bytes = self.upto_bytes.saturating_sub(before_bytes + ENTRY_BYTES);
         usize::try_from(bytes / u64::from(self.parts.max(1))).unwrap_or(usize::MAX)
     }
 }
 
-/// Memory that an entry takes beside its bytes on disk, about.
+/// Approximate memory overhead of an entry, in addition to its encoded size.
 const ENTRY_BYTES: u64 = 512;
 
-/// How much log there is.
+/// The size of a section of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogSize {
-    /// Entries.
     pub entries: u64,
-    /// Memory that they take, about.
+    /// Approximate memory use.
     pub bytes: u64,
 }
 
@@ -65,21 +64,21 @@ struct Memory {
     entries: VecDeque<Held>,
     vote: Option<Vote>,
     committed: Option<LogMark>,
-    /// Whether that has moved since it was written.
+    /// Whether `committed` has changed since it was last written.
     commit_moved: bool,
     purged: Option<LogMark>,
-    /// What `upto_bytes` of the entry before the first was.
+    /// The running total (`upto_bytes`) before the first entry.
     dropped_bytes: u64,
 }
 
 impl Memory {
-    /// The place of that entry, or where it would be.
+    /// The position of `index` in `entries`, clamped to `0..=len`.
     fn place(&self, index: u64) -> usize {
         let first = self.entries.front().map_or(index, |held| held.record.mark.index);
         usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX).min(self.entries.len())
     }
 
-    /// Memory of all entries before that place that this process has held.
+    /// The running total of entry memory before position `place`.
     fn bytes_before(&self, place: usize) -> u64 {
         let before = place.checked_sub(1).and_then(|place| self.entries.get(place));
         before.map_or(self.dropped_bytes, |held| held.upto_bytes)
@@ -89,7 +88,7 @@ impl Memory {
         self.entries.back().map(|held| held.record.mark).or(self.purged)
     }
 
-    /// What writes the commit mark, if it was not written yet.
+    /// The write that persists the commit mark, if it has changed. Clears `commit_moved`.
     fn committed_writes(&mut self) -> Vec<Write> {
         if !std::mem::take(&mut self.commit_moved) {
             return Vec::new();
@@ -104,7 +103,8 @@ impl Memory {
         Tail { last: self.last(), vote: self.vote }
     }
 
-    /// The values of the entries for which `drop` holds, which are at one end; they leave memory.
+    /// Removes the entries that `drop` selects, which must be a prefix or suffix. Returns their table values for
+    /// deletion.
     fn remove(&mut self, drop: impl Fn(u64) -> bool) -> Vec<Purged> {
         let first = self.entries.iter().position(|held| drop(held.record.mark.index)).unwrap_or(self.entries.len());
         let mut upto_bytes = self.bytes_before(first);
@@ -124,15 +124,14 @@ impl Memory {
 }
 
 impl LogStore {
-    /// What was loaded, with a queue to the writer.
     pub fn new(loaded: Loaded, queue: WriterQueue, health: Health) -> Self {
         let Loaded { entries, vote, committed, purged, leftovers: _ } = loaded;
         let memory = Memory { entries: entries.into(), vote, committed, commit_moved: false, purged, dropped_bytes: 0 };
         Self { memory: Arc::new(Mutex::new(memory)), queue, health, any_start: false }
     }
 
-    /// Adds entries right after the last one; they can be read at once, and `done` is called when they are durable.
-    /// Many of them become durable one group after another, so after a crash the first few may be there.
+    /// Appends entries. They are readable immediately, and `done` is called when they are durable. A large append spans
+    /// several commits, so a crash may leave only a prefix.
     ///
     /// # Errors
     /// When the store has failed, or the entries leave a gap; then `done` is not called.
@@ -181,8 +180,8 @@ impl LogStore {
         self.queue.push(Op { doing: "writing the vote", writes, durable: true, tail, done: Some(done) })
     }
 
-    /// Says how far the log is committed. [`Self::write_committed`], a purge and closing store it; what is not stored of
-    /// it is learned again from the leader.
+    /// Updates the commit mark in memory. [`Self::write_committed`], a purge or closing persists it. A lost update is
+    /// learned again from the leader.
     ///
     /// # Errors
     /// When the store has failed.
@@ -194,7 +193,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// Stores how far the log is committed, if that has moved. Not durable by itself.
+    /// Writes the commit mark if it has changed, without syncing.
     ///
     /// # Errors
     /// When the store has failed or is closed.
@@ -210,7 +209,7 @@ impl LogStore {
         self.queue.push(Op { doing, writes, durable: false, tail: TailStep::Keep, done: None })
     }
 
-    /// Takes away every entry after `last` (all of them when none). Many go from the end on, a few at a time.
+    /// Removes all entries after `last`, or all entries if `None`. They are deleted in batches, starting from the end.
     ///
     /// # Errors
     /// When the store has failed; then `done` is not called.
@@ -219,7 +218,7 @@ impl LogStore {
         let removed = memory.remove(|index| last.is_none_or(|last| index > last.index));
         let doing = "truncating the log";
         let lowered = memory.tail();
-        // The last entries first and each entry whole, so that a crash at any point leaves a log without a gap.
+        // Delete whole entries in reverse order, so that a crash at any point leaves no gap in the log.
         let mut groups: Vec<Vec<Write>> = vec![Vec::new()];
         let writes: Vec<Write> = removed.into_iter().map(|value| Write::Delete(value.key)).collect();
         for entry in writes.chunk_by(key::same_entry).rev() {
@@ -235,8 +234,8 @@ impl LogStore {
         self.queue.push(Op { doing, writes: end, durable: true, tail: TailStep::Lower(lowered), done: Some(done) })
     }
 
-    /// Takes away every entry up to `upto`, which a snapshot covers. `done` is called when the purge mark is durable;
-    /// the entries themselves go in the background, a few at a time.
+    /// Removes all entries up to `upto`, which a snapshot must cover. `done` is called when the purge mark is durable;
+    /// the entries are deleted incrementally in the background.
     ///
     /// # Errors
     /// When the store has failed; then `done` is not called.
@@ -245,7 +244,7 @@ impl LogStore {
         let values = memory.remove(|index| index <= upto.index);
         let purged = memory.purged.map_or(upto, |before| before.max(upto));
         memory.purged = Some(purged);
-        // Never behind the purge mark.
+        // The stored commit mark must not fall behind the purge mark.
         let mut writes = memory.committed_writes();
         writes.push(Write::Put(key::PURGED.to_vec(), seal(&purged)));
         let tail = TailStep::Note(memory.tail());
@@ -253,7 +252,7 @@ impl LogStore {
         self.queue.purge(values)
     }
 
-    /// The entries in that range that are there.
+    /// The existing entries in `range`.
     ///
     /// # Errors
     /// When the store has failed.
@@ -289,15 +288,15 @@ impl LogStore {
         self.memory().last()
     }
 
-    /// How much of the log comes after that entry; all of it when none.
+    /// The size of the log after `index`, or of the whole log if `None`.
     pub fn size_after(&self, index: Option<u64>) -> LogSize {
         let memory = self.memory();
         let (start, end) = (index.map_or(0, |index| memory.place(index + 1)), memory.entries.len());
         LogSize { entries: (end - start) as u64, bytes: memory.bytes_before(end) - memory.bytes_before(start) }
     }
 
-    /// The entry up to which the log may go so that no more than so many entries, and so many bytes, are left of what
-    /// ends with `covered`. None when all of it may stay.
+    /// The index to purge up to so that the log through `covered` keeps at most `entries` entries and `bytes` bytes.
+    /// `None` if it is already within both limits.
     pub fn beyond(&self, covered: u64, entries: u64, bytes: u64) -> Option<u64> {
         let memory = self.memory();
         let end = memory.place(covered + 1);
@@ -307,7 +306,7 @@ impl LogStore {
         start.checked_sub(1).and_then(|last| memory.entries.get(last)).map(|held| held.record.mark.index)
     }
 
-    /// How many writes were queued, and how many of those are answered.
+    /// The total numbers of queued and of completed writes.
     pub fn progress(&self) -> (u64, u64) {
         self.queue.progress()
     }
@@ -318,14 +317,14 @@ impl LogStore {
         memory.vote.is_none() && memory.last().is_none()
     }
 
-    /// Closes the store after everything queued; `done` is called when its files and its lock are free.
+    /// Closes the store after all queued writes. `done` is called when its files and lock are released.
     pub fn close(&self, done: Done) {
-        // A store that has failed keeps the mark that it has.
+        // On a failed store, the previous mark remains.
         let _ = self.write_committed();
         self.queue.close(done);
     }
 
-    /// The index of a log's first entry. Openraft's logs begin at 0, but its storage suite's do not all.
+    /// The index of the first entry in an empty log. Openraft starts at 0, but its storage test suite does not always.
     fn first_ever(&self, records: &[LogRecord]) -> u64 {
         if self.any_start { records.first().map_or(0, |record| record.mark.index) } else { 0 }
     }
@@ -338,7 +337,7 @@ impl LogStore {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        // A panic while it was held is a bug in this file; what is on disk does not depend on it.
+        // Ignore poisoning: a panic under this lock is a bug in this file, and does not affect the data on disk.
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,12 +1,13 @@
-//! The durable store of one node: Raft's log, vote and marks, and its snapshots. docs/internals/storage.md is the operator's side.
+//! A node's durable store: the Raft log, vote, marks and snapshots. See also docs/internals/storage.md.
 //!
-//! - [`Table`]: what differs between key-value engines: an ordered table with atomic, durable batches. `sled` and `redb`
-//!   implement it; [`Chosen`] is the one line that chooses.
-//! - [`log`]: the log above a table: in memory for reading, grouped commits, purge in the background.
-//! - [`writer`]: the one place that writes and syncs; `tail` is its independent witness of how far the log went.
-//! - [`load`]: opening, which verifies everything and refuses damage.
-//! - [`snapshot`]: snapshots as files, `sealed` piece by piece; [`identity`]: whose store this is, and the lock.
-//! - [`disk`] and [`fault`]: where errors come from, and what one error ends.
+//! - [`Table`]: the storage engine interface, an ordered table with atomic, durable batches. `sled` and `redb`
+//!   implement it, and [`Chosen`] selects one.
+//! - [`log`]: the log on top of a table, with in-memory reads, group commit and background purging.
+//! - [`writer`]: performs all log writes and syncs. `tail`: an independent record of the log's end.
+//! - [`load`]: opens and verifies a store.
+//! - [`snapshot`]: snapshot files. `sealed`: their streaming encoding.
+//! - [`identity`]: `node.json`, the lock and store creation.
+//! - [`disk`]: I/O hooks. [`fault`]: permanent failure.
 
 pub mod disk;
 pub mod fault;
@@ -48,7 +49,7 @@ pub enum Write {
 }
 
 impl Write {
-    /// Bytes it adds to what is written.
+    /// The combined size of the key and value.
     pub fn bytes(&self) -> usize {
         match self {
             Write::Put(key, value) => key.len() + value.len(),
@@ -59,38 +60,38 @@ impl Write {
 
 /// An ordered table of bytes on disk.
 ///
-/// One thread uses it at a time, and after the first error nobody does.
+/// A table is used by one thread at a time, and not at all after its first error.
 pub trait Table: Sized + Send + 'static {
     /// The engine's name; also part of its files' names.
     const NAME: &'static str;
 
-    /// Makes an empty table in an existing, empty directory, with every file and name durable.
+    /// Durably creates an empty table in an existing, empty directory.
     ///
     /// # Errors
-    /// Whatever the disk says.
+    /// Any I/O error.
     fn create(dir: &Path, disk: Arc<dyn Disk>) -> io::Result<Self>;
 
-    /// Opens the table that is there; never makes one.
+    /// Opens an existing table; never creates one.
     ///
     /// # Errors
-    /// `NotFound` when its files are missing, `InvalidData` when the engine finds them damaged, else what the disk says.
+    /// `NotFound` if files are missing, `InvalidData` if they are damaged, or any I/O error.
     fn open(dir: &Path, disk: Arc<dyn Disk>) -> io::Result<Self>;
 
-    /// Shows every key and value in the order of the keys.
+    /// Visits every key and value in key order.
     ///
     /// # Errors
-    /// `InvalidData` when the engine finds damage, else what the disk says.
+    /// `InvalidData` if the engine finds damage, or any I/O error.
     fn scan(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> io::Result<()>;
 
     /// Applies all of these changes or none. When `durable`, they and everything before them survive power loss once
     /// this returns; otherwise they become durable with a later durable commit at the latest.
     ///
     /// # Errors
-    /// Whatever the disk says; then nothing is known about what is on it.
+    /// Any I/O error, after which the contents on disk are unknown.
     fn commit(&mut self, writes: &[Write], durable: bool) -> io::Result<()>;
 }
 
-/// Runs engine code that may panic on damage or on a full disk, as an error.
+/// Runs engine code that may panic on damage or a full disk, and converts a panic into an error.
 fn guarded<T>(run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let caught = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
     caught.unwrap_or_else(|panic| {

@@ -1,4 +1,4 @@
-//! The table on redb, which syncs by itself; we only stand between it and its file, so that tests can fail the disk.
+//! The table on redb. Redb handles durability itself; its file is wrapped so that tests can inject disk errors.
 
 use std::fs::File;
 use std::io;
@@ -14,12 +14,12 @@ use super::{Table, Write, close_guarded, guarded};
 
 const RECORDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("raft");
 const FILE: &str = "log.redb";
-/// Memory that redb may use for pages; our reads come from memory of our own.
+/// Size of redb's page cache. It can be small, because reads are served from the in-memory log.
 const CACHE_BYTES: usize = 8 << 20;
 
 /// A redb database.
 pub struct RedbTable {
-    /// There until it is dropped.
+    /// `None` only during drop.
     db: Option<Database>,
 }
 
@@ -59,7 +59,7 @@ impl Table for RedbTable {
         settle(&*disk, Part::Log, &path)?;
         guarded(|| {
             let mut table = Self::attach(file, disk)?;
-            // Opening looks at checksums only after a crash; ours would not see a damaged allocator.
+            // Redb verifies checksums on open only after a crash, and our record checksums do not cover its allocator.
             let whole = table.db.as_mut().map(Database::check_integrity).transpose().map_err(from_redb)?;
             if whole == Some(false) {
                 let mended = format!("{} was damaged and redb had to repair it", path.display());
@@ -110,7 +110,7 @@ impl Drop for RedbTable {
     }
 }
 
-/// redb's file, with the disk asked before each write and at each sync.
+/// Redb's file, with every write and sync routed through [`Disk`].
 struct WatchedFile {
     file: File,
     disk: Arc<dyn Disk>,

@@ -1,4 +1,4 @@
-//! Values too large for memory twice: sealed as `engine::codec` does, but written to a file and read from it in pieces.
+//! Streams values to and from files in the sealed format of `engine::codec`, avoiding a second copy in memory.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -11,19 +11,19 @@ use super::disk::{Disk, Part};
 use crate::engine::codec::{DecodeError, ENVELOPE_BYTES, VERSION};
 use crate::engine::message_pack::{self, Source};
 
-/// Bytes written and read at once.
+/// The I/O buffer size.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Writes a value into an empty file and says how long it has become. Not synced.
+/// Writes a value to an empty file and returns the file's size. Does not sync.
 ///
 /// # Errors
-/// Whatever the disk says.
+/// Any I/O error.
 pub fn write<T: Serialize>(value: &T, file: &File, disk: &dyn Disk) -> io::Result<u64> {
     let mut to = BufWriter::with_capacity(PIECE_BYTES, Summing::new(file, disk));
     let mut encoder = rmp_serde::Serializer::new(&mut to).with_struct_map().with_human_readable();
     let encoded = value.serialize(&mut encoder);
     let outcome = encoded.map_err(io::Error::other).and_then(|()| to.flush());
-    // What is left in the buffer after an error is of no use.
+    // Discard any bytes still buffered after an error.
     let (summing, _) = to.into_parts();
     if let Some(error) = summing.error {
         return Err(error);
@@ -35,10 +35,10 @@ pub fn write<T: Serialize>(value: &T, file: &File, disk: &dyn Disk) -> io::Resul
     Ok(summing.at)
 }
 
-/// Reads what [`write()`] or `codec::seal` made, refusing damage before anything is decoded.
+/// Reads the output of [`write()`] or `codec::seal`, verifying the checksum before decoding.
 ///
 /// # Errors
-/// `InvalidData` when it is not whole or not such a value, else what the disk says.
+/// `InvalidData` if the file is damaged or is not a `T`, or any I/O error.
 pub fn read<T: DeserializeOwned>(file: &File) -> io::Result<T> {
     check(file)?;
     let from = BufReader::with_capacity(PIECE_BYTES, From { file, at: ENVELOPE_BYTES as u64 });
@@ -49,10 +49,10 @@ pub fn read<T: DeserializeOwned>(file: &File) -> io::Result<T> {
     })
 }
 
-/// What follows the envelope.
+/// The decoder's input: the bytes after the envelope.
 struct Body<'a> {
     from: BufReader<From<'a>>,
-    /// The disk's own word: the decoder passes on no more than that there is nothing.
+    /// The original I/O error, which the decoder reports only as end of input.
     error: Option<io::Error>,
 }
 
@@ -90,13 +90,13 @@ fn damaged(why: &DecodeError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.to_string())
 }
 
-/// Writes behind the envelope's place and sums up.
+/// Writes the body after the space reserved for the envelope, and computes its checksum.
 struct Summing<'a> {
     file: &'a File,
     disk: &'a dyn Disk,
     at: u64,
     sum: crc32fast::Hasher,
-    /// The disk's own word: the encoder passes on no more than text.
+    /// The original I/O error, which the encoder reduces to text.
     error: Option<io::Error>,
 }
 
@@ -125,7 +125,7 @@ impl Write for Summing<'_> {
     }
 }
 
-/// Reads a file from a place on, whoever else reads it.
+/// A reader with its own offset, unaffected by other readers of the file.
 struct From<'a> {
     file: &'a File,
     at: u64,

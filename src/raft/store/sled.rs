@@ -16,21 +16,21 @@ use std::time::Duration;
 use super::disk::{Disk, Part, settle, sync_directory};
 use super::{Table, Write, close_guarded, guarded};
 
-/// Memory that sled may use for pages; our reads come from memory of our own.
+/// Size of sled's page cache. It can be small, because reads are served from the in-memory log.
 const CACHE_BYTES: u64 = 8 << 20;
 
-/// Bytes of a segment of sled's file, and what must not be reached by what is written between two syncs of it.
+/// The segment size of sled's file. Less than one segment may be written between two syncs.
 ///
-/// Sled writes one segment after another and takes what it has handed to the kernel for safe. A disk that reorders
-/// writes may lose a whole segment and keep the header of the next, which says that all before it is there: sled then
-/// refuses the file, or takes it for empty. It may also write into the place of an old segment whose contents it moved
-/// to one that is lost. With less than a segment between two syncs neither can be: when a segment is begun, the one
-/// before it was begun before the last sync; and a place is used again only after a whole later segment.
+/// Sled writes segments sequentially and assumes that data passed to the kernel is durable. A disk that reorders writes
+/// may lose a segment but keep the next segment's header, which declares all earlier data present. Sled then rejects
+/// the file or treats it as empty. It may also overwrite an old segment whose contents it moved to a lost one. The
+/// limit prevents both: when a segment is started, its predecessor was started before the last sync, and a segment is
+/// reused only after a complete later one.
 ///
-/// One commit holds at most `writer::GROUP_BYTES` and one more operation, which `propose::ENTRY_MAX_BYTES` and the log's
-/// own division of appends and truncations bound, and deletes as much of what was purged. Sled writes some times that,
-/// because it writes whole pages again, and whole pages of what it moves; tests/raft/power prints the most it saw
-/// (2.5 MiB) and holds it under this bound.
+/// A commit holds at most `writer::GROUP_BYTES` plus one operation, and deletes as many bytes of purged entries. An
+/// operation is bounded by `propose::ENTRY_MAX_BYTES` and by the log's splitting of appends and truncations. Sled
+/// writes several times that amount, because it rewrites and relocates whole pages. tests/raft/power prints the
+/// observed maximum (2.5 MiB) and asserts this bound.
 pub const SEGMENT_BYTES: usize = 4 << 20;
 
 /// How long a flush can remain blocked after one of sled's background writes has failed.
@@ -38,7 +38,7 @@ const ERROR_POLL: Duration = Duration::from_secs(1);
 
 /// A sled database.
 pub struct SledTable {
-    /// There until it is dropped.
+    /// `None` only during drop.
     db: Option<sled::Db>,
     data: File,
     blobs: PathBuf,
@@ -58,7 +58,7 @@ impl SledTable {
             .segment_size(SEGMENT_BYTES)
             .open()
             .map_err(from_sled)?;
-        // The handle is opened before the first write, so that no write error can pass between it and us.
+        // Open this descriptor before the first write, so that syncing it reports every writeback error.
         let data = File::options().read(true).write(true).open(path.join("db"))?;
         let watcher = Some(watch_for_errors(db.clone())?);
         Ok(Self { db: Some(db), data, blobs: path.join("blobs"), disk, watcher })
@@ -68,7 +68,8 @@ impl SledTable {
         self.db.as_ref().ok_or_else(|| io::Error::other("the table is closed"))
     }
 
-    /// One change is all or nothing by itself; a batch has a record of its own before it, and one more write to wait for.
+    /// Applies the writes atomically. A single write is already atomic, so it avoids the extra record and write of a
+    /// batch.
     fn apply(&self, writes: &[Write]) -> sled::Result<()> {
         let db = self.db().map_err(sled::Error::from)?;
         match writes {
@@ -156,8 +157,8 @@ impl Table for SledTable {
 }
 
 impl Drop for SledTable {
-    /// sled's own threads may hold its file for a while after it is dropped; a store that says it is closed can be
-    /// opened again, so this waits for sled's lock to go. No other process can have it: the store's own lock is ours.
+    /// Waits until sled releases its file lock, so that a closed store can be reopened immediately; sled's threads may
+    /// hold the file after the drop. The store's own lock keeps other processes from taking it.
     fn drop(&mut self) {
         // Closing flushes too. Do that first, while the watcher runs; a failure has been reported or loses nothing durable.
         let _ = guarded(|| self.db()?.flush().map_err(from_sled));
@@ -185,8 +186,8 @@ fn watch_for_errors(db: sled::Db) -> io::Result<mpsc::Sender<()>> {
     Ok(keep_running)
 }
 
-/// Removes what an opening that was cut short left behind: sled would take its unfinished page map for a damaged one,
-/// and refuse a sound database.
+/// Removes temporary files left by an interrupted open. Sled would mistake its unfinished page map for corruption and
+/// reject an intact database.
 fn remove_half_made(path: &Path) -> io::Result<()> {
     for found in std::fs::read_dir(path)? {
         let file = found?.path();

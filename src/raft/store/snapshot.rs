@@ -1,4 +1,4 @@
-//! Snapshots as files: written beside their place, synced, renamed, the directory synced; the last two are kept.
+//! Snapshot files. Each is written under a temporary name, synced and durably renamed. The last two are kept.
 
 use std::fs::File;
 use std::io;
@@ -16,55 +16,51 @@ use super::sealed;
 use crate::engine::State;
 use crate::raft::record::{LogMark, Membership};
 
-/// Their directory in the store.
+/// The snapshot directory within the store.
 pub const DIR: &str = "snapshots";
-/// Snapshots kept: the newest, and one before it for people to look at.
+/// Snapshots kept: the newest, and its predecessor for debugging.
 pub const KEPT: usize = 2;
 const SUFFIX: &str = ".snapshot";
-/// What a snapshot's name ends with while it arrives.
+/// Extension of a snapshot that is being received.
 const ARRIVING: &str = "arriving";
-/// What names end with that no other process will go on with.
+/// Extensions of incomplete files, which are deleted when the store is opened.
 const UNFINISHED: [&str; 2] = [ARRIVING, TEMPORARY];
 
-/// What a snapshot covers.
+/// A snapshot's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotHead {
-    /// The last entry applied in it.
+    /// The last entry that the snapshot covers.
     pub last: Option<LogMark>,
-    /// The entry that made its membership.
+    /// The entry that set `membership`.
     pub membership_at: Option<LogMark>,
-    /// Its membership.
     pub membership: Membership,
 }
 
-/// A snapshot: a prefix of the log as the state it adds up to.
+/// The state that results from applying a prefix of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// What it covers.
     pub head: SnapshotHead,
-    /// The state.
     pub state: Arc<State>,
 }
 
-/// A snapshot that is whole on this node's disk. Clones share the file, which can be read even after its name is gone.
+/// A complete snapshot on disk. Clones share the open file, which stays readable after it is unlinked.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
-    /// What it covers.
     pub head: SnapshotHead,
-    /// How long the file is.
+    /// The file size.
     pub bytes: u64,
     file: Arc<File>,
-    /// Its state, if it was just read.
+    /// The decoded state of a snapshot that was just received.
     state: Option<Arc<State>>,
-    /// The name under which it waits for its place.
+    /// The temporary file of a received snapshot that is not installed yet.
     waits: Option<Arc<Waiting>>,
 }
 
 impl SnapshotFile {
-    /// Some of its bytes, at most that many; none at its end.
+    /// Reads up to `most` bytes at offset `at`. The result is empty at the end of the file.
     ///
     /// # Errors
-    /// Whatever the disk says.
+    /// Any I/O error.
     pub fn read_at(&self, at: u64, most: usize) -> io::Result<Vec<u8>> {
         let left = usize::try_from(self.bytes.saturating_sub(at)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; most.min(left)];
@@ -72,10 +68,10 @@ impl SnapshotFile {
         Ok(bytes)
     }
 
-    /// Its state.
+    /// Returns the state, decoding the file if necessary.
     ///
     /// # Errors
-    /// `InvalidData` when the file is damaged, else what the disk says.
+    /// `InvalidData` if the file is damaged, or any I/O error.
     pub fn state(&self) -> io::Result<Arc<State>> {
         match &self.state {
             Some(state) => Ok(state.clone()),
@@ -84,7 +80,7 @@ impl SnapshotFile {
     }
 }
 
-/// A file that was not yet given its place; it goes when nobody wants it any more.
+/// A temporary snapshot file, which is deleted on drop unless it has been renamed.
 #[derive(Debug)]
 struct Waiting {
     path: PathBuf,
@@ -93,17 +89,17 @@ struct Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        // Not there if it was given its place, and not ours if the store was opened again meanwhile. What cannot be
-        // removed goes when the store is opened again.
+        // If the store was reopened, the path may name a different file. A file that cannot be removed now is deleted
+        // at the next open.
         if std::fs::metadata(&self.path).is_ok_and(|found| found.ino() == self.inode) {
             let _ = std::fs::remove_file(&self.path);
         }
     }
 }
 
-/// A snapshot that arrives in parts.
+/// A snapshot that is being received in chunks.
 pub struct Incoming {
-    /// How much of it is there.
+    /// The number of bytes received.
     pub at: u64,
     file: File,
     waits: Waiting,
@@ -112,10 +108,10 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Adds what follows.
+    /// Appends a chunk.
     ///
     /// # Errors
-    /// Whatever the disk says; then the store has failed.
+    /// Any I/O error, which fails the store.
     pub fn add(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.health.check()?;
         let admitted = self.disk.admit(Part::Snapshot, bytes.len());
@@ -125,10 +121,11 @@ impl Incoming {
         Ok(())
     }
 
-    /// All of it is there: makes it durable and reads it.
+    /// Syncs and decodes the completed file.
     ///
     /// # Errors
-    /// `InvalidData` when it is no whole snapshot of a known version; else what the disk says, and the store has failed.
+    /// `InvalidData` if it is not a complete snapshot of a known version, or any I/O error. A failed sync fails the
+    /// store.
     pub fn finish(self) -> io::Result<SnapshotFile> {
         self.health.check()?;
         let doing = "storing a snapshot from the leader";
@@ -150,8 +147,7 @@ pub struct SnapshotFiles {
 }
 
 impl SnapshotFiles {
-    /// The files in a store's directory, and the newest snapshot, verified. What an earlier process left unfinished is
-    /// removed.
+    /// Opens the snapshot directory, removes incomplete files, and returns the verified newest snapshot.
     ///
     /// # Errors
     /// `InvalidData` when the newest is damaged: the log it covers may be gone, so an older one is no substitute.
@@ -183,11 +179,11 @@ impl SnapshotFiles {
         self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Stores a snapshot durably and drops all but the last two. It is encoded on its way to the disk, so that the state
-    /// is in memory once.
+    /// Stores a snapshot durably and deletes all but the last two. Encoding is streamed, to avoid a second copy of the
+    /// state in memory.
     ///
     /// # Errors
-    /// Whatever the disk says; then the store has failed.
+    /// Any I/O error, which fails the store.
     pub fn save(&self, snapshot: &Snapshot) -> io::Result<SnapshotFile> {
         self.health.check()?;
         let write = || {
@@ -203,10 +199,10 @@ impl SnapshotFiles {
         write().map_err(|e: io::Error| self.health.fail("writing a snapshot", &e).into())
     }
 
-    /// A place for a snapshot that comes from the leader.
+    /// Creates a temporary file for a snapshot from the leader.
     ///
     /// # Errors
-    /// Whatever the disk says; then the store has failed.
+    /// Any I/O error, which fails the store.
     pub fn incoming(&self) -> io::Result<Incoming> {
         self.health.check()?;
         let arrival = self.arrivals.fetch_add(1, Ordering::Relaxed);
@@ -219,11 +215,10 @@ impl SnapshotFiles {
         Ok(Incoming { at: 0, file, waits, disk: self.disk.clone(), health: self.health.clone() })
     }
 
-    /// Gives a snapshot that has arrived its place among ours, and drops all but the last two. One that has its place
-    /// stays.
+    /// Moves a received snapshot to its final name and deletes all but the last two. Does nothing if that name exists.
     ///
     /// # Errors
-    /// Whatever the disk says; then the store has failed.
+    /// Any I/O error, which fails the store.
     pub fn place(&self, arrived: &SnapshotFile) -> io::Result<()> {
         self.health.check()?;
         let place = || {
@@ -237,7 +232,7 @@ impl SnapshotFiles {
                     std::fs::rename(&waits.path, &path)?;
                     sync_directory(&*self.disk, &self.dir)?;
                 }
-                // Another store's.
+                // The file belongs to another store, so copy it.
                 None => drop(replace_file(&path, &*self.disk, |file| copy(arrived, file))?),
             }
             self.drop_old()?;
@@ -247,7 +242,7 @@ impl SnapshotFiles {
         place().map_err(|e: io::Error| self.health.fail("storing a snapshot from the leader", &e).into())
     }
 
-    /// Remembers the newest.
+    /// Records a stored snapshot as the newest, unless a newer one exists.
     fn placed(&self, head: &SnapshotHead, bytes: u64, file: Arc<File>) -> SnapshotFile {
         let placed = SnapshotFile { head: head.clone(), bytes, file, state: None, waits: None };
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -263,7 +258,7 @@ impl SnapshotFiles {
         names[..old].iter().try_for_each(|name| std::fs::remove_file(self.dir.join(name)))
     }
 
-    /// Whole snapshots' names, oldest first.
+    /// The file names of the complete snapshots, oldest first.
     fn names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for found in std::fs::read_dir(&self.dir)? {
@@ -288,7 +283,7 @@ fn copy(from: &SnapshotFile, to: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// The file's name: how many entries it covers, in full width so that names sort, and the last one's term.
+/// The file name: the number of entries covered, zero-padded so that names sort, and the last entry's term.
 fn name(head: &SnapshotHead) -> String {
     let (entries, term) = head.last.map_or((0, 0), |last| (last.index + 1, last.term));
     format!("{entries:020}-{term}{SUFFIX}")

@@ -1,9 +1,9 @@
-//! An independent witness of how far the log went and which vote was given.
+//! The tail mark: a record of the last log entry and the vote, kept outside the storage engine.
 //!
-//! Storage engines mend a damaged file by dropping its end, and then a voter has silently forgotten entries that it
-//! acknowledged. The tail mark is kept in a file of its own, written after each durable commit, so that it never claims
-//! more than the table held; opening refuses a table that holds less. It is synced when it must not fall behind: when a
-//! vote was given, and *before* the log is truncated, so that it never claims entries that were rightly taken away.
+//! Engines recover a damaged file by truncating it, so a voter could silently lose acknowledged entries. The tail mark
+//! is written to a separate file after each durable commit, so it is never ahead of the table, and a table that is
+//! behind it is refused on open. The mark is synced after a vote, and also *before* a truncation so that it never
+//! refers to entries that were legitimately removed.
 
 use std::fs::File;
 use std::io;
@@ -19,15 +19,14 @@ use crate::engine::codec;
 use crate::raft::record::{LogMark, Vote};
 
 const FILE: &str = "tail";
-/// Two slots, written in turn, so that a torn write leaves the other whole. A slot is one sector.
+/// The file has two one-sector slots that are written alternately, so a torn write leaves the other intact.
 const SLOT_BYTES: usize = 512;
 
-/// What the table held at least.
+/// A lower bound on the table's contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
     /// Last entry, or the purge mark if that is later.
     pub last: Option<LogMark>,
-    /// The vote.
     pub vote: Option<Vote>,
 }
 
@@ -45,7 +44,7 @@ pub struct TailFile {
 }
 
 impl TailFile {
-    /// Makes the file, durably, claiming nothing.
+    /// Durably creates the file with an empty mark.
     pub fn create(dir: &Path, disk: Arc<dyn Disk>) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create_new(true).mode(FILE_MODE).open(dir.join(FILE))?;
         file.set_len(2 * SLOT_BYTES as u64)?;
@@ -57,7 +56,8 @@ impl TailFile {
         Ok(made)
     }
 
-    /// Opens it and reads what it claims. `NotFound` and `InvalidData` as for a table.
+    /// Opens the file and reads the newest valid mark. Fails with `NotFound` if it is missing, or `InvalidData` if it
+    /// is corrupt.
     pub fn open(dir: &Path, disk: Arc<dyn Disk>) -> io::Result<(Self, Tail)> {
         let path = dir.join(FILE);
         settle(&*disk, Part::Tail, &path)?;
@@ -73,7 +73,7 @@ impl TailFile {
         Ok((Self { file, turn, disk }, tail))
     }
 
-    /// Writes the mark, without waiting for the disk.
+    /// Writes the mark without syncing.
     pub fn note(&mut self, tail: Tail) -> io::Result<()> {
         self.turn += 1;
         let sealed = codec::seal(&Slot { turn: self.turn, tail });

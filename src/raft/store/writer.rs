@@ -1,7 +1,7 @@
-//! The one place that writes and syncs: takes what is queued as one group, commits it with one sync, answers everyone.
+//! Group commit: the writer batches queued operations, commits them with one sync and completes their callbacks.
 //!
-//! The first error ends the store: it is kept as the fault, and everything queued or to come is answered with it. The
-//! writer runs as a thread, or as a task of the simulated runtime, in which threads have no place in time.
+//! The first error fails the store permanently, and all queued and later operations fail with it. The writer runs as a
+//! thread, or as a task in simulations, whose virtual time cannot account for threads.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,53 +17,51 @@ use super::identity::StoreLock;
 use super::tail::{Tail, TailFile};
 use super::{Table, Write};
 
-/// Operations waiting for the disk; more than this means that it has stopped, and ends the store.
+/// Maximum number of queued operations. Exceeding it indicates a hung disk and fails the store.
 pub const QUEUE_MAX: usize = 65_536;
-/// Bytes of one group, less the last operation's; see `sled::SEGMENT_BYTES`.
+/// Maximum size of a group, excluding its last operation; see `sled::SEGMENT_BYTES`.
 pub const GROUP_BYTES: usize = 128 << 10;
-/// Deletions of one truncation's step.
+/// Deletions per step of a truncation.
 pub const TRUNCATED_AT_ONCE: usize = 64;
-/// What a truncation's deletion counts in a group: the page that it is taken out of is written again.
+/// The size charged to a group for one deletion of a truncation, which makes the engine rewrite a page.
 const DELETE_COST_BYTES: usize = GROUP_BYTES / TRUNCATED_AT_ONCE;
-/// Bytes of purged values that every group may delete, so that purging never makes a commit wait long. A group that
-/// writes more deletes as much, so that purged values go at least as fast as new ones come.
+/// Bytes of purged values that every group may delete; small, so that purging barely delays a commit. A larger group
+/// deletes as much as it writes, so purging keeps pace with appends.
 const PURGED_BYTES: usize = GROUP_BYTES / 8;
 
 /// Called once with the outcome.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// What happens to the tail mark with an operation.
+/// How an operation updates the tail mark.
 pub enum TailStep {
-    /// Nothing.
+    /// Leaves the mark unchanged.
     Keep,
-    /// It moves on once the operation is durable.
+    /// Advances the mark once the operation is durable.
     Note(Tail),
-    /// It moves on, durably, before the operation is answered: votes.
+    /// Advances and syncs the mark before the operation completes. Used for votes.
     Witness(Tail),
-    /// It moves back, durably, before the operation starts: truncation.
+    /// Moves the mark back and syncs it before the operation starts. Used for truncation.
     Lower(Tail),
 }
 
-/// One operation.
+/// A queued write operation.
 pub struct Op {
-    /// What it was doing, for the message of a fault.
+    /// A description for error messages.
     pub doing: &'static str,
-    /// All of these or none.
+    /// Applied atomically.
     pub writes: Vec<Write>,
-    /// Whether it is answered only when it survives power loss.
+    /// Whether the writes must be synced before the operation completes.
     pub durable: bool,
-    /// The tail mark.
     pub tail: TailStep,
-    /// Who waits.
+    /// The completion callback.
     pub done: Option<Done>,
 }
 
-/// A value that nobody will read again.
+/// A purged value that awaits deletion.
 #[derive(Debug)]
 pub struct Purged {
-    /// Its key.
     pub key: Vec<u8>,
-    /// What it takes.
+    /// The value's approximate size.
     pub bytes: usize,
 }
 
@@ -81,7 +79,7 @@ pub struct WriterQueue {
     progress: Arc<Progress>,
 }
 
-/// How many operations were queued, and how many of those are answered.
+/// The total numbers of queued and of completed operations.
 #[derive(Default)]
 struct Progress {
     queued: AtomicU64,
@@ -89,10 +87,10 @@ struct Progress {
 }
 
 impl WriterQueue {
-    /// Queues an operation. It is answered even when the store fails.
+    /// Queues an operation. Its callback is called even if the store fails later.
     ///
     /// # Errors
-    /// When the store has failed or is closed; then it is not queued, and not answered.
+    /// When the store has failed or is closed. The callback is then not called.
     pub fn push(&self, op: Op) -> io::Result<()> {
         self.health.check()?;
         self.progress.queued.fetch_add(1, Ordering::Relaxed);
@@ -107,13 +105,13 @@ impl WriterQueue {
         if self.messages.is_closed() { Err(closed()) } else { Ok(()) }
     }
 
-    /// How many operations were queued, and how many of those are answered.
+    /// The total numbers of queued and of completed operations.
     pub fn progress(&self) -> (u64, u64) {
         let answered = self.progress.answered.load(Ordering::Relaxed);
         (self.progress.queued.load(Ordering::Relaxed), answered)
     }
 
-    /// Queues deletions of what nobody will read again: a few go with each group, and more when there is time.
+    /// Queues purged values for deletion. Some are deleted with each group, and the rest while the writer is idle.
     ///
     /// # Errors
     /// When the store has failed or is closed.
@@ -122,7 +120,7 @@ impl WriterQueue {
         self.send(Message::Purged(purged))
     }
 
-    /// Closes the store after everything queued, and answers when its files and lock are free.
+    /// Closes the store after all queued operations. `done` is called when its files and lock are released.
     pub fn close(&self, done: Done) {
         if let Err(e) = self.messages.try_send(Message::Close(done))
             && let Message::Close(done) = e.into_inner()
@@ -152,7 +150,7 @@ pub struct Writer<T> {
     health: Health,
     progress: Arc<Progress>,
     purged: VecDeque<Purged>,
-    /// Taken from the queue but not fit for the group before it.
+    /// A dequeued message that could not join the previous group.
     held: Option<Message>,
     _lock: StoreLock,
 }
@@ -167,17 +165,17 @@ enum Next {
 impl<T: Table> Writer<T> {
     /// A writer and its queue.
     pub fn new(table: T, tail: TailFile, health: Health, lock: StoreLock) -> (Self, WriterQueue) {
-        // A bounded channel takes the memory of its bound when it is made: 9 MB.
+        // A bounded channel would preallocate its full capacity of 9 MB.
         let (sender, messages) = async_channel::unbounded();
         let progress = Arc::<Progress>::default();
         let queue = WriterQueue { messages: sender, health: health.clone(), progress: progress.clone() };
         (Self { table, tail, messages, health, progress, purged: VecDeque::new(), held: None, _lock: lock }, queue)
     }
 
-    /// Runs it as a thread of its own until it is closed.
+    /// Runs the writer on its own thread until it is closed.
     ///
     /// # Errors
-    /// When no thread can be made.
+    /// When the thread cannot be started.
     pub fn spawn_thread(self) -> io::Result<()> {
         let run = move || {
             let mut writer = self;
@@ -201,7 +199,7 @@ impl<T: Table> Writer<T> {
         std::thread::Builder::new().name("pkgctl-log".into()).spawn(run).map(drop)
     }
 
-    /// Runs it as a task in which every commit takes that long.
+    /// Runs the writer as a task, with a simulated `latency` per commit.
     pub fn spawn_task<Rt: AsyncRuntime>(self, latency: Duration) {
         let run = async move {
             let mut writer = self;
@@ -218,7 +216,7 @@ impl<T: Table> Writer<T> {
                     },
                     Next::End => return,
                 };
-                // What arrives meanwhile joins the group; what is lost in a crash here was not answered.
+                // Operations that arrive meanwhile join the group. A crash here loses only unacknowledged operations.
                 Rt::sleep(latency).await;
                 let Some(on) = writer.take(message) else { return };
                 writer = on;
@@ -239,14 +237,14 @@ impl<T: Table> Writer<T> {
         }
     }
 
-    /// Does what a message asks for; none when that was to close.
+    /// Handles a message. Returns `None` if it closed the writer.
     fn take(mut self, message: Message) -> Option<Self> {
         match message {
             Message::Op(op) => self.commit_group(op),
             Message::Purged(some) => self.purged.extend(some),
             Message::Close(done) => {
                 self.messages.close();
-                // In this order: the lock goes last.
+                // Release the lock last.
                 let Self { table, tail, _lock: lock, .. } = self;
                 drop((table, tail));
                 drop(lock);
@@ -257,7 +255,7 @@ impl<T: Table> Writer<T> {
         Some(self)
     }
 
-    /// Deletions of purged values that take so many bytes.
+    /// Dequeues the deletions for about `bytes` of purged values.
     fn deletions(&mut self, mut bytes: usize) -> Vec<Write> {
         let mut deletions = Vec::new();
         while bytes > 0
@@ -272,14 +270,14 @@ impl<T: Table> Writer<T> {
     fn purge(&mut self) {
         let deletions = self.deletions(PURGED_BYTES);
         if self.health.check().is_ok()
-            // Nobody waits for these, but what they make the engine rewrite must not pile up unsynced.
+            // No caller waits for these, but the pages that the engine rewrites must not accumulate unsynced.
             && let Err(e) = self.table.commit(&deletions, true)
         {
             self.health.fail("removing purged entries", &e);
         }
     }
 
-    /// Commits an operation together with those behind it that fit, and answers all of them.
+    /// Commits `first` with as many following operations as fit, and completes them all.
     fn commit_group(&mut self, first: Op) {
         let mut group = vec![first];
         let mut bytes = size(&group[0]);

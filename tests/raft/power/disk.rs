@@ -1,9 +1,8 @@
-//! A disk that is fed recorded calls: what is durable, what is not yet, and what it may look like after a power loss.
+//! A disk model that replays recorded system calls and generates possible states after a power loss.
 //!
-//! A write is durable once a sync of its file, begun after the write had returned, has returned. Of every other write
-//! the disk may keep nothing, all, or its first sectors, in any combination; so with a new length. Names (creations,
-//! renames, removals) are kept in order, as journaling file systems keep them: after a power loss some first part of
-//! those that were not made durable by a sync of their directory is there.
+//! A write is durable once a sync of its file, started after the write returned, has completed. Any other write may
+//! independently be lost, kept, or cut to its first sectors, and a length change may be lost or kept. Directory
+//! operations persist in order, as on a journaling filesystem: some prefix of the unsynced ones survives.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +11,7 @@ use super::trace::{Call, What};
 
 const SECTOR: usize = 512;
 
-/// splitmix64: chance from a seed.
+/// A seeded splitmix64 random number generator.
 pub struct Chance(pub u64);
 
 impl Chance {
@@ -28,19 +27,18 @@ impl Chance {
 /// Which of the unsynced changes the disk kept.
 #[derive(Clone, Copy, Debug)]
 pub enum Kept {
-    /// None.
     Nothing,
-    /// Everything but one write, whose place among the unsynced ones is chance.
+    /// All except one random change.
     AllButOne,
-    /// Only one.
+    /// Only one random change.
     OnlyOne,
-    /// Each of them whole, in part, or not, by chance.
+    /// Each change is randomly kept, torn or lost.
     Some,
 }
 
 pub const EVERY_KIND: [Kept; 4] = [Kept::Nothing, Kept::AllButOne, Kept::OnlyOne, Kept::Some];
 
-/// A file whatever its name is.
+/// Identifies a file across renames.
 type Inode = usize;
 
 #[derive(Default)]
@@ -57,7 +55,7 @@ struct Pending {
 #[derive(Clone)]
 enum Change {
     SetLength(u64),
-    /// At an offset; none is the file's end.
+    /// A write at an offset; `None` appends.
     Write(Option<u64>, Vec<u8>),
 }
 
@@ -66,18 +64,18 @@ enum NameChange {
     Unlink(PathBuf),
 }
 
-/// The disk under the calls so far.
+/// The disk's state after the calls replayed so far.
 #[derive(Default)]
 pub struct Disk {
     files: Vec<File>,
-    /// All were there, durably, before the first call.
+    /// All directories existed durably before the first call.
     directories: Vec<PathBuf>,
-    /// As the running process sees them.
+    /// The file names that the running process sees.
     names: BTreeMap<PathBuf, Inode>,
     durable_names: BTreeMap<PathBuf, Inode>,
-    /// When each ended, and what it changes; a rename is two changes at once.
+    /// Unsynced directory operations with their completion times. A rename is an atomic pair of changes.
     pending_names: Vec<(u64, Vec<NameChange>)>,
-    /// Syncs that had not returned when the last call began: their files' or directories' names, begin and end.
+    /// Syncs in progress when the last call began: path, start time and end time.
     syncing: Vec<(PathBuf, u64, u64)>,
 }
 
@@ -109,7 +107,7 @@ impl Disk {
         self.files.len() - 1
     }
 
-    /// The call has begun. Whether it had any effect on the disk is open until a sync returns.
+    /// Replays the start of a call. Its effect is not durable until a sync completes.
     pub fn begin(&mut self, call: &Call) {
         self.finish_syncs(call.began);
         match &call.what {
@@ -150,7 +148,7 @@ impl Disk {
         self.files[inode].pending.push(Pending { ended, change });
     }
 
-    /// Makes durable what syncs that returned before `now` promise.
+    /// Applies the syncs that completed before `now`.
     fn finish_syncs(&mut self, now: u64) {
         let (done, open) = std::mem::take(&mut self.syncing).into_iter().partition(|(_, _, ended)| *ended < now);
         self.syncing = open;
@@ -181,12 +179,12 @@ impl Disk {
         }
     }
 
-    /// How many writes and lengths are open now.
+    /// The number of unsynced writes and length changes.
     pub fn open_changes(&self) -> usize {
         self.files.iter().map(|file| file.pending.len()).sum()
     }
 
-    /// Puts the disk as it is after a power loss now into a directory.
+    /// Writes to `root` one state that a power loss at this point could leave.
     pub fn lose_power(&self, kept: Kept, chance: &mut Chance, root: &Path) {
         let names_kept = match kept {
             Kept::Nothing => 0,

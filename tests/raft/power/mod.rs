@@ -1,11 +1,13 @@
-//! What the store acknowledged survives `kill -9` and power loss, on both engines, shown with a real writing process.
+//! Acknowledged writes survive `kill -9` and power loss on both engines. The tests use a real writer process.
 //!
-//! - `writer`: the child: writes, votes, truncates, takes snapshots, purges, and says what was acknowledged.
-//! - `promises`: what must be there, given what it said.
-//! - `trace`: the child's system calls as strace recorded them. `disk`: what they leave on a disk whose power is lost.
-//! - `os_crash`: the same on a real file system that is shut down under it.
+//! - `writer`: the child process, which appends, votes, truncates, takes snapshots, purges and reports
+//!   acknowledgements.
+//! - `promises`: the contents that those reports guarantee.
+//! - `trace`: records the child's system calls with strace. `disk`: models their effect after a power loss.
+//! - `replay`: verifies the store after many modelled power losses.
+//! - `os_crash`: verifies the store after the forced shutdown of a real filesystem.
 //! - `failed_write`: one write fails, and the store must report that instead of blocking.
-//! - `span`: how much was written between two syncs. `replay`: many such losses, and what must hold after each.
+//! - `span`: measures the bytes written between two syncs.
 
 mod disk;
 mod failed_write;
@@ -25,7 +27,7 @@ use pkgctl::raft::store::redb::RedbTable;
 use pkgctl::raft::store::sled::{SEGMENT_BYTES, SledTable};
 use promises::Promises;
 
-/// Kills of one run, all on one directory.
+/// Kills per test, all on the same store.
 const KILLS: u64 = 8;
 
 /// The child's command: this test binary, running only `child`.
@@ -37,7 +39,7 @@ fn writing_process<T: Table>(dir: &Path, rounds: u64) -> Command {
     command
 }
 
-/// Not a test of its own: the child's side, which does nothing unless it is told to by its parent.
+/// The entry point of the child process. It does nothing when run as an ordinary test.
 #[test]
 fn child() {
     let Some(dir) = std::env::var_os("RAFT_POWER_DIR") else { return };
@@ -61,7 +63,7 @@ fn survives_kills<T: Table>() {
             promises.hear(&lines.next().expect("the child writes until it is killed").unwrap());
         }
         child.kill().unwrap();
-        // What it said before it died still counts.
+        // Acknowledgements printed before the kill still count.
         lines.map_while(Result::ok).for_each(|line| promises.hear(&line));
         child.wait().unwrap();
         promises.check::<T>(dir.path()).unwrap_or_else(|broken| panic!("after kill {kill}: {broken}"));

@@ -1,5 +1,5 @@
-//! A crash of the operating system under a writing store: the file system is shut down at once, as by a panic, without
-//! writing anything more; it is mounted again, its journal replayed, and everything that was acknowledged must be there.
+//! Simulates a kernel crash by shutting the filesystem down, without flushing, while the store writes. After remounting
+//! and journal replay, all acknowledged writes must be present.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -13,9 +13,8 @@ use tempfile::TempDir;
 use super::promises::Promises;
 use super::{writer, writing_process};
 
-/// Crashes of one run, all of one file system.
+/// Crashes per test, all on the same filesystem.
 const CRASHES: u64 = 6;
-/// Bytes of the file system.
 const IMAGE_BYTES: u64 = 512 << 20;
 /// `_IOR('X', 125, __u32)` of ext4.
 const EXT4_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587d;
@@ -56,7 +55,7 @@ impl Crashable {
         run(Command::new("umount").arg(self.dir()))
     }
 
-    /// From here on nothing reaches the disk.
+    /// Shuts the filesystem down, so that no further write reaches the disk.
     fn crash(&self) {
         let root = File::open(self.dir()).unwrap();
         let how = NOLOGFLUSH;
@@ -83,7 +82,7 @@ fn run(command: &mut Command) -> Result<(), String> {
     Err(format!("{name}: {}", String::from_utf8_lossy(&output.stderr).trim()))
 }
 
-/// Crashes the system under a writing store again and again.
+/// Repeatedly crashes the filesystem during writes, and verifies the store each time.
 pub fn survives_crashes<T: Table>() {
     let mut disk = match Crashable::make() {
         Ok(disk) => disk,
@@ -94,7 +93,7 @@ pub fn survives_crashes<T: Table>() {
     };
     let store = disk.dir().join("store");
     writer::make::<T>(&store);
-    // The directory's own name is the operator's to have made; everything below it is the store's to make durable.
+    // The store makes only its contents durable. The operator is responsible for the directory itself.
     File::open(disk.dir()).unwrap().sync_all().unwrap();
     let mut promises = Promises::default();
     for crash in 1..=CRASHES {
@@ -113,7 +112,7 @@ fn write_until_crash<T: Table>(disk: &Crashable, store: &Path, promises: &mut Pr
         promises.hear(&said.next().expect("the child writes until the crash").unwrap());
     }
     disk.crash();
-    // What it said before the crash still counts; after it every sync fails, and it says nothing more.
+    // Acknowledgements from before the crash still count. Afterwards every sync fails, so no more follow.
     said.map_while(Result::ok).for_each(|line| promises.hear(&line));
     child.wait().unwrap();
 }

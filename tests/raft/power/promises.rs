@@ -1,4 +1,4 @@
-//! What must be in a store, given what its writer said before it died.
+//! Verifies a store against the acknowledgements that its writer reported before it died.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,10 +10,10 @@ use pkgctl::raft::store::load::open;
 
 use super::writer::record;
 
-/// What was promised.
+/// The acknowledged operations, which must survive.
 #[derive(Clone, Default)]
 pub struct Promises {
-    /// Lines heard.
+    /// The number of report lines parsed.
     pub said: u64,
     /// Acknowledged entries: index → term.
     entries: BTreeMap<u64, u64>,
@@ -22,7 +22,7 @@ pub struct Promises {
 }
 
 impl Promises {
-    /// Takes in one line of the writer; other lines are the test harness's own.
+    /// Parses one line of the writer's output, ignoring lines from the test harness.
     pub fn hear(&mut self, line: &str) {
         let mut words = line.split(' ');
         let what = words.next().unwrap_or_default();
@@ -30,7 +30,7 @@ impl Promises {
         match (what, numbers.as_slice()) {
             ("acked", [index, term]) => drop(self.entries.insert(*index, *term)),
             ("voted", [term]) => self.vote = *term,
-            // Whether it comes about or not, these entries are given up.
+            // These entries are no longer guaranteed, whether or not the truncation completes.
             ("truncating", [last]) => drop(self.entries.split_off(&(last + 1))),
             ("purged", [index]) => self.purged = Some(*index),
             _ => return,
@@ -38,10 +38,10 @@ impl Promises {
         self.said += 1;
     }
 
-    /// Opens the store and looks.
+    /// Opens the store and verifies its contents.
     ///
     /// # Errors
-    /// The promise that was broken.
+    /// Describes the first violation.
     pub fn check<T: Table>(&self, dir: &Path) -> Result<(), String> {
         let store = open::<T>(dir, Arc::new(RealDisk)).map_err(|e| e.to_string())?;
         let vote = store.log.vote().map_err(|e| e.to_string())?.map_or(0, |vote| vote.term);
@@ -55,7 +55,7 @@ impl Promises {
         let first = purged.map_or(0, |index| index + 1);
         for (index, term) in self.entries.range(first..) {
             let found = store.log.records(*index..*index + 1).map_err(|e| e.to_string())?;
-            // A later term may have overridden it in the meantime: truncated, and its own entry not yet acknowledged.
+            // An unacknowledged entry of a later term may have replaced this one.
             let kept = found
                 .first()
                 .is_some_and(|found| **found == record(found.mark.term, *index) && found.mark.term >= *term);

@@ -1,4 +1,4 @@
-//! Power losses at many moments of a recorded run: after each, the store must open and hold every promise made before.
+//! Replays power losses throughout a recorded run. After each, the store must open and contain all acknowledged writes.
 
 use pkgctl::raft::store::Table;
 
@@ -9,12 +9,12 @@ use super::{writer, writing_process};
 
 /// Rounds that the recorded writer does.
 const ROUNDS: u64 = 16;
-/// Power losses replayed without being told otherwise.
+/// The default number of power losses.
 const REPLAYS: usize = 80;
-/// How many power losses are replayed; more take longer and find more. `PKGCTL_POWER_REPLAYS` overrides it.
+/// The environment variable that overrides [`REPLAYS`].
 const REPLAYS_VARIABLE: &str = "PKGCTL_POWER_REPLAYS";
 
-/// Replays power losses; answers the calls of the recorded run, or none when it cannot be done here.
+/// Replays power losses and returns the recorded calls; `None` if the test was skipped.
 pub fn survives_power_loss<T: Table>() -> Option<Vec<Call>> {
     if let Err(why) = trace::available() {
         test_support::skip!("needs strace and ptrace, which are not to be had here: {why}");
@@ -34,7 +34,7 @@ pub fn survives_power_loss<T: Table>() -> Option<Vec<Call>> {
         if let What::Said(text) = &call.what {
             text.lines().for_each(|line| promises.hear(line));
         }
-        // Evenly over the run, each with the next kind of loss.
+        // Spread the power losses evenly over the run, cycling through the kinds of loss.
         while done * calls.len() < (place + 1) * replays {
             let kept = EVERY_KIND[done % EVERY_KIND.len()];
             let after = tempfile::tempdir_in(memory_backed()).unwrap();
@@ -55,7 +55,7 @@ pub fn survives_power_loss<T: Table>() -> Option<Vec<Call>> {
     Some(calls)
 }
 
-/// Where thousands of small databases are made without wearing a disk.
+/// A tmpfs directory if available, so that thousands of small databases do not wear the disk.
 fn memory_backed() -> std::path::PathBuf {
     let shm = std::path::PathBuf::from("/dev/shm");
     if tempfile::tempdir_in(&shm).is_ok() { shm } else { std::env::temp_dir() }

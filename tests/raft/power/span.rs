@@ -4,16 +4,16 @@ use std::path::Path;
 
 use super::trace::{Call, What};
 
-/// The most of any stretch between two syncs.
+/// The maxima over all intervals between two syncs.
 #[derive(Debug, Default)]
 pub struct Most {
     /// Bytes written.
     pub bytes: usize,
-    /// Writes at a multiple of the unit: begins of segments.
+    /// Segments started, counted as writes at a multiple of the segment size.
     pub begun: usize,
 }
 
-/// Looks at everything after the first promise: what came before belongs to the opening.
+/// Measures from the first acknowledged vote onwards. Earlier calls belong to opening the store.
 pub fn between_syncs(calls: &[Call], file: &Path, unit: usize) -> Most {
     let (mut most, mut now) = (Most::default(), Most::default());
     let promise = |call: &Call| matches!(&call.what, What::Said(text) if text.contains("voted"));

@@ -1,40 +1,39 @@
-//! The child's system calls, as strace recorded them: what was written where, what was synced, what was said.
+//! Records the child's file operations and output with strace.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// One call that matters, in the order in which the calls began.
+/// A relevant system call.
 #[derive(Debug)]
 pub struct Call {
     /// When it began, microseconds.
     pub began: u64,
     /// When it returned, microseconds.
     pub ended: u64,
-    /// What it did.
     pub what: What,
 }
 
-/// What a call did.
+/// The effect of a system call.
 #[derive(Debug)]
 pub enum What {
-    /// Bytes at an offset; none means at the file's end.
+    /// A write at an offset; `None` appends.
     Write(PathBuf, Option<u64>, Vec<u8>),
     /// A new length.
     SetLength(PathBuf, u64),
     /// A file's contents, or the names in a directory, are durable once this returns.
     Sync(PathBuf),
-    /// A file was opened with O_CREAT; whether also with O_TRUNC.
+    /// A file was opened with O_CREAT. The flag indicates O_TRUNC.
     Create(PathBuf, bool),
     /// From, to.
     Rename(PathBuf, PathBuf),
     /// A file was removed.
     Remove(PathBuf),
-    /// A line to the parent.
+    /// A write to standard output.
     Said(String),
 }
 
 impl What {
-    /// In a few words, without the bytes.
+    /// A short description that omits the written bytes.
     pub fn describe(&self) -> String {
         match self {
             What::Write(path, offset, bytes) => format!("write of {} to {path:?} at {offset:?}", bytes.len()),
@@ -50,14 +49,14 @@ impl What {
 
 const CALLS: &str = "openat,pwrite64,write,fdatasync,fsync,ftruncate,rename,renameat,renameat2,unlink,unlinkat";
 
-/// Whether strace is here and may trace.
+/// Checks that strace is installed and permitted to trace.
 pub fn available() -> Result<(), String> {
     let tried = Command::new("strace").args(["-o", "/dev/null", "true"]).output();
     let tried = tried.map_err(|e| format!("strace: {e} (Debian package strace)"))?;
     if tried.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&tried.stderr).into_owned()) }
 }
 
-/// Runs a command under strace and reads what it did to files below `dir`.
+/// Runs a command under strace. Returns its output and its operations on files below `dir`, ordered by start time.
 pub fn record(command: &Command, dir: &Path, scratch: &Path) -> Vec<Call> {
     let mut traced = Command::new("strace");
     traced.args(["-ff", "-y", "-xx", "-s", "16777216", "-ttt", "-T", "-e"]).arg(format!("trace={CALLS}"));
@@ -129,7 +128,7 @@ fn written(args: &str, offset: Option<u64>, result: i64, dir: &Path) -> Option<W
     Some(What::Write(file_of(args, dir)?, offset, bytes))
 }
 
-/// The path that `-y` prints after a descriptor. It is not hexadecimal, or is, depending on strace's version.
+/// The path that `-y` prints after a descriptor. Some strace versions hex-escape it.
 fn file_of(args: &str, dir: &Path) -> Option<PathBuf> {
     let (_, rest) = args.split_once('<')?;
     let (path, _) = rest.split_once('>')?;

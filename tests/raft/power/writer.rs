@@ -1,6 +1,6 @@
-//! The child process: does to a store what Raft does, and says on its standard output what was acknowledged.
+//! The child process: uses a store as Raft would, and reports acknowledgements on standard output.
 //!
-//! Lines: `acked INDEX TERM`, `voted TERM`, `purged INDEX` once each is answered; `truncating INDEX` before it begins.
+//! It prints `acked INDEX TERM`, `voted TERM` and `purged INDEX` after completion, and `truncating INDEX` beforehand.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -18,7 +18,7 @@ use pkgctl::raft::store::log::LogStore;
 use pkgctl::raft::store::snapshot::{Snapshot, SnapshotHead};
 use pkgctl::raft::store::writer::Done;
 
-/// Entries written before the oldest of them is waited for.
+/// Appends in flight before the writer waits for the oldest.
 const IN_FLIGHT: u64 = 12;
 /// Entries of one round.
 const ROUND: u64 = 60;
@@ -26,18 +26,18 @@ const ROUND: u64 = 60;
 const TRUNCATED: u64 = 5;
 /// Rounds between two snapshots.
 const SNAPSHOT_ROUNDS: u64 = 4;
-/// Rounds between two requests of many entries at once, as a member gets that was away.
+/// Rounds between bulk appends, which simulate a member catching up after downtime.
 const CATCH_UP_ROUNDS: u64 = 5;
-/// Entries of such a request; with one large entry this comes near the most that a leader sends in one.
+/// Entries per bulk append. With one large entry, this approaches the largest request that a leader sends.
 const CATCH_UP: u64 = 200;
 
-/// Makes the store.
+/// Creates the store.
 pub fn make<T: Table>(dir: &Path) {
     let identity = Identity { cluster: ClusterId(1), node: NodeId(1), profile: Profile::Default };
     create::<T>(dir, identity, Arc::new(RealDisk)).unwrap();
 }
 
-/// The entry at a place, whose contents follow from it.
+/// An entry whose content is derived from its term and index.
 pub fn record(term: u64, index: u64) -> LogRecord {
     let bytes = match index % 97 {
         0 => ENTRY_MAX_BYTES as u64 - 4096,
@@ -49,7 +49,7 @@ pub fn record(term: u64, index: u64) -> LogRecord {
     LogRecord { mark: LogMark { term, index }, payload: Payload::Command(Arc::new(entry)) }
 }
 
-/// One line, written at once: the parent must know of it before anything that follows.
+/// Prints and flushes a line, so that it precedes any later operation.
 fn say(line: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(format!("{line}\n").as_bytes()).and_then(|()| out.flush()).unwrap();
@@ -61,7 +61,7 @@ fn wait(start: impl FnOnce(Done)) {
     receiver.recv().unwrap().unwrap();
 }
 
-/// Writes that many rounds, in a new term, on top of what is there.
+/// Appends `rounds` rounds to the existing log, starting in a new term.
 pub fn run<T: Table>(dir: &Path, rounds: u64) {
     let OpenStore { log, writer, snapshots, .. } = open::<T>(dir, Arc::new(RealDisk)).unwrap();
     writer.spawn_thread().unwrap();
@@ -95,13 +95,13 @@ pub fn run<T: Table>(dir: &Path, rounds: u64) {
     wait(|done| log.close(done));
 }
 
-/// The entry that far before the last one.
+/// The entry `by` positions before the last one.
 fn back(log: &LogStore, by: u64) -> LogMark {
     let last = log.last().unwrap().index;
     log.records(last - by..last).unwrap()[0].mark
 }
 
-/// A new leader overrides the last entries.
+/// Truncates the last entries, as a new leader would.
 fn truncate(log: &LogStore) {
     let keep = back(log, TRUNCATED);
     say(&format!("truncating {}", keep.index));

@@ -1,4 +1,4 @@
-//! What a request about keys says: which of them, at which level, under which conditions, in whose name.
+//! Parameters of key/value requests: the key or directory, read consistency, conditions and owner guard.
 
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::request::Parts;
@@ -11,7 +11,7 @@ use crate::engine::kv::{Compare, Condition, Guard, Key, RequestId, Test};
 use crate::engine::{LogIndex, Token};
 use crate::package::PackageName;
 
-/// The header that names a request.
+/// The header that carries the request ID.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The key or directory in the path, decoded once: `%2F` is a `/` like any other.
@@ -28,21 +28,21 @@ impl<S: Send + Sync> FromRequestParts<S> for Which {
     }
 }
 
-/// How much a read must show (docs/guides/kv.md).
+/// The consistency level of a read (docs/guides/kv.md).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum ReadConsistency {
-    /// Whatever this node has.
+    /// This node's copy, however old.
     Stale,
-    /// What the leader has.
+    /// At least as recent as the leader's copy.
     #[default]
     Default,
-    /// What a majority knows that the leader has.
+    /// Linearizable: a majority confirms that the leader is current.
     Consistent,
 }
 
 impl ReadConsistency {
-    /// Waits until this node may answer.
+    /// Waits until this node's copy satisfies the level.
     pub(super) async fn reached<D: Backend>(self, backend: &D) -> Result<(), ApiError> {
         match self {
             ReadConsistency::Stale => {}
@@ -53,7 +53,7 @@ impl ReadConsistency {
     }
 }
 
-/// The conditions and the guard of a single change, as its query says them.
+/// The query of a single write: its conditions and owner guard.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Terms {
@@ -65,7 +65,7 @@ pub(super) struct Terms {
 }
 
 impl Terms {
-    /// Conditions on that key.
+    /// The conditions, applied to `key`.
     pub(super) fn when(&self, key: &Key) -> Result<Vec<Condition>, ApiError> {
         if self.op.is_some() && self.if_value.is_none() {
             return Err(ApiError::bad_request("'op' requires 'if_value'"));
@@ -76,12 +76,12 @@ impl Terms {
         Ok(revision.into_iter().chain(value).map(|test| Condition { key: key.clone(), test }).collect())
     }
 
-    /// Whether there is a condition.
+    /// Whether the query has no condition.
     pub(super) fn are_none(&self) -> bool {
         self.if_revision.is_none() && self.if_value.is_none() && self.op.is_none()
     }
 
-    /// On behalf of which owner.
+    /// The package ownership that must be current for the write to succeed.
     pub(super) fn guard(&self) -> Result<Option<Guard>, ApiError> {
         match (&self.package, self.token) {
             (Some(package), Some(token)) => {
@@ -96,7 +96,7 @@ impl Terms {
     }
 }
 
-/// The name of the request, if it has one.
+/// The request ID from the `Idempotency-Key` header, if present.
 pub(super) struct Named(pub(super) Option<RequestId>);
 
 impl<S: Send + Sync> FromRequestParts<S> for Named {
@@ -111,7 +111,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Named {
     }
 }
 
-/// `?json`, `?json=true`: whether something is wanted.
+/// Deserializes a boolean query flag; `?json` means `?json=true`.
 pub(super) fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     match String::deserialize(deserializer)?.as_str() {
         "" | "true" => Ok(true),

@@ -1,9 +1,11 @@
-//! The key/value tree (docs/guides/kv.md): `/v1/kv…`, and changes as they come: `/v1/watch…`.
+//! The key/value routes `/v1/kv`, `/v1/watch` and `/v1/save` (docs/guides/kv.md).
 //!
-//! - `ask`: what a request says: which keys, at which level, under which conditions.
-//! - `raft_stores`: the same under the routes of raftdb and raftd.
-//! - `read`: one key, or a list of them. `write`: single changes and transactions. `watch`: changes as they come.
-//! - `save`: everything of a range at one moment.
+//! - `ask`: request parameters.
+//! - `raft_stores`: routes compatible with raftdb and raftd.
+//! - `read`: single keys and directory listings.
+//! - `write`: single writes and transactions.
+//! - `watch`: change streams.
+//! - `save`: point-in-time export of a range.
 
 mod ask;
 mod raft_stores;
@@ -23,7 +25,6 @@ use crate::engine::kv::VALUE_MAX_BYTES;
 pub use read::{APPLIED, CREATED, REVISION};
 pub(super) use save::saved;
 
-/// The routes of the tree.
 pub(super) fn routes<D: Backend>() -> Router<D> {
     let one = get(read::read::<D>).put(write::put::<D>).delete(write::delete::<D>);
     Router::new()
@@ -37,7 +38,7 @@ pub(super) fn routes<D: Backend>() -> Router<D> {
         .route("/v1/kv/{*key}", one.layer(DefaultBodyLimit::max(VALUE_MAX_BYTES)))
 }
 
-/// The routes that users of raftdb and raftd know.
+/// Routes compatible with raftdb and raftd.
 pub(super) fn raft_stores<D: Backend>() -> Router<D> {
     let raw = get(raft_stores::read::<D>).post(raft_stores::write::<D>).layer(DefaultBodyLimit::max(VALUE_MAX_BYTES));
     Router::new()

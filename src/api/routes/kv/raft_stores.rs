@@ -1,4 +1,4 @@
-//! The routes of the programs that pkgctl follows, as their users type them: raftdb's `/key` and raftd's `/db`.
+//! Compatibility routes: raftdb's `/key` and raftd's `/db`.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ async fn item<D: Backend>(backend: &D, key: &Key, level: ReadConsistency) -> Res
     look(backend, key).1.ok_or_else(|| no_such_key(key))
 }
 
-/// `POST /key`: several keys with their values in a JSON object, all at once.
+/// `POST /key`: atomically stores all keys and values of a JSON object.
 pub(super) async fn set<D: Backend>(
     State(backend): State<D>,
     QueryParams(NoQuery {}): QueryParams<NoQuery>,
@@ -72,7 +72,7 @@ pub(super) async fn delete<D: Backend>(
     take_away(&backend, Txn { then, request, ..Txn::default() }, by).await.map(Json)
 }
 
-/// `GET /db/K`: the value as it is.
+/// `GET /db/K`: the raw value.
 pub(super) async fn read<D: Backend>(
     State(backend): State<D>,
     Which(meant): Which,
@@ -81,7 +81,7 @@ pub(super) async fn read<D: Backend>(
     Ok(raw(item(&backend, &key(meant)?, at.level).await?.value))
 }
 
-/// `POST /db/K`: stores the body as it is.
+/// `POST /db/K`: stores the raw body.
 pub(super) async fn write<D: Backend>(
     State(backend): State<D>,
     Which(meant): Which,
@@ -93,7 +93,7 @@ pub(super) async fn write<D: Backend>(
     store(&backend, key(meant)?, value, &Terms::default(), request, by).await.map(Json)
 }
 
-/// `POST /join`: raftd and raftdb let anybody in who asks here.
+/// `POST /join`: always refused, whereas raftd and raftdb admit any caller.
 pub(super) async fn join() -> ApiError {
     let text = "cannot join over plain HTTP; nothing was changed. If both nodes have the same secret (`pkgctl cluster \
          secret`), run `pkgctl cluster join ADDRESS` on the new node. Otherwise create a join token with `pkgctl \

@@ -1,4 +1,4 @@
-//! Reading: one key as it is, or the keys of a directory in their order.
+//! Reading a single key, or listing a directory in key order.
 
 use axum::Json;
 use axum::body::{Body, Bytes};
@@ -16,18 +16,18 @@ use crate::api::types::kv::{KvItem, KvList, KvOne, Meant};
 use crate::engine::LogIndex;
 use crate::engine::kv::{Item, Key, Range, Tree, Value};
 
-/// The header with the entry that wrote the value last.
+/// Header with the log index of the key's last write.
 pub const REVISION: HeaderName = HeaderName::from_static("x-pkgctl-revision");
-/// The header with the entry that made the key.
+/// Header with the log index at which the key was created.
 pub const CREATED: HeaderName = HeaderName::from_static("x-pkgctl-created");
-/// The header with the newest entry that the answer takes into account.
+/// Header with the last log index that the response reflects.
 pub const APPLIED: HeaderName = HeaderName::from_static("x-pkgctl-applied");
 
-/// Items of a list where the query names no number.
+/// Default number of items per page.
 const LIMIT_DEFAULT: usize = 1000;
-/// Items of a list at most.
+/// Maximum number of items per page.
 const LIMIT_MAX: usize = 10_000;
-/// Bytes of keys and values in a list, about: the next item is left to the next answer. At most six times as long in JSON.
+/// Approximate limit on the bytes of keys and values per page. JSON encoding expands them at most sixfold.
 const LIST_MAX_BYTES: usize = 2 << 20;
 
 /// The query of a read.
@@ -69,14 +69,14 @@ pub(super) async fn read<D: Backend>(
         Meant::Below(range) => {
             let window = Window::new(range, &query)?;
             query.level.reached(&backend).await?;
-            // A copy of the tree costs nothing; nobody waits for this list.
+            // Cloning the tree is cheap, and avoids locking the state while the list is built.
             let (applied, tree) = backend.read(|state| (state.applied, state.kv.clone()));
             Ok(Json(window.list(applied, &tree)).into_response())
         }
     }
 }
 
-/// One key's item with how far this node had applied when it was looked at.
+/// Returns the applied index and the key's item, read atomically.
 pub(super) fn look<D: Backend>(backend: &D, key: &Key) -> (LogIndex, Option<Item>) {
     backend.read(|state| (state.applied, state.kv.get(key).cloned()))
 }
@@ -98,12 +98,11 @@ fn one<D: Backend>(backend: &D, key: Key, json: bool) -> Response {
     }
 }
 
-/// That a key has no value.
 pub(super) fn no_such_key(key: &Key) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "no_such_key", format!("key '{key}' does not exist"))
 }
 
-/// A value's bytes as they are, shared with the tree. No browser is to take them for a page.
+/// Responds with the raw value, without copying it. The headers keep browsers from rendering it as a page.
 pub(super) fn raw(value: Value) -> Response {
     struct Owned(Value);
     impl AsRef<[u8]> for Owned {
@@ -115,14 +114,14 @@ pub(super) fn raw(value: Value) -> Response {
     (headers, Body::from(Bytes::from_owner(Owned(value)))).into_response()
 }
 
-/// What a list is to hold.
+/// The bounds and options of a listing.
 struct Window {
     range: Range,
     from: Option<Key>,
     to: Option<Key>,
     limit: usize,
     with_values: bool,
-    /// Directories directly below are named, and not entered.
+    /// List subdirectories by name instead of descending into them.
     flat: bool,
 }
 
@@ -139,7 +138,7 @@ impl Window {
         Ok(Self { range, from, to, limit, with_values: !query.keys, flat: query.depth.is_some() })
     }
 
-    /// The items from a key on; all of the range without one.
+    /// Iterates over the items from `from`, or from the start of the range.
     fn walk<'a>(&'a self, tree: &'a Tree, from: Option<&Key>) -> impl Iterator<Item = (&'a Key, &'a Item)> + use<'a> {
         let inside = |from: &Key| match &self.range {
             Range::Below(dir) => from > dir && *from.as_str() > *format!("{dir}/"),
@@ -178,8 +177,8 @@ impl Window {
         }
     }
 
-    /// The directory directly below that holds the key, and a key that follows all in it; none where the key itself lies
-    /// directly below, or directories are entered.
+    /// The immediate subdirectory that contains `key`, and a key that sorts after all its contents. `None` if the key
+    /// is a direct child or the listing is recursive.
     fn subdirectory(&self, key: &Key) -> Option<(String, Key)> {
         let skip = match &self.range {
             Range::Below(dir) => dir.as_str().len() + 1,

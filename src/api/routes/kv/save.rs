@@ -1,4 +1,4 @@
-//! Everything of a range at one moment, as lines of JSON: what `pkgctl kv save` writes down.
+//! Point-in-time export of a key range as JSON lines, for `pkgctl kv save`.
 
 use std::convert::Infallible;
 
@@ -17,10 +17,9 @@ use crate::api::types::kv::{KvItem, KvSaved, Meant};
 use crate::engine::State as ClusterState;
 use crate::engine::kv::{Key, Range, Tree};
 
-/// Bytes that are made at once; more when the client has taken these.
+/// Approximate chunk size. The next chunk is generated when the client has consumed the previous one.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The query.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Query {
@@ -28,8 +27,8 @@ pub(super) struct Query {
     level: ReadConsistency,
 }
 
-/// `GET /v1/save/DIR/`, `GET /v1/save/`: a [`KvSaved`], then a [`KvItem`] for each key. The tree is copied before the
-/// first line, which costs nothing, so later changes are not in it; what they replace is kept until the answer ends.
+/// `GET /v1/save/DIR/`, `GET /v1/save/`: a [`KvSaved`], then a [`KvItem`] for each key. The export reads a cheap clone
+/// of the tree, so it excludes later changes. Replaced values stay in memory until the response ends.
 pub(super) async fn save<D: Backend>(
     State(backend): State<D>,
     Which(meant): Which,
@@ -42,7 +41,7 @@ pub(super) async fn save<D: Backend>(
     Ok(backend.read(|state| saved(state, range)))
 }
 
-/// The keys of a range in that state.
+/// Streams the keys of `range` in `state`.
 pub(in crate::api::routes) fn saved(state: &ClusterState, range: Range) -> Response {
     let tree = state.kv.clone();
     let cluster = state.cluster.as_ref().map(|cluster| cluster.id).unwrap_or_default();
@@ -52,10 +51,10 @@ pub(in crate::api::routes) fn saved(state: &ClusterState, range: Range) -> Respo
     ([(CONTENT_TYPE, "application/x-ndjson"), (CACHE_CONTROL, "no-store")], body).into_response()
 }
 
-/// What is still to be said.
+/// The part of an export that has not been sent yet.
 struct Rest {
     tree: Tree,
-    /// None when all has been.
+    /// `None` once everything has been sent.
     range: Option<Range>,
     head: Option<KvSaved>,
 }
@@ -82,7 +81,7 @@ impl Rest {
     }
 }
 
-/// What is left of a range from a key of it on.
+/// The remainder of `range`, starting at `from`.
 fn rest_of(range: &Range, from: Key) -> Range {
     let to = match range {
         Range::All => None,

@@ -1,4 +1,4 @@
-//! Changes as they come, as server-sent events (docs/guides/kv.md).
+//! Streams key changes as server-sent events (docs/guides/kv.md).
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
@@ -26,14 +26,14 @@ use crate::engine::LogIndex;
 use crate::engine::kv::Range;
 use crate::raft::{KvChange, Watch, WatchEnd};
 
-/// Watches open at once, of each of a node's listeners.
+/// Maximum number of open watches per listener.
 const WATCHES_MAX: usize = 128;
-/// A watch that has nothing to say says so this often: the client knows that it is alive, and from where to go on.
+/// Keepalive interval of an idle watch. A keepalive also gives the client the index to resume from.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);
-/// The header by which a client goes on after the last event it got.
+/// The header with which a client resumes after the last event that it received.
 const LAST_EVENT_ID: &str = "last-event-id";
 
-/// Room for watches.
+/// Limits the number of open watches.
 #[derive(Clone)]
 pub(super) struct Watches(Arc<Semaphore>);
 
@@ -87,11 +87,11 @@ pub(super) async fn watch<D: Backend>(
     Ok(([(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-store")], body).into_response())
 }
 
-/// The entry that a watch goes on after. One that this log has not come to is of another cluster, or of a log that was lost:
-/// what changes until then would be passed over.
+/// Validates the index after which a watch resumes. An index beyond the end of the log comes from another cluster or a
+/// lost log, and accepting it would skip all changes up to that index.
 async fn reached<D: Backend>(backend: &D, level: ReadConsistency, after: LogIndex) -> Result<LogIndex, ApiError> {
     let applied = || backend.read(|state| state.applied);
-    // A stale watch may begin on a node that is behind the one that told the client.
+    // A stale watch may resume on a node that lags behind the client's previous node.
     if after <= applied() || matches!(level, ReadConsistency::Stale) {
         return Ok(after);
     }
@@ -161,7 +161,7 @@ impl Talk {
                 said.push('\n');
             }
             Err(_elapsed) => {
-                // Without data it is no event; the id is remembered all the same.
+                // A message without data dispatches no event, but the client still records its ID.
                 let _ = write!(said, ": alive\nid: {}\n\n", self.watch.seen());
             }
         }
@@ -169,8 +169,8 @@ impl Talk {
     }
 }
 
-/// Writes changes of whole entries. Only the last change of an entry carries its id: a client that was cut off within an
-/// entry goes on before it, and misses none.
+/// Writes the changes of complete log entries. Only an entry's last change carries the ID, so a client that is
+/// disconnected in mid-entry resumes before that entry and misses nothing.
 fn write(changes: Vec<KvChange>, into: &mut String) {
     let mut left = changes.into_iter().peekable();
     while let Some(KvChange { revision, key, item }) = left.next() {
@@ -185,7 +185,7 @@ fn write(changes: Vec<KvChange>, into: &mut String) {
     }
 }
 
-/// An event without the empty line at its end. JSON has no line breaks.
+/// Writes an event without its terminating blank line. Compact JSON contains no line breaks.
 fn event(into: &mut String, name: &str, data: &impl Serialize) {
     let data = serde_json::to_string(data).expect("these types are JSON");
     let _ = writeln!(into, "event: {name}\ndata: {data}");

@@ -1,4 +1,4 @@
-//! Changing: single changes with their conditions, and transactions. Each is one entry of the log.
+//! Conditional writes and transactions. Each is one log entry.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -13,7 +13,7 @@ use crate::api::types::kv::{KvDeleted, KvFound, KvOutcome, KvPut, KvTxn, Meant};
 use crate::engine::kv::{Change, Changed, Compare, Condition, Kept, Key, Outcome, RequestId, Test, Txn};
 use crate::engine::{Command, LogIndex, Reply};
 
-/// `PUT /v1/kv/KEY`: stores the body as it is.
+/// `PUT /v1/kv/KEY`: stores the raw body.
 pub(super) async fn put<D: Backend>(
     State(backend): State<D>,
     Which(meant): Which,
@@ -28,7 +28,7 @@ pub(super) async fn put<D: Backend>(
     store(&backend, key, value, &terms, request, by).await.map(Json)
 }
 
-/// Gives a key a value under these terms.
+/// Stores a value, subject to the conditions and guard in `terms`.
 pub(super) async fn store<D: Backend>(
     backend: &D,
     key: Key,
@@ -65,7 +65,7 @@ pub(super) async fn delete<D: Backend>(
         .map(Json)
 }
 
-/// Carries out a deletion.
+/// Submits a deletion and counts the deleted keys.
 pub(super) async fn take_away<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<KvDeleted, ApiError> {
     let outcome = single(backend, txn, by).await?;
     let keys = |changed: &Changed| match changed {
@@ -75,7 +75,7 @@ pub(super) async fn take_away<D: Backend>(backend: &D, txn: Txn, by: By) -> Resu
     Ok(KvDeleted { revision: outcome.revision, deleted: outcome.changed.iter().map(keys).sum() })
 }
 
-/// `POST /v1/kv`: a transaction; that a condition does not hold is an answer like any other.
+/// `POST /v1/kv`: a transaction. An unmet condition is a normal response, not an error.
 pub(super) async fn txn<D: Backend>(
     State(backend): State<D>,
     QueryParams(NoQuery {}): QueryParams<NoQuery>,
@@ -93,7 +93,7 @@ pub(super) async fn txn<D: Backend>(
 #[serde(deny_unknown_fields)]
 pub(super) struct NoQuery {}
 
-/// Puts a transaction into the log.
+/// Submits a transaction to the log.
 pub(super) async fn carry_out<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
     let (_, reply) = backend.submit(Command::Kv(txn), by.0).await?;
     let reply = reply.accepted()?;
@@ -104,7 +104,7 @@ pub(super) async fn carry_out<D: Backend>(backend: &D, txn: Txn, by: By) -> Resu
     Ok(outcome)
 }
 
-/// The same for a single change, which has failed where its condition does not hold.
+/// Submits a single write, for which an unmet condition is an error.
 async fn single<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
     let when = txn.when.clone();
     let outcome = carry_out(backend, txn, by).await?;

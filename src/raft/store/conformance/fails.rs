@@ -1,4 +1,4 @@
-//! The first error of the disk ends the store: no later call succeeds, and nothing acknowledged before it is lost.
+//! The first disk error fails the store permanently: no later call succeeds, and no acknowledged write is lost.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,4 @@
-//! What was acknowledged is there after reopening, and what was taken away is not.
+//! Acknowledged writes and deletions survive reopening the store.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
@@ -92,7 +92,7 @@ fn a_purged_log_begins_there_and_leaves_nothing_behind<T: Table>() {
     let log = testbed.open();
     assert_eq!(all(&log), (900..1000).map(|index| record(1, index)).collect::<Vec<_>>());
     close(log);
-    // They go a few at a time: with each group at least, and it may be closed again in between.
+    // Every commit deletes some purged entries, even if the store is reopened in between.
     let mut before = usize::MAX;
     for index in 1000.. {
         let log = testbed.open();
@@ -135,7 +135,7 @@ fn large_entries_come_back_whole<T: Table>() {
     let sizes = [1 << 20, 0, 200_000, 7 << 10, 1 << 21];
     let written: Vec<_> = (0_u64..).zip(sizes).map(|(index, bytes)| sized_record(1, index, bytes)).collect();
     answered(|done| log.append(written.clone(), done)).unwrap();
-    // sled never syncs what it spills into files of its own; nothing may get there.
+    // sled never syncs its blob files, so none may be created.
     let blobs = testbed.path().join(STORE_DIR).join("sled/blobs");
     assert_eq!(std::fs::read_dir(blobs).map_or(0, Iterator::count), 0);
     close(log);

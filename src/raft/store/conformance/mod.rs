@@ -1,8 +1,8 @@
-//! One suite for every storage engine: what must hold of the log on any of them.
+//! The conformance suite that every storage engine must pass.
 //!
-//! - `keeps`: what was acknowledged is there after reopening.
-//! - `refuses`: what is missing or damaged is never taken for a store.
-//! - `fails`: the first error of the disk ends the store.
+//! - `keeps`: acknowledged writes survive reopening.
+//! - `refuses`: a missing or damaged store is refused.
+//! - `fails`: the first disk error fails the store permanently.
 
 mod fails;
 mod keeps;
@@ -41,7 +41,7 @@ use on_both;
 
 const IDENTITY: Identity = Identity { cluster: ClusterId(0xc0ffee), node: NodeId(3), profile: Profile::Default };
 
-/// A disk that counts syncs of the log and fails when told.
+/// A disk that counts log syncs and can inject errors.
 #[derive(Default)]
 struct TestDisk {
     log_syncs: AtomicUsize,
@@ -71,7 +71,7 @@ fn fail_with(error: &AtomicI32) -> io::Result<()> {
     }
 }
 
-/// A store in a directory of its own, running.
+/// A store in a temporary directory.
 struct Testbed<T: Table> {
     dir: tempfile::TempDir,
     disk: Arc<TestDisk>,
@@ -101,7 +101,7 @@ impl<T: Table> Testbed<T> {
         store.log
     }
 
-    /// Why it is not opened.
+    /// Asserts that opening fails, and returns the error.
     fn refusal(&self) -> OpenError {
         match self.try_open() {
             Ok(store) => panic!("opened, with last entry {:?}", store.log.last()),
@@ -109,7 +109,7 @@ impl<T: Table> Testbed<T> {
         }
     }
 
-    /// Stores a snapshot that covers the log up to there.
+    /// Stores a snapshot that covers the log up to `last`.
     fn snapshot_at(&self, last: LogMark) {
         let store = self.path().join(super::identity::STORE_DIR);
         let (files, _) = SnapshotFiles::open(&store, self.disk.clone(), Health::new(self.path())).unwrap();
@@ -117,14 +117,14 @@ impl<T: Table> Testbed<T> {
         files.save(&Snapshot { head, state: Arc::default() }).unwrap();
     }
 
-    /// Changes the table behind the store's back.
+    /// Modifies the table directly, bypassing the store.
     fn tamper(&self, writes: &[super::Write]) {
         let mut table = T::open(&self.path().join(super::identity::STORE_DIR), self.disk.clone()).unwrap();
         table.commit(writes, true).unwrap();
     }
 }
 
-/// Waits for one operation to be answered.
+/// Starts an operation and waits for its completion.
 fn answered(start: impl FnOnce(Done) -> io::Result<()>) -> io::Result<()> {
     let (sender, receiver) = mpsc::channel();
     start(Box::new(move |outcome| sender.send(outcome).unwrap()))?;
@@ -143,7 +143,7 @@ fn mark(term: u64, index: u64) -> LogMark {
     LogMark { term, index }
 }
 
-/// An entry whose contents follow from its place, so that a test can tell it from any other.
+/// An entry whose content is derived from its term and index, so that all entries differ.
 fn record(term: u64, index: u64) -> LogRecord {
     sized_record(term, index, 10)
 }

@@ -1,4 +1,4 @@
-//! What is missing or damaged is never taken for a store, and the refusal says what to do.
+//! A missing or damaged store is refused, with an error that gives the remedy.
 
 use std::path::PathBuf;
 
@@ -128,7 +128,7 @@ fn a_flipped_bit_in_an_entry_is_refused<T: Table>() {
     damaged(&testbed.refusal(), "entry 20");
 }
 
-/// A bad sector anywhere in the engine's file: the store is refused, or everything it promised is still there.
+/// After corruption anywhere in the engine's file, the store is either refused or has all acknowledged entries.
 fn damage_anywhere_in_the_file_is_refused_or_harmless<T: Table>() {
     let testbed = filled::<T>();
     let whole = all_of(&testbed);

@@ -1,12 +1,12 @@
-//! What goes into one commit.
+//! Tests of how purged values are deleted across commits.
 
 use super::super::disk::{Disk, RealDisk};
 use super::*;
 
-/// Bytes of each value; they differ little from an entry's with a key of the tree.
+/// About the size of a typical key/value entry.
 const VALUE_BYTES: usize = 400;
 
-/// Counts what is committed: puts and deletions of each commit.
+/// A table that records the numbers of puts and deletions in each commit.
 #[derive(Default)]
 struct Counting(Vec<(usize, usize)>);
 
