@@ -1,9 +1,9 @@
-//! Command lines that other managers hand to a shell or take apart themselves.
+//! Parses and classifies the command lines in other cluster managers' configurations.
 
-/// What only a shell understands.
+/// Shell metacharacters.
 const SHELL: &[char] = &['|', '&', ';', '<', '>', '(', ')', '$', '`', '"', '\'', '*', '?', '[', '~', '=', '\\', '\n'];
 
-/// The line as a list: the program, then each argument; by way of a shell where it needs one.
+/// Converts a command line to an argument vector, using `/bin/sh -c` if it needs a shell.
 pub fn words(line: &str) -> Vec<String> {
     let line = line.trim();
     if line.starts_with('/') && !line.contains(SHELL) {
@@ -17,12 +17,12 @@ pub fn has_operators(line: &str) -> bool {
     line.split(['"', '\'']).step_by(2).any(|unquoted| unquoted.contains(['|', '&', ';', '<', '>', '`']))
 }
 
-/// What a program is called, wherever it lies.
+/// The last component of a program's path.
 pub fn program_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
-/// The service whose process a line looks for, where that is all it does.
+/// The service name, if the line only tests whether that service is running.
 pub fn looks_for_process(line: &str) -> Option<&str> {
     let mut words = line.split_whitespace().filter(|word| !word.contains("/dev/null"));
     let program = words.next()?;
@@ -49,12 +49,12 @@ fn shell_words(line: &str) -> impl Iterator<Item = &str> {
     line.split(|c: char| c.is_whitespace() || SHELL.contains(&c)).filter(|word| !word.is_empty())
 }
 
-/// Whether a line certainly looks for processes, whatever else it does.
+/// Whether any part of a line runs a program that lists processes.
 pub fn lists_processes(line: &str) -> bool {
     shell_words(line).any(|word| matches!(program_of(word), "killall" | "pidof" | "pgrep" | "ps"))
 }
 
-/// Whether a line looks for processes, where no service's name can stand for that; none if it certainly does not.
+/// The opening words of a warning, if the line does or might inspect the process list.
 pub fn looks_for_some_process(line: &str) -> Option<&'static str> {
     if lists_processes(line) {
         return Some("the script looks for processes, so");
@@ -63,12 +63,12 @@ pub fn looks_for_some_process(line: &str) -> Option<&'static str> {
     let first = words.next()?;
     let is_shell = matches!(program_of(first), "sh" | "bash" | "dash" | "perl" | "python3");
     let run = if is_shell { words.find(|word| !word.starts_with('-'))? } else { first };
-    // Of a script of one's own only its author knows.
+    // The behaviour of a site-specific script is unknown.
     let is_own = run.starts_with("/usr/local/") || !["/bin/", "/sbin/", "/usr/"].iter().any(|dir| run.starts_with(dir));
     (run.starts_with('/') && is_own).then_some("if the script looks for processes,")
 }
 
-/// Whether a line asks about the machine or its network, and no service: a gateway, a file, a link.
+/// Whether a line tests the host or its network, such as a gateway, file or link, rather than a service.
 pub fn asks_machine(line: &str) -> bool {
     const OF_MACHINES: &[&str] = &[
         "[",
@@ -92,16 +92,16 @@ pub fn asks_machine(line: &str) -> bool {
     program.is_some_and(|program| OF_MACHINES.contains(&program))
 }
 
-/// What a line does to a service.
+/// The effect of a takeover command on a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServiceAction<'l> {
-    /// It runs on the owner alone.
+    /// The service runs only on the owner.
     Starts(&'l str),
-    /// It runs everywhere, and is told of the address.
+    /// The service runs on every node and is restarted or reloaded to pick up the address.
     Restarts(&'l str),
 }
 
-/// The service that a line starts or restarts, where that is all it does.
+/// The action, if the line only starts or restarts one service.
 pub fn takes_over(line: &str) -> Option<ServiceAction<'_>> {
     match does_to_service(line)? {
         ("start", unit) => Some(ServiceAction::Starts(unit)),
@@ -110,12 +110,12 @@ pub fn takes_over(line: &str) -> Option<ServiceAction<'_>> {
     }
 }
 
-/// The service that a line stops, where that is all it does.
+/// The service name, if the line only stops that service.
 pub fn stops(line: &str) -> Option<&str> {
     does_to_service(line).filter(|(verb, _)| *verb == "stop").map(|(_, unit)| unit)
 }
 
-/// The verb and the service of a line that has no more.
+/// Parses a plain `systemctl`, `service` or init script call into its action and service.
 fn does_to_service(line: &str) -> Option<(&str, &str)> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let (verb, unit) = match words.as_slice() {
@@ -127,7 +127,7 @@ fn does_to_service(line: &str) -> Option<(&str, &str)> {
     Some((verb, unit.strip_suffix(".service").unwrap_or(unit)))
 }
 
-/// Asks systemd whether a service runs.
+/// The command that tests whether a systemd service is active.
 pub fn is_active(service: &str) -> Vec<String> {
     ["/usr/bin/systemctl", "is-active", "--quiet", service].map(str::to_owned).to_vec()
 }

@@ -1,4 +1,4 @@
-//! A package file in the making, with what was not carried over and why.
+//! Generated package files, with notes on the settings that could not be converted exactly.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -32,41 +32,39 @@ pub(super) fn mail_target(recipients: &[&str]) -> String {
     )
 }
 
-/// Everything that came of the files.
+/// The result of an import.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Imported {
-    /// The packages, each a file.
+    /// The generated package files.
     pub packages: Vec<Draft>,
-    /// What switches nodes off.
+    /// The fence devices.
     pub fences: Vec<FenceDraft>,
-    /// What an operator has to know of it, in the order of the files.
+    /// Notes for the operator, in the order of the source files.
     pub notes: Vec<Note>,
 }
 
-/// What became of something in a file.
+/// How a setting in a source file was handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportOutcome {
-    /// It is in no package.
+    /// The setting was not imported.
     LeftOut,
-    /// It works otherwise here, or something was taken for granted.
+    /// The setting behaves differently in pkgctl, or the importer made an assumption.
     Differs,
-    /// A package file needs a word that no file has.
+    /// The operator must supply a value that the source files do not contain.
     ToFillIn,
 }
 
-/// Something that does not stand in a package as it stood in the file.
+/// A report about a setting that was not converted exactly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Note {
-    /// The file.
     pub file: String,
-    /// Its line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What became of it.
     pub outcome: ImportOutcome,
-    /// What stands there.
+    /// The setting's text, with passwords masked.
     pub what: String,
-    /// Why, and what to do about it.
+    /// The reason and the remedy.
     pub why: String,
 }
 
@@ -76,18 +74,18 @@ impl Note {
     }
 }
 
-/// A package file.
+/// A generated package file.
 #[derive(Clone, Debug, Serialize)]
 pub struct Draft {
     /// The package's name.
     pub name: String,
-    /// Its file.
+    /// The contents of the file.
     pub text: String,
     #[serde(skip)]
     pub(super) made_of: Made,
 }
 
-/// What a package file is made of.
+/// The settings from which a package file is rendered.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Made {
     pub description: String,
@@ -95,22 +93,21 @@ pub(super) struct Made {
     /// The package keys that constrain its placement.
     pub placement: Vec<(&'static str, Value)>,
     pub resources: Vec<Part>,
-    /// Names of things that it needs, and that were not imported.
+    /// Names of dependencies that were not imported.
     pub lacks: Vec<String>,
 }
 
-/// A resource in the making.
+/// A resource of a generated package.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Part {
     pub kind: &'static str,
-    /// What it was called.
     pub name: String,
     pub every_node: bool,
-    /// What its file says above it.
+    /// A comment to write above the resource.
     pub remark: &'static str,
     /// Its keys, in the order in which they are written.
     pub keys: Vec<(&'static str, Value)>,
-    /// What to do about a key that is refused, where the importer knows better than the file's own rules.
+    /// Remedies by key, which replace the package parser's generic advice if that key is rejected.
     pub remedies: Vec<(&'static str, &'static str)>,
 }
 
@@ -160,10 +157,10 @@ impl Part {
     }
 }
 
-/// What `pkgctl fence set` needs to know of a node.
+/// A fence device, as the arguments for `pkgctl fence set`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FenceDraft {
-    /// The node that it switches off.
+    /// The node that the device fences.
     pub node: String,
     /// The fence agent's name.
     pub agent: String,
@@ -194,7 +191,7 @@ impl Draft {
         self.text.lines().any(|line| masked(line) != line)
     }
 
-    /// Whether it runs that unit of systemd's.
+    /// Whether the package contains this systemd unit.
     pub(super) fn has_unit(&self, unit: &str) -> bool {
         self.made_of.resources.iter().any(|resource| resource.text("unit") == Some(unit))
     }
@@ -230,7 +227,7 @@ impl Draft {
         self.text = text;
     }
 
-    /// What the file's own rules refuse of it.
+    /// Validates the generated file and returns its errors as notes.
     fn problems(&self) -> Vec<Note> {
         let Err(problems) = parse(&format!("{}.toml", self.name), &self.text) else { return Vec::new() };
         let is_marker =
@@ -246,7 +243,7 @@ impl Draft {
         notes.collect()
     }
 
-    /// What the importer knows to do about a line of the file.
+    /// The importer's own remedy for an error on this line of the generated file.
     fn remedy(&self, line: usize) -> Option<&'static str> {
         let above: Vec<&str> = self.text.lines().take(line).collect();
         let resource = above.iter().filter(|line| **line == "[[resource]]").count().checked_sub(1)?;
@@ -262,7 +259,7 @@ fn line(out: &mut String, key: &str, value: impl Into<Value>) {
 }
 
 impl Imported {
-    /// Writes the files, and says what each still lacks.
+    /// Makes names unique, renders the files, and adds a note for each validation error.
     pub(super) fn finished(mut self) -> Self {
         let mut taken = BTreeSet::new();
         for draft in &mut self.packages {
@@ -291,12 +288,12 @@ impl Imported {
         self.notes.push(Note::new(at, outcome, what, why));
     }
 
-    /// Two machines keep no majority when one of them is lost, whatever they ran before.
+    /// Notes that a two-node cluster loses quorum when either node fails.
     pub(super) fn two_machines(&mut self, at: (&str, usize)) {
         self.note(at, ImportOutcome::Differs, TWO_MACHINES.0, TWO_MACHINES.1);
     }
 
-    /// Notes a line that begins with a word that is not understood.
+    /// Notes a line with an unknown keyword.
     pub(super) fn unknown(&mut self, at: (&str, usize), words: &[String], known: &[&str]) {
         let why = match words.first().and_then(|word| nearest(word, known)) {
             Some(near) => format!("unknown keyword: did you mean '{near}'? Correct it and import again"),
@@ -306,7 +303,7 @@ impl Imported {
     }
 }
 
-/// No two resources of a package are called the same.
+/// Makes the resource names of a package unique.
 fn name_apart(resources: &mut [Part]) {
     let mut taken = BTreeSet::new();
     for resource in resources {
@@ -327,7 +324,7 @@ pub(super) fn unlike(name: &str, taken: &BTreeSet<String>) -> String {
     free
 }
 
-/// A name as pkgctl takes it, of whatever something was called elsewhere.
+/// Converts an arbitrary string to a valid pkgctl name.
 pub(super) fn name_of(given: &str) -> String {
     let mut name: String = given
         .chars()

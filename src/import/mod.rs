@@ -27,25 +27,24 @@ fn limit(at: (&str, usize), count: usize, most: usize, of: &str) -> Result<(), U
     Err(Unread::Broken { file: at.0.to_owned(), line: at.1, what: format!("there are more than {most} {of}") })
 }
 
-/// A file as it was given.
+/// A configuration file to import.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// What the operator calls it.
+    /// The file name, as shown in notes and errors.
     pub name: String,
-    /// What it says.
     pub text: String,
 }
 
-/// What no file of another manager says.
+/// Settings that the source files do not provide.
 #[derive(Clone, Debug, Default)]
 pub struct ImportOptions {
-    /// What the nodes are called here: those of keepalived's files in their order, then further ones.
+    /// The node names in pkgctl. For keepalived, they follow the order of the files, with any additional nodes last.
     pub nodes: Vec<NodeName>,
-    /// The interface of addresses for which none is named.
+    /// The default interface for addresses.
     pub device: Option<String>,
 }
 
-/// Whose configuration a file is.
+/// The cluster manager that a file belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
     Keepalived,
@@ -53,34 +52,33 @@ enum Format {
     Serviceguard,
 }
 
-/// Why nothing can be read.
+/// An error that prevents the whole import.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unread {
-    /// It is nobody's that is known.
+    /// The file's format is not recognized.
     #[error(
         "'{0}' is not a keepalived.conf, a Pacemaker CIB (cibadmin --query, or pcs cluster cib) or a Serviceguard \
          package file (cmgetconf -p); nothing was written"
     )]
     Unknown(String),
-    /// They are of several managers.
+    /// The two files belong to different cluster managers.
     #[error("'{0}' and '{1}' come from different cluster managers: import them separately. Nothing was written")]
     Mixed(String, String),
-    /// It is broken.
+    /// The file is malformed or exceeds a limit.
     #[error("{file}:{line}: {what}; nothing was written")]
     Broken {
-        /// Which file.
         file: String,
-        /// Where.
         line: usize,
-        /// How.
+        /// The cause.
         what: String,
     },
 }
 
-/// Reads what one manager was told: keepalived's files of each machine, or the others' of one cluster.
+/// Imports the files of one cluster manager: one file per machine for keepalived, or the files of one cluster
+/// otherwise.
 ///
 /// # Errors
-/// When a file is nobody's that is known, or broken.
+/// Fails if a file is unrecognized or malformed, or if the formats are mixed.
 pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
     let mut first: Option<(&Source, Format)> = None;
     for source in sources {
@@ -107,7 +105,7 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
     Ok(imported.finished())
 }
 
-/// Why a line shows that the file has to be converted first.
+/// An error message, if the line shows that the file must be converted before it can be imported.
 fn unreadable(line: &str, format: Option<Format>) -> Option<&'static str> {
     let code = if format == Some(Format::Keepalived) { keepalived::uncommented(line) } else { line }.trim_start();
     let is_template =
@@ -130,7 +128,7 @@ fn unreadable(line: &str, format: Option<Format>) -> Option<&'static str> {
     }
 }
 
-/// By what only its files have.
+/// Detects the format from its characteristic keywords.
 fn format_of(text: &str) -> Option<Format> {
     if text.trim_start().starts_with('<') {
         return text

@@ -1,5 +1,5 @@
-//! The two alerts for faults that no shared machine can be given: a clock that is slewed, and a disk that takes long to keep a
-//! write. A real Prometheus raises them, with the shipped rules, and lets them end with their faults.
+//! Tests the alerts for a slewed clock and a slow disk, two faults that cannot be injected on a shared host. A real
+//! Prometheus with the shipped rules must fire each alert and resolve it when the fault ends.
 
 use std::cell::Cell;
 use std::io::{Read, Write};
@@ -13,21 +13,20 @@ use crate::facts::Facts;
 use crate::machine::{dmsetup, load};
 use crate::prometheus::Prometheus;
 
-/// The node's disk: in memory, behind a delay.
+/// The RAM disk that holds the node's state, behind a dm-delay device.
 const MEMORY: &str = "/dev/ram0";
 const MEMORY_KIB: u64 = 256 << 10;
 const NAME: &str = "slow";
 const DEVICE: &str = "/dev/mapper/slow";
-/// How long a write of one block waits; to keep a change takes two or three of them, one after the other.
+/// The delay of each block write. Persisting a change takes two or three sequential writes.
 const DELAY_MS: u32 = 200;
-/// What the kernel adds to its clock a hundred times a second, in microseconds: as it should be, and 5 % off.
+/// The kernel's tick length in microseconds, at 100 ticks per second. `SLEWED` is 5 % off.
 const TICK: u32 = 10_000;
 const SLEWED: [u32; 2] = [9_500, 10_500];
 
 const CLOCK: &str = "PkgctlClockSkew";
 const DISK: &str = "PkgctlDiskSlow";
 
-/// Runs the scenario.
 pub fn run(facts: &Facts) {
     disk();
     let bench = Bench::founded_with(&["n1"], "wan", agent).expect("a lab");
@@ -42,7 +41,7 @@ pub fn run(facts: &Facts) {
     slow_disk(facts, &bench, &prometheus);
 }
 
-/// Prints what is at a URL.
+/// Prints the body of an HTTP GET response.
 pub fn get(url: &str) -> ExitCode {
     let (address, path) = url.strip_prefix("http://").and_then(|url| url.split_once('/')).expect("http://ADDRESS/PATH");
     let mut answer = String::new();
@@ -71,7 +70,7 @@ fn disk() {
     assert!(made.success(), "mkfs.ext4");
 }
 
-/// Reads wait for nothing, writes for so long.
+/// A dm-delay table that delays only writes.
 fn table(millis: u32) -> String {
     format!("0 {} delay {MEMORY} 0 0 {MEMORY} 0 {millis}", MEMORY_KIB * 2)
 }
@@ -82,11 +81,11 @@ fn delay(millis: u32) {
     dmsetup(&["resume", NAME]);
 }
 
-/// An agent whose state is on that disk.
+/// The command line of an agent whose state is on the delayed disk.
 fn agent(place: &LabNode) -> Vec<String> {
     let state = place.disk.join("var/lib/pkgctl").display().to_string();
     std::fs::create_dir_all(&state).unwrap();
-    // In the node's own namespace, and once: its init starts the agent again if it ends.
+    // Mount in the node's namespace, and only once, because the node's init reruns this command when the agent exits.
     let line = format!("[ -e $0/lost+found ] || {{ mount -t ext4 {DEVICE} $0 && chmod 700 $0; }}; exec \"$@\"");
     ["/bin/sh".to_owned(), "-c".to_owned(), line, state].into_iter().chain(bench::plain(place)).collect()
 }

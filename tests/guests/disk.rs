@@ -1,4 +1,4 @@
-//! A disk written and read past every cache, so that an error is told at once and to whoever caused it.
+//! Direct, synchronous disk I/O, so that a failed write returns its error immediately.
 
 use std::fs::{File, OpenOptions};
 use std::io::Result;
@@ -7,14 +7,14 @@ use std::path::Path;
 
 use nix::libc;
 
-/// How much is written at once.
+/// The size of each read and write, in bytes.
 pub const BLOCK: u64 = 4096;
 
 pub struct Disk {
     file: File,
 }
 
-/// As O_DIRECT wants it.
+/// Aligned for O_DIRECT.
 #[repr(C, align(4096))]
 struct Block([u8; BLOCK as usize]);
 

@@ -1,4 +1,4 @@
-//! What a guest found out: one line per fact, on a serial line of its own, and whether all scenarios passed.
+//! Reports a guest's results on a dedicated serial port: one line per verified fact, then the verdict.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -11,25 +11,25 @@ use pkgctl::lab::Moment;
 
 use crate::bench::words_of;
 
-/// Where `tests/guests/run` listens.
+/// The serial port that `tests/guests/run` reads.
 const LINE: &str = "/dev/ttyS1";
 
-/// A scenario by its name.
+/// A scenario's name and entry point.
 pub type Named = (&'static str, fn(&Facts));
 
-/// The line out of the guest.
+/// Writes results to the host.
 pub struct Facts {
     scenario: &'static str,
     out: RefCell<File>,
 }
 
 impl Facts {
-    /// States what was just shown; whoever calls it has asserted it.
+    /// Reports a fact that the caller has just asserted.
     pub fn shown(&self, fact: impl Display) {
         self.line(format_args!("ok {:6.1} s  {}: {fact}", uptime(), self.scenario));
     }
 
-    /// States a number, or something that this kernel does and nothing relies on.
+    /// Reports a measurement or observation that is not asserted.
     pub fn noted(&self, fact: impl Display) {
         self.line(format_args!("   {:6.1} s  {}: {fact}", uptime(), self.scenario));
     }
@@ -39,12 +39,12 @@ impl Facts {
     }
 }
 
-/// Since this machine was started, in seconds.
+/// Seconds since boot.
 fn uptime() -> f64 {
     Moment::now().since(Moment::default()).as_secs_f64()
 }
 
-/// Runs the scenarios of these names to their ends; one that panics has failed, and the next one runs all the same.
+/// Runs the named scenarios. A panic fails its scenario, and the remaining ones still run.
 pub fn run_all(scenarios: &[Named], wanted: &[String]) -> ExitCode {
     let mut failed = false;
     let mut facts =

@@ -11,24 +11,24 @@ use pkgctl::lab::wait_until;
 use crate::machine::load;
 
 const CONFIGFS: &str = "/sys/kernel/config";
-/// How large a LUN is.
+/// The size of each LUN.
 pub const BYTES: u64 = 64 << 20;
-/// Until the kernel has looked at a new disk.
+/// The timeout for the kernel to scan a new disk.
 const SCAN_LIMIT: Duration = Duration::from_secs(20);
 
-/// The two ways to a LUN: disks of this kernel, each with an initiator of its own.
+/// A LUN as two block devices, each with its own initiator.
 pub struct Lun {
     pub first: PathBuf,
     pub second: PathBuf,
 }
 
 impl Lun {
-    /// The LUN of this guest, made when it is asked for first.
+    /// The guest's main LUN, created on first use.
     pub fn get() -> Self {
         Self::numbered(0)
     }
 
-    /// Another one, for what may break it.
+    /// A second LUN, for tests that may leave it unusable.
     pub fn spare() -> Self {
         Self::numbered(1)
     }
@@ -37,26 +37,26 @@ impl Lun {
         Self { first: Way::to(number, 1).disk, second: Way::to(number, 2).disk }
     }
 
-    /// What lies behind it, past both disks.
+    /// The main LUN's backing file.
     pub fn image() -> &'static Path {
         Path::new("/lun0.img")
     }
 }
 
-/// One way to a LUN: a host bus adapter of its own, and the disk that it finds.
+/// One path to a LUN: an emulated host bus adapter and its block device.
 pub struct Way {
     pub disk: PathBuf,
     portal: PathBuf,
 }
 
 impl Way {
-    /// The `way`th to the `number`th LUN of this guest, both made when they are asked for first.
+    /// Returns one path to the LUN with this number. Both are created on first use.
     pub fn to(number: u8, way: u8) -> Self {
         let target = Path::new(CONFIGFS).join("target");
         if !target.exists() {
             ["target_core_mod", "target_core_file", "tcm_loop", "sd_mod"].iter().for_each(|module| load(module, &[]));
             mount(Some("configfs"), CONFIGFS, Some("configfs"), MsFlags::empty(), None::<&str>).unwrap();
-            // Where the target keeps registrations that outlive a power loss (APTPL), as IOC_PR_REGISTER wants them.
+            // The target persists registrations here across power loss (APTPL), which IOC_PR_REGISTER requests.
             fs::create_dir_all("/var/target/pr").unwrap();
         }
         let backstore = backstore(&target, number);
@@ -83,7 +83,7 @@ impl Way {
         Self { disk, portal }
     }
 
-    /// Cuts it, or mends it: the disk is there, and nothing that is sent over it arrives.
+    /// Takes the path offline or back online. While it is offline, the block device exists but its commands fail.
     pub fn cut(&self, is_cut: bool) {
         write(&self.portal.join("transport_status"), if is_cut { "offline" } else { "online" });
     }

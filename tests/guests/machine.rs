@@ -1,4 +1,4 @@
-//! Pid 1 of a guest: mounts, the kernel's modules, one child that runs the scenarios; then the power goes off.
+//! A guest's init process: mounts filesystems, loads modules, runs the scenarios in a child, and powers off.
 
 use std::fs;
 use std::path::Path;
@@ -8,12 +8,13 @@ use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sys::wait::waitpid;
 
-/// On the kernel's command line, before the names of the scenarios.
+/// The kernel parameter that lists the scenarios.
 const PARAMETER: &str = "pkgctl.scenarios=";
-/// What a guest runs in place of scenarios, if its image has it: `tests/guests/volumes` tells it what to do as it goes.
+/// If the image contains this command server, it runs instead of the scenarios, and a script on the host drives the
+/// guest.
 const ERRANDS: &str = "/errands";
 
-/// What is mounted where, in order.
+/// Filesystem types and mount points, in mount order.
 const MOUNTS: &[(&str, &str)] = &[
     ("proc", "/proc"),
     ("sysfs", "/sys"),
@@ -24,14 +25,14 @@ const MOUNTS: &[(&str, &str)] = &[
     ("cgroup2", "/sys/fs/cgroup"),
 ];
 
-/// Modules that nothing asks the kernel for by itself.
+/// Modules that are not loaded on demand.
 const MODULES: &[&str] = &["virtio_pci", "virtio_blk"];
 
-/// Boots, runs, powers off. The child is there so that pid 1 can reap whatever is left to it.
+/// Boots the guest, runs the scenarios and powers off. They run in a child so that PID 1 is free to reap orphans.
 pub fn boot() -> ExitCode {
     for (kind, at) in MOUNTS {
         fs::create_dir_all(at).unwrap();
-        // The programs lie where they were built, which may be there.
+        // The executables keep their build paths, so a tmpfs on /tmp could hide them.
         if *at == "/tmp" && env!("CARGO_MANIFEST_DIR").starts_with("/tmp/") {
             continue;
         }
@@ -41,7 +42,7 @@ pub fn boot() -> ExitCode {
     let line = fs::read_to_string("/proc/cmdline").unwrap();
     let wanted = line.split_whitespace().find_map(|word| word.strip_prefix(PARAMETER)).unwrap_or_default();
     let mut command = if Path::new(ERRANDS).exists() { Command::new(ERRANDS) } else { Command::new("/proc/self/exe") };
-    #[expect(clippy::zombie_processes, reason = "reaped below, like everybody")]
+    #[expect(clippy::zombie_processes, reason = "the waitpid loop below reaps every child")]
     let child = command
         .arg("scenarios")
         .args(wanted.split(','))
@@ -57,20 +58,20 @@ pub fn boot() -> ExitCode {
             Err(errno) => panic!("waiting for the scenarios: {errno}"),
         }
     }
-    // SAFETY: a plain system call; nothing of this guest is wanted any more.
+    // SAFETY: the call takes no pointers, and the guest has no state to preserve.
     unsafe { libc::reboot(libc::LINUX_REBOOT_CMD_POWER_OFF) };
     ExitCode::FAILURE
 }
 
-/// Loads a module of the kernel, with what it depends on.
+/// Loads a kernel module and its dependencies.
 pub fn load(module: &str, parameters: &[&str]) {
     let loaded = Command::new("/sbin/modprobe").arg(module).args(parameters).status().unwrap();
     assert!(loaded.success(), "modprobe {module}: {loaded}");
 }
 
-/// Runs dmsetup; what it printed.
+/// Runs dmsetup and returns its output.
 pub fn dmsetup(words: &[&str]) -> String {
-    // Nobody here is udev, whom it would leave the names to.
+    // The guest has no udev, so dmsetup must create the device nodes.
     let output = Command::new("dmsetup").args(words).env("DM_DISABLE_UDEV", "1").output().unwrap();
     assert!(output.status.success(), "dmsetup {words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()

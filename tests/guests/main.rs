@@ -1,5 +1,5 @@
-//! The program of the guests that `tests/guests/run` boots: pid 1 there, and the scenarios, on real SCSI, a real
-//! watchdog and a clock of their own. Started by anybody else, it says how to start it.
+//! The init process and scenarios of the guests that `tests/guests/run` boots, which have real SCSI devices, a watchdog
+//! and their own clock. Outside a guest it only prints a usage hint.
 
 mod alerts;
 #[path = "../cluster/bench.rs"]
@@ -22,7 +22,7 @@ use std::process::ExitCode;
 
 use facts::Named;
 
-/// What one guest can show, by the name that `tests/guests/run` gives.
+/// The scenarios, by the names that `tests/guests/run` uses.
 const SCENARIOS: &[Named] = &[
     ("rig", rig::run),
     ("multipath", multipath::run),

@@ -1,4 +1,4 @@
-//! LUNs behind multipath maps: every path has a registration of its own, and paths die and come back.
+//! Reservations through multipath maps, where each path has its own registration and paths fail and recover.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,16 +19,16 @@ use crate::machine::{dmsetup, load};
 use crate::writers::{FILESYSTEM_BLOCKS, RAW_BLOCK, Rogue};
 
 const POLICY: Policy = Policy { abort: Abort::No, preempt_foreign: false };
-/// Which LUN of the guest this is about.
+/// The number of the LUN under test.
 const LUN: u8 = 2;
 const PATHS: u8 = 8;
-/// The other node's only way.
+/// The other node's only path.
 const OTHER: u8 = PATHS + 1;
-/// The map that the package knows.
+/// The map that the package uses.
 const DEVICE: &str = "/dev/mapper/mine";
 const MOUNT: &str = "/srv/paths";
 const TOKENS_AHEAD: u64 = 1 << 30;
-/// How long it is watched that something does not happen.
+/// How long to observe when asserting that an event does not occur.
 const QUIET: Duration = Duration::from_secs(5);
 
 fn key(node: u64, token: u64) -> ReservationKey {
@@ -39,7 +39,7 @@ fn is_refused(disk: &Path) -> bool {
     Disk::open(disk).write(RAW_BLOCK, 1).is_err_and(|e| e.raw_os_error() == Some(libc::EBADE))
 }
 
-/// A map of some ways to the LUN, made as multipathd does.
+/// A multipath map of the LUN, created as multipathd would.
 struct Map {
     name: &'static str,
     device: PathBuf,
@@ -53,7 +53,7 @@ impl Map {
         map
     }
 
-    /// Whether the map writes over a way.
+    /// Whether the path is active in the map.
     fn uses(&self, way: &Way) -> bool {
         let status = dmsetup(&["status", self.name]);
         status.contains(&format!("{} A", number(way)))
@@ -64,19 +64,18 @@ impl Map {
     }
 }
 
-/// Major and minor.
+/// The device number as `MAJOR:MINOR`.
 fn number(way: &Way) -> String {
     let name = way.disk.file_name().unwrap().to_str().unwrap();
     fs::read_to_string(format!("/sys/block/{name}/dev")).unwrap().trim().to_owned()
 }
 
-/// All ways in one group, each used for one request after the other.
+/// A table with all paths in one round-robin group that switches after every request.
 fn table(ways: &[Way]) -> String {
     let paths: Vec<String> = ways.iter().map(|way| format!("{} 1", number(way))).collect();
     format!("0 {} multipath 0 0 1 1 round-robin 0 {} 1 {}", BYTES / 512, ways.len(), paths.join(" "))
 }
 
-/// Runs the scenario.
 pub fn run(facts: &Facts) {
     let ways: Vec<Way> = (1..=PATHS).map(|way| Way::to(LUN, way)).collect();
     let other = Way::to(LUN, OTHER).disk;
@@ -84,7 +83,7 @@ pub fn run(facts: &Facts) {
     as_a_package(facts, &ways, &other);
 }
 
-/// The code that takes LUNs, over a map of eight.
+/// Calls the reservation code directly on a map with eight paths.
 fn by_itself(facts: &Facts, ways: &[Way], other: &Path) {
     let map = Map::over("eight", ways);
     let mut by_other = BlockDevice::open(other).unwrap();
@@ -103,7 +102,7 @@ fn by_itself(facts: &Facts, ways: &[Way], other: &Path) {
     assert!(all_write(&ways[1..]) && is_refused(other));
     facts.shown("with a dead path in the map the LUN is taken over the seven others");
 
-    // The path that holds the reservation dies, and others that are registered.
+    // Fail the path that holds the reservation, and two other registered paths.
     ways[0].cut(false);
     ways[1..4].iter().for_each(|way| way.cut(true));
     let mut device = BlockDevice::open(&map.device).unwrap();
@@ -121,7 +120,7 @@ fn by_itself(facts: &Facts, ways: &[Way], other: &Path) {
     map.remove();
 }
 
-/// A package whose filesystem lies on a map of eight.
+/// Runs a package whose filesystem is on a map with eight paths.
 fn as_a_package(facts: &Facts, ways: &[Way], other: &Path) {
     let size = FILESYSTEM_BLOCKS.to_string();
     let made = Command::new("mkfs.ext4").args(["-q", "-F", "-b", &BLOCK.to_string()]).arg(other).arg(size).status();
@@ -171,16 +170,16 @@ fn as_a_package(facts: &Facts, ways: &[Way], other: &Path) {
         bench.ctl("n1", &["logs", "testpkg1"]).lines().find(|line| line.contains("recover")).unwrap_or_default(),
     );
     ways[1..].iter().for_each(|way| way.cut(false));
-    // What multipathd does once they answer.
+    // Reinstate the recovered paths, as multipathd would.
     ways[1..].iter().for_each(|way| drop(dmsetup(&["message", map.name, "0", "reinstate_path", &number(way)])));
 
-    // While the node stands still another takes the LUN, a path dies and comes back, and there is one that it has never seen.
+    // While the node is frozen, another node takes the LUN, one path fails and recovers, and a new path appears.
     let raw = Rogue::start(&bench.lab, "n1", "raw", map.device.to_str().unwrap());
     let rogues = raw.processes(&bench.lab, "n1");
     bench.lab.freeze(&rogues).unwrap();
     let (_, ours) = bench.lab.freeze_ours("n1").unwrap();
     ways[1].cut(true);
-    // Newer than whatever ownership this cluster of one gives to the node next.
+    // A token higher than any that this one-node cluster will assign.
     let newer = ReservationKey(by_other.keys().unwrap()[0].0 + TOKENS_AHEAD);
     take(&mut by_other, newer, POLICY).unwrap();
     ways[1].cut(false);

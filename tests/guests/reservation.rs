@@ -1,4 +1,4 @@
-//! Persistent reservations on a real SCSI target, by the code that the package kind `lun` runs on.
+//! Tests the persistent reservation code of the `lun` kind against a real SCSI target.
 
 use std::fs;
 use std::io::Error;
@@ -17,9 +17,9 @@ use crate::facts::Facts;
 use crate::lun::Lun;
 
 const POLICY: Policy = Policy { abort: Abort::No, preempt_foreign: false };
-/// A preemption takes milliseconds where it works.
+/// A successful preemption takes only milliseconds.
 const ABORT_LIMIT: Duration = Duration::from_secs(5);
-/// Where LIO hangs in PREEMPT AND ABORT when the command came through its queue of submissions.
+/// The stack frames of LIO's deadlock in a PREEMPT AND ABORT that arrived through its submission queue.
 const SELF_FLUSH: [&str; 3] = ["flush_work", "core_tmr_lun_reset", "target_queued_submit_work"];
 
 fn key(node: u64, token: u64) -> ReservationKey {
@@ -30,7 +30,6 @@ fn refused(written: Result<(), Error>) -> bool {
     written.is_err_and(|e| e.raw_os_error() == Some(libc::EBADE))
 }
 
-/// Runs the scenario.
 pub fn run(facts: &Facts) {
     let lun = Lun::get();
     let (a, b) = (Disk::open(&lun.first), Disk::open(&lun.second));
@@ -91,7 +90,7 @@ pub fn run(facts: &Facts) {
     abort(facts);
 }
 
-/// PREEMPT AND ABORT on this target: in a process of its own, because it may never return.
+/// Tries PREEMPT AND ABORT in a child process, because the call may never return.
 fn abort(facts: &Facts) {
     let lun = Lun::spare();
     let mut holder = BlockDevice::open(&lun.first).unwrap();
@@ -107,7 +106,7 @@ fn abort(facts: &Facts) {
     }
 }
 
-/// It hangs for the known reason, or the scenario fails.
+/// Asserts that the hang is the known LIO deadlock.
 fn hangs(facts: &Facts, child: &Child) {
     let stacks = |pid: &str| fs::read_to_string(format!("/proc/{pid}/stack")).unwrap_or_default();
     let all: Vec<String> =
@@ -121,7 +120,7 @@ fn hangs(facts: &Facts, child: &Child) {
     ));
 }
 
-/// The process that may hang.
+/// The entry point of the child process, which may hang.
 pub fn preempt_abort(device: &str) -> ExitCode {
     let mut device = BlockDevice::open(Path::new(device)).unwrap();
     match take(&mut device, key(2, 21), Policy { abort: Abort::Yes, ..POLICY }) {

@@ -1,4 +1,4 @@
-//! The rig itself: one LUN, two initiators, what one writes the other reads.
+//! Verifies the test setup: two initiators share one LUN and see each other's writes.
 
 use std::fs;
 
@@ -6,7 +6,6 @@ use crate::disk::Disk;
 use crate::facts::Facts;
 use crate::lun::Lun;
 
-/// Runs the scenario.
 pub fn run(facts: &Facts) {
     let lun = Lun::get();
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();

@@ -1,5 +1,5 @@
-//! The whole story on real SCSI: three nodes in the lab, two of them with an initiator each, and a package whose program
-//! writes to a filesystem on the LUN.
+//! End-to-end failover on real SCSI. Two of three lab nodes have an initiator, and the package's program writes to a
+//! filesystem on the LUN.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,20 +17,20 @@ use crate::facts::Facts;
 use crate::lun::Lun;
 use crate::writers::{FILESYSTEM_BLOCKS, RAW_BLOCK, Rogue};
 
-/// The LUN by the name that both nodes know it by.
+/// The LUN's path on both nodes.
 const DEVICE: &str = "/dev/pkgctl-lun";
 const MOUNT: &str = "/srv/testpkg1";
 const FILE: &str = "/srv/testpkg1/lines";
-/// Writes of each rogue that must have been refused before it is believed.
+/// The number of rejected writes after which a rogue writer counts as fenced.
 const REFUSALS: usize = 20;
-/// The exit code of a verb that found no leader, and changed nothing.
+/// The exit code of a subcommand that found no leader and changed nothing.
 const NO_LEADER: i32 = 3;
-/// The exit code of a verb whose change goes on without it.
+/// The exit code of a subcommand whose change is still in progress.
 const UNDER_WAY: i32 = 5;
-/// How a raw write is refused: EBADE, or EIO where it was on its way to the device when its writer froze.
+/// The errors of a rejected raw write: EBADE, or EIO if it was in flight when the writer was frozen.
 const RAW_REFUSED: &[&str] = &["error 52 ", "error 5 "];
 
-/// The cluster, and where the program records what it has on the disk.
+/// The cluster, and the file in which the program records its synced writes.
 struct Story<'a> {
     facts: &'a Facts,
     bench: Bench,
@@ -38,7 +38,6 @@ struct Story<'a> {
     record: PathBuf,
 }
 
-/// Runs the scenario.
 pub fn run(facts: &Facts) {
     let story = Story::begin(facts);
     story.owner_is_frozen();
@@ -77,8 +76,8 @@ impl<'a> Story<'a> {
         story
     }
 
-    /// Runs a verb that must succeed. An emulated machine on a loaded host may find no leader in time; then nothing was changed
-    /// (exit code 3), and it is asked again.
+    /// Runs a subcommand that must succeed. Retries on `NO_LEADER`, because elections are slow in an emulated machine
+    /// on a loaded host.
     fn ask(&self, node: &str, words: &[&str]) -> String {
         let answered = wait_until(PATIENCE, || {
             let (code, said) = self.bench.try_ctl(node, words);
@@ -88,7 +87,7 @@ impl<'a> Story<'a> {
         answered.unwrap_or_else(|| panic!("no leader in time: pkgctl {words:?} on {node}"))
     }
 
-    /// Takes a node in, and waits until it votes, however long the verb itself would wait for that.
+    /// Joins a node and waits until it is a voter, even if the subcommand stops waiting earlier.
     fn join(&self, node: &str) {
         self.bench.agent_up(node);
         let token = self.ask("n1", &["cluster", "token"]).lines().next().unwrap().to_owned();
@@ -100,7 +99,7 @@ impl<'a> Story<'a> {
         });
     }
 
-    /// Lets a node see its own disk under the name that all nodes use.
+    /// Bind-mounts the node's block device at `DEVICE`.
     fn attach(&self, node: &str, disk: &Path) {
         let words = ["/bin/mount", "--bind", disk.to_str().unwrap(), DEVICE];
         let mounted = self.bench.lab.run_in(node, &words, PATIENCE).unwrap();
@@ -142,7 +141,7 @@ impl<'a> Story<'a> {
         self.bench.until("the program writes", || lines() > before + 5);
     }
 
-    /// Every line that was recorded is in the file, in its order, once; tokens never fall.
+    /// Asserts that each recorded line is in the file exactly once and in order, and that tokens never decrease.
     fn check_lines(&self, text: &str) -> usize {
         let mut last = (0, 0);
         for line in text.lines() {
@@ -197,7 +196,8 @@ impl<'a> Story<'a> {
         self.facts.shown("the old owner comes back, lets go of its mount, and nobody acted twice");
     }
 
-    /// Waits until a rogue has been refused often; from its first refusal on it was told nothing but these errors.
+    /// Waits for `REFUSALS` rejected writes, and asserts that every result from the first rejection on is one of
+    /// `errors`.
     fn all_refused(&self, rogue: &Rogue, errors: &[&str]) {
         let is_error = |line: &String| line.starts_with("error ");
         rogue.until("its writes are refused", |told| told.iter().filter(|line| is_error(line)).count() >= REFUSALS);
@@ -207,7 +207,7 @@ impl<'a> Story<'a> {
         assert_eq!(other, None, "of {told:?}");
     }
 
-    /// Orders a move by a node that has no part in it.
+    /// Starts a switchover from n3, which is neither its source nor its target.
     fn start_move(&self, to: &str) -> Child {
         let place = self.bench.lab.place("n3");
         let (pkgctl, disk) = (place.binary.to_str().unwrap(), place.disk.to_str().unwrap());
@@ -221,7 +221,7 @@ impl<'a> Story<'a> {
         let (mut both, mut last_mounted) = (0, Moment::now());
         let mut moving = self.start_move("n1");
         let ended = wait_until(PATIENCE * 2, || {
-            // The new owner first: if both had it in this order of looking, both had it at once.
+            // Check the new owner first. If the old owner still has the mount afterwards, the two mounts overlapped.
             let (at, new) = (Moment::now(), self.mounted("n1"));
             if self.mounted("n2") {
                 last_mounted = at;
@@ -280,7 +280,7 @@ impl<'a> Story<'a> {
         self.facts.shown("once it is let go of, the move is finished");
     }
 
-    /// As before, but the old owner thaws when the new one has stopped in order already.
+    /// Like `owner_is_frozen`, but the old owner thaws after the new one has stopped gracefully.
     fn owner_thaws_after_the_end(&self) {
         let (bench, lab) = (&self.bench, &self.bench.lab);
         let raw = Rogue::start(lab, "n2", "raw", DEVICE);

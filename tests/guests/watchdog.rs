@@ -1,5 +1,5 @@
-//! The machine's watchdog, petted by the keeper: softdog and an emulated i6300esb. The machine is really reset, so this
-//! scenario runs three times in one guest and keeps on a disk how far it has come.
+//! Tests the keeper with softdog and an emulated i6300esb watchdog. The guest is really reset, so this scenario starts
+//! three times and keeps its progress on a disk.
 
 use std::fs;
 use std::path::Path;
@@ -14,17 +14,17 @@ use crate::disk::Disk;
 use crate::facts::Facts;
 use crate::machine::load;
 
-/// What the agents of this scenario are told, and how long the keeper may stand still by it.
+/// The agent's configuration. `TIMEOUT` must match it.
 const CONFIG: &str = "watchdog = \"/dev/watchdog\"\nwatchdog_timeout = \"4s\"\n";
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// The machine is reset by then, or it never will be.
+/// How long to wait for a reset.
 const RESET_LIMIT: Duration = Duration::from_secs(20);
 
-/// Blocks of the disk: how far the scenario has come, and for how many milliseconds a keeper had been frozen.
+/// The disk blocks that hold the current stage and the time for which the keeper was frozen.
 const STAGE: u64 = 0;
 const FROZEN_MS: u64 = 1;
 
-/// Runs the part that comes next on this machine.
+/// Runs the next stage.
 pub fn run(facts: &Facts) {
     let disk = Disk::open(Path::new("/dev/vda"));
     match disk.read(STAGE) {
@@ -37,7 +37,7 @@ pub fn run(facts: &Facts) {
     }
 }
 
-/// A node in the lab with a package, by an agent that uses the watchdog of this driver.
+/// Starts a one-node cluster that runs a package and uses this watchdog driver.
 fn node(driver: &str) -> Bench {
     load(driver, &[]);
     let bench = Bench::founded_with(&["n1"], "default", agent).expect("a lab");
@@ -57,7 +57,7 @@ fn armed() -> bool {
     fs::read_to_string("/sys/class/watchdog/watchdog0/state").unwrap().trim() == "active"
 }
 
-/// Lets so much time pass that an armed watchdog that nobody pets would have reset the machine.
+/// Waits long enough for an armed watchdog without keepalives to reset the machine.
 fn outlive() {
     assert_eq!(wait_until(TIMEOUT * 3 / 2, || None::<()>), None);
 }
@@ -68,7 +68,7 @@ fn orderly(facts: &Facts) -> Bench {
     assert!(status.contains("4s"), "{status}");
     facts.shown("a keeper with a watchdog arms softdog, and cluster status shows it");
 
-    // The node's init would start another agent, and that another keeper.
+    // Stop the node's init, which would otherwise restart the agent and thereby the keeper.
     let init = Pid::from_raw(bench.lab.init_pid("n1").unwrap());
     kill(init, Signal::SIGSTOP).unwrap();
     bench.kill_role("n1", "agent");
@@ -91,7 +91,7 @@ fn keepers(bench: &Bench) -> usize {
     bench.lab.processes("n1").unwrap().iter().filter(|process| process.role() == Some("keeper")).count()
 }
 
-/// Freezes the keeper and writes down for how long, until the machine is reset.
+/// Freezes the keeper and records the elapsed time until the machine is reset.
 fn frozen(bench: &Bench, disk: &Disk) -> ! {
     disk.write(STAGE, 1).unwrap();
     bench.freeze_role("n1", "keeper");
@@ -109,7 +109,7 @@ fn was_frozen(facts: &Facts, disk: &Disk) {
     facts.shown(format_args!("a machine whose keeper was frozen (SIGSTOP) was reset by softdog after {frozen:?}"));
 }
 
-/// Hangs the kernel itself: no driver in software helps any more.
+/// Hangs the kernel, so that only a hardware watchdog can reset the machine.
 fn hung(facts: &Facts, disk: &Disk) -> ! {
     let _bench = node("i6300esb");
     facts.noted("a keeper arms the i6300esb; now the kernel hangs");

@@ -1,5 +1,5 @@
-//! Processes that write, each in its own way, and keep a record of what they were told: the package's program, and two
-//! that nothing ends with the lease.
+//! Writer processes that record the result of each write: the package's program, and two rogue writers that keep
+//! running after the lease expires.
 
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
@@ -12,14 +12,14 @@ use pkgctl::lab::{Lab, NodeProcess, wait_until};
 
 use crate::disk::Disk;
 
-/// Between two writes.
+/// The delay between writes.
 const PAUSE: Duration = Duration::from_millis(5);
-/// The block that `raw` writes, past the end of the filesystem that [`FILESYSTEM_BLOCKS`] leaves room behind.
+/// The block that the `raw` writer uses, beyond the end of the filesystem.
 pub const RAW_BLOCK: u64 = FILESYSTEM_BLOCKS + 16;
-/// How large the filesystem is, in blocks of the disk.
+/// The size of the filesystem in disk blocks.
 pub const FILESYSTEM_BLOCKS: u64 = 12 << 10;
 
-/// A record: one line for each write, on the machine's own memory.
+/// A log with one line per write, stored outside the disk under test.
 struct Record(File);
 
 impl Record {
@@ -32,7 +32,7 @@ impl Record {
     }
 }
 
-/// What the binary does as one of the writers.
+/// The entry point of the `writer` subcommand.
 pub fn main(words: &[&str]) -> ExitCode {
     match words {
         ["program", file, record] => program(Path::new(file), record),
@@ -61,8 +61,8 @@ fn pause() {
     let _ = wait_until(PAUSE, || None::<()>);
 }
 
-/// The package's program: appends `TOKEN NUMBER` to the file, counting on from what is there, and records each line once
-/// it is on the disk. The first error ends it.
+/// The package's program. Appends `TOKEN NUMBER` lines that continue the file's numbering, and records each one after
+/// it is synced. Exits at the first error.
 fn program(path: &Path, record: &str) -> ExitCode {
     let token = std::env::var("PKG_TOKEN").expect("a token");
     let before = fs::read_to_string(path).unwrap_or_default();
@@ -81,7 +81,7 @@ fn program(path: &Path, record: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Writes number after number, whatever it is told, and records each: `ok NUMBER` or `error ERRNO NUMBER`.
+/// Writes increasing numbers regardless of errors, and records each result as `ok NUMBER` or `error ERRNO NUMBER`.
 fn rogue(record: &str, mut write: impl FnMut(u64) -> Result<()>) -> ExitCode {
     let mut record = Record::append(record);
     for number in 1.. {
@@ -94,7 +94,7 @@ fn rogue(record: &str, mut write: impl FnMut(u64) -> Result<()>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A writer on a node that belongs to no package.
+/// A writer that runs on a node outside any package.
 pub struct Rogue {
     child: Child,
     record: PathBuf,
@@ -102,10 +102,10 @@ pub struct Rogue {
 }
 
 impl Rogue {
-    /// Starts one on a node; returns once it has written.
+    /// Starts a writer on a node and waits for its first successful write.
     pub fn start(lab: &Lab, node: &str, kind: &'static str, target: &str) -> Self {
         let record = lab.scratch().join(format!("{kind}.record"));
-        // That of an earlier one.
+        // Remove an earlier writer's record.
         let _ = fs::remove_file(&record);
         let own = std::env::current_exe().unwrap();
         let words = [own.to_str().unwrap(), "writer", kind, target, record.to_str().unwrap()];
@@ -115,15 +115,15 @@ impl Rogue {
         rogue
     }
 
-    /// What it was told so far.
+    /// The results recorded so far.
     pub fn told(&self) -> Vec<String> {
         let text = fs::read_to_string(&self.record).unwrap_or_default();
-        // The last line may be half there.
+        // The last line may be incomplete.
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
         whole.lines().map(str::to_owned).collect()
     }
 
-    /// Waits until its record is so.
+    /// Waits until the results satisfy `condition`.
     pub fn until(&self, what: &str, condition: impl Fn(&[String]) -> bool) {
         let came = wait_until(crate::bench::PATIENCE * 2, || condition(&self.told()).then_some(()));
         assert!(
@@ -134,7 +134,6 @@ impl Rogue {
         );
     }
 
-    /// Its processes on the node.
     pub fn processes(&self, lab: &Lab, node: &str) -> Vec<NodeProcess> {
         let record = self.record.to_str().unwrap();
         let mut all = lab.processes(node).unwrap();
@@ -143,7 +142,7 @@ impl Rogue {
         all
     }
 
-    /// Ends it.
+    /// Kills and reaps the writer.
     pub fn end(mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

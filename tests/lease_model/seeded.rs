@@ -1,7 +1,7 @@
-//! Seeded simulation of the lease line: with all rules in force every seed keeps I1, I2, I4 and I6; with one rule of
-//! docs/internals/leases.md dropped, a seed fails.
+//! Seeded simulation of the lease protocol. With all rules enabled, every seed must satisfy I1, I2, I4 and I6. With one
+//! rule of docs/internals/leases.md dropped, some seed must fail.
 //!
-//! A failing seed prints the command that replays it with every event. `PKGCTL_SIM_SEEDS=1000` runs that many seeds of
+//! A failing seed prints the command that replays it with a full trace. `PKGCTL_SIM_SEEDS=1000` runs that many seeds of
 //! each plot.
 
 use crate::sim::{Outcome, Plot, run};
@@ -9,7 +9,7 @@ use pkgctl::engine::lease::Rule;
 
 const SEED_VARIABLE: &str = "PKGCTL_SIM_SEED";
 const SEEDS_VARIABLE: &str = "PKGCTL_SIM_SEEDS";
-/// A dropped rule is found within so many seeds of its plot.
+/// The number of seeds within which a dropped rule must cause a failure.
 const MUTANT_SEEDS: u64 = 20;
 
 fn replay_of(plot: Plot, seed: u64, dropped: Option<Rule>) -> String {
@@ -17,7 +17,7 @@ fn replay_of(plot: Plot, seed: u64, dropped: Option<Rule>) -> String {
     format!("{SEED_VARIABLE}={plot:?}:{seed}{dropped} cargo test --test lease_model -- seeded::replay --nocapture")
 }
 
-/// Runs a plot's seeds with all rules in force. None may fail; the sum of what happened comes back.
+/// Runs a plot's seeds with all rules enabled, asserts that none fails, and returns the summed counters.
 fn all_hold(plot: Plot, seeds: u64) -> Outcome {
     let seeds = std::env::var(SEEDS_VARIABLE).ok().and_then(|wanted| wanted.parse().ok()).unwrap_or(seeds);
     let mut sum = Outcome::default();

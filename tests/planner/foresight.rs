@@ -1,5 +1,5 @@
-//! `plan` at its word: what the forecast foresees is done, and compared with what comes of it. The leader's planner, `apply` and the
-//! owners' duties run in virtual time, in random clusters with random wishes; how long programs take to start and stop is drawn.
+//! Checks that the forecasts of `pkgctl plan` match the real outcome. The planner, `apply` and simulated owners run in
+//! virtual time, with random clusters, placement constraints, and start and stop times.
 //!
 //! A failing seed prints the command that replays it with every entry. `PKGCTL_FORESIGHT_SEEDS=3000` runs that many.
 
@@ -24,27 +24,27 @@ use test_support::Random;
 const SEED_VARIABLE: &str = "PKGCTL_FORESIGHT_SEED";
 const SEEDS_VARIABLE: &str = "PKGCTL_FORESIGHT_SEEDS";
 const SEEDS: u64 = 500;
-/// What happens in each, one after the other.
+/// The number of events per seed.
 const EVENTS: usize = 8;
-/// Steps within which everything comes to rest.
+/// The cluster must settle within this number of steps.
 const STEPS_MAX: usize = 5000;
-/// Milliseconds without anything to do after which nothing is left to come.
+/// The idle time in milliseconds after which the cluster counts as settled.
 const QUIET: u64 = 10_000;
 /// The wall clock at the beginning.
 const BEGINNING: u64 = 1_000_000_000;
 
-/// Something that is on its way, until its time comes.
-#[expect(clippy::large_enum_variant, reason = "few are on their way at a time")]
+/// A scheduled event.
+#[expect(clippy::large_enum_variant, reason = "few events are pending at a time")]
 enum Due {
     /// A proposal of the leader reaches the log.
     Entry(Command),
-    /// Enough voters let a silent session end.
+    /// A majority of voters agrees to expire an unresponsive session.
     Agreed(SessionId),
-    /// An owner sees what the log wants of it.
+    /// An owner notices its current duty for a package.
     Look(PackageName, Token),
-    /// It has brought a package so far.
+    /// The owner's package reaches this phase.
     Reached(PackageName, Token, Phase),
-    /// It has stopped it.
+    /// The owner has stopped the package.
     Stopped(PackageName, Token),
 }
 
@@ -55,13 +55,13 @@ struct World {
     now: u64,
     born: u64,
     due: BTreeMap<(u64, u64), Due>,
-    /// Proposals under way; each flies once at a time, as the agent's.
+    /// Proposals in flight. As in the agent, a proposal is not repeated while it is pending.
     flying: BTreeSet<String>,
-    /// Which duty each owner has been told of.
+    /// The last duty delivered to each package's owner: the token, and whether to stop.
     told: BTreeMap<PackageName, (Token, bool)>,
-    /// What is being stopped; that is final.
+    /// Ownerships whose stop has begun and cannot be cancelled.
     stopping: BTreeSet<(PackageName, Token)>,
-    /// Where a start fails.
+    /// The packages and nodes for which a start fails.
     broken: BTreeSet<(PackageName, NodeId)>,
     /// How often each package has started.
     starts: BTreeMap<PackageName, usize>,
@@ -113,7 +113,7 @@ impl World {
         self.due.insert((self.now + self.chance.between(low, high), self.born), due);
     }
 
-    /// The owner under that token, if it is there to act.
+    /// The ownership with this token, if it is current and its node is responsive.
     fn owner(&self, package: &PackageName, token: Token) -> Option<Ownership> {
         let owner = self.state.packages.get(package)?.owner.as_ref()?;
         (owner.token == token && !self.seen.silent.contains(&owner.session)).then(|| owner.clone())
@@ -123,7 +123,7 @@ impl World {
         matches!(duty(&self.state, owner.node, owner.session, &self.state.packages[package]), Duty::Yield { .. })
     }
 
-    /// Owners and leader look at the newest state.
+    /// Lets the owners and the planner react to the current state.
     fn look(&mut self) {
         let owned =
             self.state.packages.iter().filter_map(|(name, entry)| Some((name.clone(), entry.owner.as_ref()?.token)));
@@ -137,7 +137,7 @@ impl World {
         for decision in planner::plan(&self.state, &self.seen).decisions {
             let key = decision.step.to_string();
             match decision.step {
-                // What was decided together comes into the log in that order.
+                // A fixed delay preserves the order of the decisions in one plan.
                 Step::Propose(command) if self.flying.insert(key) => self.later(4, 4, Due::Entry(command)),
                 Step::Collect(session) if self.flying.insert(session.to_string()) => {
                     self.later(1000, 1200, Due::Agreed(session));
@@ -195,7 +195,7 @@ impl World {
         }
     }
 
-    /// Lets everything happen that is still to come.
+    /// Processes events until the cluster has settled.
     fn rest(&mut self) -> Result<(), String> {
         let mut is_quiet = false;
         for _ in 0..STEPS_MAX {
@@ -204,7 +204,7 @@ impl World {
             if next.is_none() && is_quiet {
                 return Ok(());
             }
-            // Some things are decided only after a while.
+            // Advance the time once more, because some decisions wait for a timeout.
             is_quiet = next.is_none();
             self.now = next.as_ref().map_or(self.now + QUIET, |((at, _), _)| *at);
             self.seen.wall = WallMillis(BEGINNING + self.now);
@@ -213,7 +213,7 @@ impl World {
         Err("it does not come to rest".to_owned())
     }
 
-    /// A package that wishes something of its place and of others.
+    /// A package with random placement constraints, which may refer to `others`.
     fn package(&mut self, number: u64, others: &[u64]) -> Package {
         let chance = &mut self.chance;
         let mut nodes: Vec<String> = self.state.nodes.values().map(|node| format!("\"{}\"", node.name)).collect();
@@ -261,13 +261,13 @@ impl World {
         })
     }
 
-    /// Who has each package, under which token.
+    /// The owner and token of each package.
     fn owners(&self) -> BTreeMap<PackageName, Option<(NodeName, Token)>> {
         let of = |owner: &Ownership| (self.state.nodes[&owner.node].name.clone(), owner.token);
         self.state.packages.iter().map(|(name, entry)| (name.clone(), entry.owner.as_ref().map(of))).collect()
     }
 
-    /// Does what was foreseen; answers whether there is anything to compare.
+    /// Applies the forecast event for real. Returns whether there is an outcome to compare.
     fn carry_out(&mut self, supposed: &Supposition, foreseen: &Result<Forecast, String>) -> Result<bool, String> {
         match (supposed, foreseen) {
             (Supposition::NodeLost(name), Ok(foreseen)) => {
@@ -296,14 +296,14 @@ fn name(number: u64) -> PackageName {
     PackageName::new(format!("p{number}")).unwrap()
 }
 
-/// One cluster: whatever happens is foreseen, done, and compared.
+/// Runs one seed: forecasts each random event, applies it, and compares the results.
 fn run(seed: u64, log: bool) -> Result<(), String> {
     let mut shape = Random::new(!seed);
     let (nodes, packages) = (3 + shape.below(3), 2 + shape.below(7));
     let mut world = World::new(seed, nodes, log);
     for number in 1..=packages {
         let others: Vec<u64> = (1..number).collect();
-        // What cannot be is refused; something else is wished then.
+        // Retry with new constraints until the definition is accepted.
         while let definition = world.package(number, &others)
             && matches!(world.say(Command::DefinePackage { definition, replaces: None }), Reply::Rejected(_))
         {}
@@ -312,7 +312,7 @@ fn run(seed: u64, log: bool) -> Result<(), String> {
     world.rest()?;
     for _ in 0..EVENTS {
         let (before, supposed) = (world.owners(), world.event(packages));
-        // As a node sees it that is asked: agreements are the leader's alone.
+        // Any node can serve a forecast, but only the leader has the agreements.
         let seen = Observations { agreed: BTreeMap::new(), ..world.seen.clone() };
         let foreseen = forecast(&world.state, &seen, &supposed, "root").map_err(|why| why.to_string());
         if log {
@@ -329,7 +329,7 @@ fn run(seed: u64, log: bool) -> Result<(), String> {
 
 type Owners = BTreeMap<PackageName, Option<(NodeName, Token)>>;
 
-/// Each package is where it was foreseen, and what was not named has kept its token.
+/// Checks that each package is on its forecast node, and that unmentioned packages have kept their token.
 fn compare(before: &Owners, foreseen: &Forecast, then: &Owners) -> Result<(), String> {
     for (name, is) in then {
         let (was, named) = (&before[name], foreseen.packages.iter().find(|package| package.package == *name));

@@ -1,8 +1,8 @@
 //! Planner scenarios as text files an operator can read: tests/planner/plan/*.txt.
 //!
-//! A scenario describes a state and what the leader sees, then `plan` and the decisions expected, or `suppose` a change and
-//! what would come of it. To write down what
-//! the planner says now: `PKGCTL_REWRITE=1 cargo test --test planner plan::`, then read the difference before committing it.
+//! A scenario describes a state and the leader's observations. A `plan` line is followed by the expected decisions, and
+//! a `suppose` line by the expected forecast. To regenerate the expectations, run `PKGCTL_REWRITE=1 cargo test --test
+//! planner plan::` and review the diff.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -439,7 +439,7 @@ fn fence_action(word: &str) -> FenceAction {
     if word == "off" { FenceAction::Off } else { FenceAction::Reboot }
 }
 
-/// What would come of a change, of which the scenario only supposes that it is made.
+/// Renders the forecast for a `suppose` line, without changing the scenario.
 fn supposed(scenario: &Scenario, words: &[&str]) -> String {
     let node = |name: &str| NodeName::new(name).unwrap();
     let package = |name: &str| PackageName::new(name).unwrap();
@@ -486,7 +486,7 @@ fn answer(scenario: &Scenario) -> String {
     if text.is_empty() { "nothing\n".to_owned() } else { text }
 }
 
-/// The file with every `plan` block replaced by what the planner says.
+/// The file with every `plan` and `suppose` block replaced by the actual output.
 fn replay(text: &str) -> String {
     let mut scenario = Scenario::new();
     let (mut out, mut skipping) = (String::new(), false);

@@ -1,4 +1,4 @@
-//! The documents say what the code does: every dependency has its line, every key of a package file its row.
+//! Checks the documentation against the code, for example that it lists every dependency and package file key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +15,7 @@ const DEPENDENCIES: &str = include_str!("../../docs/internals/dependencies.md");
 const PACKAGE_FILE: &str = include_str!("../../docs/reference/package-file.md");
 const CARGO: &str = include_str!("../../Cargo.toml");
 
-/// The cells of every row of every table, headings left out.
+/// The cells of every table row, excluding header rows.
 fn rows(text: &str) -> Vec<Vec<String>> {
     let lines: Vec<&str> = text.lines().collect();
     let is_rule = |line: &str| line.starts_with("|---");
@@ -25,7 +25,7 @@ fn rows(text: &str) -> Vec<Vec<String>> {
     (0..lines.len()).filter(|at| row(*at)).map(|at| cells(lines[at])).collect()
 }
 
-/// A key's row in the reference of the package file.
+/// A key's row in the package file reference.
 fn row_of(key: &str, nth: usize) -> Vec<String> {
     let mut found = rows(PACKAGE_FILE).into_iter().filter(|row| row[0] == format!("`{key}`"));
     found.nth(nth).unwrap_or_else(|| panic!("docs/reference/package-file.md has no row for '{key}'"))
@@ -51,7 +51,7 @@ fn every_key_of_a_package_file_has_its_row_and_no_row_is_of_a_key_unknown() {
     let fields = KINDS.iter().flat_map(|kind| kind.fields).chain(check::FIELDS);
     let keys = parse::KEYS.iter().chain(resource::KEYS).copied().chain(fields.map(|field| field.key));
     let known: BTreeSet<String> = keys.map(|key| format!("`{key}`")).collect();
-    // Keys stand in tables of four columns, and in no others.
+    // Only the tables of keys have four columns.
     let told: BTreeSet<String> =
         rows(PACKAGE_FILE).into_iter().filter(|row| row.len() == 4).map(|row| row[0].clone()).collect();
     let (unknown, untold): (Vec<_>, Vec<_>) = (told.difference(&known).collect(), known.difference(&told).collect());
@@ -122,7 +122,7 @@ fn the_defaults_are_the_ones_told() {
     assert_eq!(row_of("stop_signal", 0)[2], format!("`\"{signal}\"`"));
 }
 
-/// What is typed in the four documents that tests/cluster/raft_stores.md maps, line by line.
+/// The commands and steps from four other projects' documentation that tests/cluster/raft_stores.md maps to pkgctl.
 const SEED_LINES: &[&str] = &[
     "java -jar jsimpledb-cli.jar",
     "raft-status",
@@ -183,7 +183,7 @@ fn every_line_of_the_peers_has_its_row() {
     }
 }
 
-/// What docs/reference/ocf-agents.md says of each agent, by `PROVIDER:TYPE`: a word, and the remark.
+/// The status and remark of each agent in docs/reference/ocf-agents.md, keyed by `PROVIDER:TYPE`.
 fn agents() -> BTreeMap<String, (String, String)> {
     let text = include_str!("../../docs/reference/ocf-agents.md");
     let chapters = text.split("\n## `").skip(1).filter_map(|chapter| chapter.split_once(":…`"));
@@ -240,7 +240,7 @@ fn the_first_example_is_a_good_package_file_of_ten_lines() {
     assert!(example.lines().filter(|line| !line.is_empty()).count() <= 10);
 }
 
-/// The pages that people read, by their path from the root.
+/// The Markdown pages, keyed by their path from the repository root.
 pub(crate) fn pages() -> BTreeMap<String, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let names = ["", "docs", "docs/guides", "docs/reference", "docs/internals"].into_iter().flat_map(|dir| {
@@ -251,7 +251,7 @@ pub(crate) fn pages() -> BTreeMap<String, String> {
     pages.map(|name| (name.clone(), fs::read_to_string(root.join(name)).unwrap())).collect()
 }
 
-/// Where the links of a page lead, code left out: path and heading.
+/// The path and anchor of each relative link outside code blocks.
 fn links(page: &str) -> Vec<(String, Option<String>)> {
     let prose: String = page.split("```").step_by(2).collect();
     let targets =
@@ -263,7 +263,7 @@ fn links(page: &str) -> Vec<(String, Option<String>)> {
     targets.filter(|target| !target.contains("://")).map(split).collect()
 }
 
-/// A heading as links name it.
+/// Converts a heading to its anchor.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim_start_matches('#').trim().to_lowercase();
     kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).map(|c| if c == ' ' { '-' } else { c }).collect()

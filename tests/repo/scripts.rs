@@ -1,11 +1,12 @@
-//! The scripts beside the tests, as far as they need nothing: what they say of themselves, and where they cannot work.
+//! Checks the test scripts' help, argument errors and skips, and runs external checkers on the alert rules and the web
+//! UI.
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// The user `nobody`, who owns nothing.
+/// The UID and GID of the user `nobody`.
 const NOBODY: u32 = 65_534;
 
 fn run(script: &str, arguments: &[&str]) -> Output {
@@ -55,7 +56,7 @@ fn where_nothing_can_be_written_the_guests_are_skipped_with_the_reason() {
     }
     std::fs::create_dir(checkout.path().join("tests/support")).unwrap();
     std::fs::write(checkout.path().join("tests/support/skip"), include_str!("../support/skip")).unwrap();
-    // Others may read it, and nobody but root may write.
+    // Make the checkout read-only for every user except root.
     let readable = std::fs::Permissions::from_mode(0o555);
     std::fs::set_permissions(checkout.path(), readable).unwrap();
     for name in &scripts[..2] {
@@ -70,7 +71,7 @@ fn where_nothing_can_be_written_the_guests_are_skipped_with_the_reason() {
     }
 }
 
-/// Runs another project's checker; false where it is not installed, which is said.
+/// Runs an external checker. If it is not installed, reports a skip and returns false.
 fn checked(program: &str, arguments: &[&str], install: &str) -> bool {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     match Command::new(program).args(arguments).current_dir(root).output() {

@@ -1,4 +1,4 @@
-//! Every template in pkg-templates/ is a good package file, with and without its commented settings.
+//! Every template in pkg-templates/ is a valid package file, with and without its commented settings.
 
 use pkgctl::package::parse;
 

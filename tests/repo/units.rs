@@ -1,5 +1,4 @@
-//! The units in systemd/: as `systemd-analyze verify` sees them, with the binary installed in a scratch root, and what they
-//! promise whoever administers a machine.
+//! Checks the units in systemd/ with `systemd-analyze verify`, and tests their restart, ordering and limit settings.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,14 +7,14 @@ use std::process::Command;
 use pkgctl::service::EXIT_DISK_FAILED;
 
 const UNITS: [&str; 2] = ["pkgctl-keeper.service", "pkgctl-agent.service"];
-/// What a service of systemd's hangs on that belongs to a package.
+/// The unit to which a package's systemd services are bound.
 const LEASE: &str = "pkgctl-lease@.service";
 const SHUTDOWN: &str = "pkgctl-shutdown.service";
-/// Keys that a systemd before 254 does not know, and says so: the pause between restarts does not grow there.
+/// Keys that systemd before 254 ignores with a warning. The restart delay is constant there.
 const NEWER_KEYS: [&str; 2] = ["RestartSteps", "RestartMaxDelaySec"];
-/// The shortest `agent_grace` that agent.toml may have, in seconds: an agent that is back within it disturbs nothing.
+/// The minimum `agent_grace` in seconds. An agent that restarts within this time interrupts no package.
 const AGENT_GRACE_MIN_S: u64 = 5;
-/// What storage, and the way to it, may need. All of it goes at a shutdown, and must go after the packages.
+/// Units that storage may depend on. At shutdown they must stop after the packages.
 const NEEDED_BY_STORAGE: [&str; 12] = [
     "iscsid.service",
     "iscsi.service",
@@ -35,13 +34,13 @@ fn text(name: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd").join(name)).unwrap()
 }
 
-/// Every word of a key that may stand there several times.
+/// The words in all assignments of a list-valued key.
 fn words(text: &str, key: &str) -> BTreeSet<String> {
     let lines = text.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     lines.flat_map(str::split_whitespace).map(str::to_owned).collect()
 }
 
-/// The last word of a key, which is the one that counts.
+/// The last assignment of a key, which overrides earlier ones.
 fn value(text: &str, key: &str) -> Option<String> {
     text.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('=')).next_back().map(str::to_owned)
 }
@@ -89,7 +88,7 @@ fn neither_unit_is_ever_given_up_and_the_pause_between_restarts_stays_within_the
         assert_eq!(value(service, "Restart").as_deref(), Some("always"), "{name}");
         let seconds = |key| value(service, key).and_then(|v| v.strip_suffix('s')?.parse::<u64>().ok()).unwrap();
         let (first, longest) = (seconds("RestartSec"), seconds("RestartMaxDelaySec"));
-        // systemd counts restarts for as long as the unit lives, and never goes back to the first pause by itself.
+        // systemd never resets the restart counter automatically, so the longest delay can apply to any restart.
         assert!(first < longest && longest + 1 < AGENT_GRACE_MIN_S, "{name}: {first} s to {longest} s");
     }
 }
@@ -115,7 +114,7 @@ fn the_keepers_unit_limits_no_program_of_a_package() {
     for (key, wanted) in wanted {
         assert_eq!(value(&text, key).as_deref(), Some(wanted), "{key}");
     }
-    // What a program would inherit, and could not undo.
+    // Settings that a program would inherit and could not undo.
     let inherited = ["UMask", "Nice", "CPUSchedulingPolicy", "CapabilityBoundingSet", "NoNewPrivileges", "LimitNPROC"];
     let limits = ["MemoryMax", "MemoryHigh", "CPUQuota", "LimitCORE", "LimitAS", "LimitFSIZE", "SystemCallFilter"];
     for key in inherited.into_iter().chain(limits) {

@@ -1,4 +1,4 @@
-//! The simulation's only chance: a small generator whose every draw follows from its seed.
+//! A small deterministic random number generator for the simulations.
 
 /// SplitMix64: one word of state, full period, the same on every machine.
 #[derive(Clone, Debug)]
@@ -9,7 +9,7 @@ impl Random {
         Self(seed ^ 0x9e37_79b9_7f4a_7c15)
     }
 
-    #[allow(clippy::should_implement_trait)] // Numbers without end need no iterator.
+    #[allow(clippy::should_implement_trait)] // The sequence is infinite, so an `Option` would be noise.
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -18,12 +18,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// From 0 to below `end`.
+    /// A number in `0..end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end.max(1)
     }
 
-    /// From `low` to `high`, both included.
+    /// A number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }

@@ -6,26 +6,27 @@ use super::syntax::Directive;
 use crate::import::draft::{ImportOutcome, Imported};
 use crate::import::route::Route;
 
-/// An address as keepalived sets it.
+/// A keepalived virtual address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Virtual {
-    /// None where this is no address. It goes into the package file as it stands, which is refused until it is corrected.
+    /// None if the address is invalid. The text is then copied unchanged, so the package file is rejected until it is
+    /// corrected.
     ip: Option<IpAddr>,
-    /// As a package file has it.
+    /// The address in package file syntax.
     pub text: String,
-    /// Its interface, its own or its instance's.
+    /// The interface from `dev`, or else the instance's interface.
     pub device: Option<String>,
     pub label: Option<String>,
 }
 
 impl Virtual {
-    /// Reads `10.0.0.100/24 dev eth0 label eth0:1` of an instance with that interface.
+    /// Parses a line such as `10.0.0.100/24 dev eth0 label eth0:1`. `interface` is the instance's interface.
     pub fn read(file: &str, line: &Directive, interface: Option<&str>, imported: &mut Imported) -> Self {
         let given = line.consume(usize::MAX).keyword();
         let (ip, prefix) = given.split_once('/').map_or((given, None), |(ip, prefix)| (ip, Some(prefix)));
         let ip: Option<IpAddr> = ip.parse().ok();
         let text = match (ip, prefix) {
-            // Where none is given, keepalived takes the longest there is.
+            // keepalived defaults to a host prefix.
             (Some(ip), None) => format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 }),
             _ => given.to_owned(),
         };
@@ -45,7 +46,7 @@ impl Virtual {
         address
     }
 
-    /// Whether two machines mean the same, whatever prefix each gives it.
+    /// Compares two addresses, ignoring their prefix lengths.
     pub fn is_same(&self, other: &Self) -> bool {
         self.text == other.text || (self.ip.is_some() && self.ip == other.ip)
     }

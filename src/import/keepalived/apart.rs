@@ -1,9 +1,10 @@
-//! Where the files of two machines differ about the same addresses: one package has room for one word only.
+//! Reports differences between two machines' settings for the same addresses, because a package can keep only one
+//! version.
 
 use super::machine::{Group, Machine};
 use crate::import::draft::{ImportOutcome, Imported, name_of};
 
-/// Tells what the later file has otherwise than the one that the package was made of.
+/// Notes how a later file differs from the file from which the package was generated.
 pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), imported: &mut Imported) {
     let ((made_of, first), (machine, group)) = (first, later);
     let package = format!("{}.toml", name_of(&first.name));

@@ -1,4 +1,4 @@
-//! What one machine's keepalived.conf says.
+//! The parsed keepalived.conf of one machine.
 
 use super::address::{self, Virtual};
 use super::syntax::Directive;
@@ -13,18 +13,16 @@ use crate::package::Millis;
 pub const UNWATCHED: &str = "pkgctl monitors only the interface that carries the address: add a health check that probes a host behind this interface";
 const ENTRIES_MAX: usize = 2 * ITEMS_MAX;
 
-/// One machine's file.
 #[derive(Debug, Default)]
 pub struct Machine {
     pub file: String,
-    /// The name by which its file has lines for it alone.
+    /// The name that selects this machine in the file's `@HOST` conditions.
     pub called: Option<String>,
     /// Its `router_id`.
     pub id: Option<String>,
     pub instances: Vec<Instance>,
-    /// Words of the protocol alone, with their lines.
+    /// Keywords that only configure the VRRP protocol, with their line numbers.
     pub protocol: Vec<(usize, String)>,
-    /// Instances that move together, by name.
     together: Vec<Together>,
 }
 
@@ -46,13 +44,13 @@ pub struct Instance {
     pub interface: Option<String>,
     pub addresses: Vec<Virtual>,
     pub tracked: Vec<Tracked>,
-    /// Scripts of its start, with their lines.
+    /// The `notify_master` scripts, with their line numbers.
     pub on_master: Vec<(usize, String)>,
     /// The lines of `virtual_routes`, each with its number and its translation.
     pub routes: Vec<(usize, String, Option<Route>)>,
     /// The delay after which it takes the address from a machine with a lower priority. None if it never does.
     pub preempts: Option<Millis>,
-    /// The other machines that it speaks to, where it names them.
+    /// The other machines listed in `unicast_peer`.
     pub peers: Vec<String>,
 }
 
@@ -61,7 +59,7 @@ pub struct Group<'m> {
     pub name: String,
     pub instances: Vec<&'m Instance>,
     pub tracked: Vec<&'m Tracked>,
-    /// Scripts of its start, with their lines.
+    /// The `notify_master` scripts, with their line numbers.
     pub on_master: Vec<(usize, String)>,
 }
 
@@ -122,7 +120,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Its sync groups, then what stands alone.
+    /// The sync groups, followed by one group for each remaining instance.
     pub fn groups(&self) -> Vec<Group<'_>> {
         let named = |name: &String| self.instances.iter().find(|instance| instance.name == *name);
         let groups = self.together.iter().map(|together| {
@@ -147,7 +145,7 @@ impl Instance {
     fn read(file: &str, directive: &Directive, all: &[Directive], imported: &mut Imported) -> Self {
         let addresses = directive.listed("virtual_ipaddress").chain(directive.listed("virtual_ipaddress_excluded"));
         let interface = directive.word("interface");
-        // Some list themselves too.
+        // Some configurations list the machine's own address as a peer.
         let own = directive.last("unicast_src_ip").map(Directive::value);
         let peers =
             directive.listed("unicast_peer").map(|line| line.consume(1).keyword()).filter(|peer| Some(*peer) != own);
@@ -188,7 +186,7 @@ fn mail(file: &str, global: &Directive, all: &[Directive], imported: &mut Import
     imported.note((file, first.line), ImportOutcome::ToFillIn, "notification_email", mail_target(&recipients));
 }
 
-/// Tells of interfaces that are watched beside those of the addresses.
+/// Notes tracked interfaces other than the instances' own.
 fn interfaces(file: &str, directive: &Directive, own: &[&str], imported: &mut Imported) {
     for other in directive.listed("track_interface").filter(|line| !own.contains(&line.consume(1).keyword())) {
         let what = format!("track_interface {}", other.keyword());

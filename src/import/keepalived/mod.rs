@@ -1,9 +1,11 @@
-//! keepalived.conf of each machine: an instance or a sync group becomes a package.
+//! Imports keepalived.conf files. Each VRRP instance or sync group becomes a package.
 //!
 //! - `expand`, `syntax`: the preprocessor and the parser. A parsed line records which of its words were consumed.
-//! - `machine`: what one machine's file says.
-//! - `address`: a line of `virtual_ipaddress`; `tracked`: scripts and processes that it waits for.
-//! - `apart`: where the files of two machines differ; `vocabulary`: the words, and which of them have no like here.
+//! - `machine`: one machine's configuration.
+//! - `address`: virtual addresses and routes.
+//! - `tracked`: tracked scripts and processes.
+//! - `differences`: differences between two machines' files.
+//! - `vocabulary`: known keywords, and notes for those without an equivalent.
 
 mod address;
 mod apart;
@@ -24,7 +26,7 @@ use super::route::Route;
 use super::{ImportOptions, Source, Unread, limit};
 use crate::package::{Millis, NodeName};
 
-/// What only keepalived's files begin lines with.
+/// Top-level keywords that identify a keepalived file.
 pub const BLOCKS: &[&str] = &[
     "global_defs",
     "vrrp_instance",
@@ -35,7 +37,7 @@ pub const BLOCKS: &[&str] = &[
     "virtual_server_group",
 ];
 
-/// The `router_id` of the file that everybody begins with.
+/// The `router_id` in keepalived's sample configuration.
 const SAMPLE_ID: &str = "LVS_DEVEL";
 
 pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
@@ -61,7 +63,7 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
         return Ok(imported);
     }
     let names = names(&machines, options, &mut imported);
-    // Every machine has them all; what one of them alone has is its own package.
+    // A group normally appears in every machine's file. The package is generated from its first appearance.
     let mut done: Vec<(&Machine, Group<'_>)> = Vec::new();
     for machine in &machines {
         for group in machine.groups() {
@@ -85,7 +87,7 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
     Ok(imported)
 }
 
-/// For which machines a file is read: for its own, or, where it is the only one and has lines for several, for each of them.
+/// The hosts for which a file is evaluated: its own host or, for a single file with `@HOST` conditions, each host.
 fn read_for(hosts: &[(usize, &str)], index: usize, sources: &[Source], options: &ImportOptions) -> Vec<String> {
     let own = options.nodes.get(index).map_or_else(|| of_file(&sources[index].name).to_owned(), ToString::to_string);
     if hosts.is_empty() || sources.len() > 1 {
@@ -100,7 +102,7 @@ fn read_for(hosts: &[(usize, &str)], index: usize, sources: &[Source], options: 
     }
 }
 
-/// Tells of lines for machines that are not among these.
+/// Notes `@HOST` conditions that match none of the machines.
 fn strangers(sources: &[Source], machines: &[Machine], imported: &mut Imported) {
     let is_known = |host: &str| machines.iter().any(|machine| machine.called.as_deref() == Some(host));
     for source in sources {
@@ -116,7 +118,7 @@ fn strangers(sources: &[Source], machines: &[Machine], imported: &mut Imported) 
     }
 }
 
-/// What each machine is called here.
+/// Chooses a node name for each machine.
 fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Imported) -> Vec<String> {
     let ids: Vec<Option<&str>> = machines.iter().map(|machine| machine.id.as_deref()).collect();
     let mut names: Vec<String> = Vec::new();
@@ -159,15 +161,15 @@ fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Imported)
     names
 }
 
-/// How many machines speak with each other in an instance of that name, by whom they name.
+/// The number of machines in an instance, according to the `unicast_peer` lists.
 fn speaking(machines: &[Machine], instance: &str) -> usize {
     let same = || machines.iter().flat_map(|machine| &machine.instances).filter(|one| one.name == instance);
     let named: BTreeSet<&String> = same().flat_map(|one| &one.peers).collect();
-    // A machine alone names only the others.
+    // A single machine's list does not include that machine.
     named.len() + usize::from(same().count() == 1)
 }
 
-/// What a file's name says of its machine: `lb1.conf`, `lb1/keepalived.conf`.
+/// Derives a host name from a path such as `lb1.conf` or `lb1/keepalived.conf`.
 fn of_file(path: &str) -> &str {
     let mut parts = path.rsplit('/').map(|part| part.split('.').next().unwrap_or_default());
     parts.find(|part| !matches!(*part, "" | "keepalived")).unwrap_or("node")
@@ -248,13 +250,13 @@ fn add_addresses(
     }
 }
 
-/// What becomes of the scripts and processes that a package waits for.
+/// The translation of a group's tracked scripts and processes.
 #[derive(Default)]
 struct Asked<'t> {
     resources: Vec<Part>,
-    /// Services that run on every machine, and are asked there.
+    /// Services that run and are checked on every node.
     services: Vec<&'t str>,
-    /// Checks of services that the owner alone runs.
+    /// Health checks for services that run only on the owner.
     checks: Vec<(&'t str, toml::Table)>,
 }
 
@@ -266,7 +268,7 @@ fn asked<'t>(file: &str, all: &[&'t Tracked], started: &[&'t str], imported: &mu
             continue;
         }
         seen.push(&tracked.name);
-        // What the owner alone runs is no condition for the others.
+        // A service that runs only on the owner must not be checked on the standbys.
         let Some(service) = tracked.asks_of(started) else {
             asked.resources.push(tracked.part(file, imported));
             asked.services.extend(tracked.service());

@@ -1,11 +1,11 @@
-//! keepalived's own format: words in lines, and blocks in braces.
+//! The parser for keepalived.conf, which consists of lines of words and blocks in braces.
 
 use std::cell::Cell;
 
 use super::expand::expand;
 use crate::import::{NESTING_MAX, Unread};
 
-/// How many machines a file may have lines for.
+/// The maximum number of distinct `@HOST` names in a file.
 pub const HOSTS_MAX: usize = 64;
 
 /// A line, with the block that belongs to it. It records how many of its words the translation has consumed.
@@ -43,12 +43,12 @@ impl Directive {
         self.block.iter().filter(move |directive| directive.keyword() == keyword)
     }
 
-    /// The last line of that keyword in its block: a later one overrides.
+    /// The last line with this keyword in the block, which overrides earlier ones.
     pub fn last(&self, keyword: &str) -> Option<&Directive> {
         self.all(keyword).next_back()
     }
 
-    /// Parses the word behind that keyword, and consumes both if it is valid.
+    /// Parses the word after this keyword, and consumes both if it is valid.
     pub fn read<'e, T>(&'e self, keyword: &str, parse: impl Fn(&'e str) -> Option<T>) -> Option<T> {
         let line = self.last(keyword)?;
         let value = parse(line.words.get(1)?)?;
@@ -120,7 +120,7 @@ enum Token {
     Close,
 }
 
-/// The machines that a file has lines of their own for, each with the first: `@lb1 priority 150`, or `@^lb1` for all others.
+/// The hosts in conditions such as `@lb1` or the negated `@^lb1`, each with the line of its first use.
 pub fn hosts(text: &str) -> Vec<(usize, &str)> {
     let mut found: Vec<(usize, &str)> = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -151,7 +151,7 @@ fn tokens(line: &str) -> Vec<Token> {
                 quote = Some(c);
                 word.get_or_insert_default();
             }
-            // `VI_1{` and `chk}` are written so, but an undefined `${NAME}` stays in its word.
+            // Braces need no surrounding space, as in `VI_1{` and `chk}`, but an undefined `${NAME}` stays in its word.
             (None, '{') if word.as_ref().is_some_and(|word| word.ends_with('$')) => {
                 let name = characters.by_ref().take_while(|c| *c != '}');
                 word.get_or_insert_default().extend(['{'].into_iter().chain(name).chain(['}']));

@@ -1,4 +1,4 @@
-//! `vrrp_script` and `vrrp_track_process`: what has to be well on a machine that has the address.
+//! Translates `vrrp_script` and `vrrp_track_process` into health checks.
 
 use super::syntax::Directive;
 use crate::import::command::{
@@ -13,7 +13,7 @@ const EVERY: Millis = Millis::from_secs(1);
 /// The range of a health check's interval and timeout.
 const CHECK_LIMITS: (Millis, Millis) = (Millis(100), Millis::from_secs(3600));
 
-/// One that an instance waits for.
+/// A script or process that an instance tracks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Tracked {
     pub line: usize,
@@ -21,16 +21,16 @@ pub struct Tracked {
     script: String,
     process: Option<String>,
     user: Option<String>,
-    /// How far it moves the priority; none where a failure takes the address away at once.
+    /// The priority adjustment. None if a failure removes the address immediately.
     weight: Option<i64>,
-    /// Whether it is well when the script fails.
+    /// Whether a failure of the script counts as healthy.
     is_reversed: bool,
     every: Millis,
     timeout: Millis,
     failures: i64,
 }
 
-/// What an instance or a sync group tracks, of all that the file defines.
+/// Resolves the track lists of an instance or sync group against the definitions in `all`.
 pub fn read(file: &str, tracking: &Directive, all: &[Directive], imported: &mut Imported) -> Vec<Tracked> {
     let default_user =
         all.iter().filter(|directive| directive.keyword() == "global_defs").find_map(|e| e.word("script_user"));
@@ -89,7 +89,7 @@ pub fn read(file: &str, tracking: &Directive, all: &[Directive], imported: &mut 
     found
 }
 
-/// Consumes `weight N [reverse|noreverse]` from that word of a line on.
+/// Consumes `weight N [reverse|noreverse]`, starting at the word with index `start`.
 fn weight(line: &Directive, start: usize) -> Option<(i64, bool)> {
     let [keyword, number, rest @ ..] = line.words.get(start..)? else { return None };
     let weight = number.parse().ok().filter(|_| keyword == "weight")?;
@@ -99,17 +99,17 @@ fn weight(line: &Directive, start: usize) -> Option<(i64, bool)> {
 }
 
 impl Tracked {
-    /// The service that it looks for, if that is all it does.
+    /// The service name, if this only tests whether that service is running.
     pub fn service(&self) -> Option<&str> {
         self.process.as_deref().or_else(|| looks_for_process(&self.script))
     }
 
-    /// Whether two machines ask the same.
+    /// Compares two definitions, ignoring their line numbers.
     pub fn is_same(&self, other: &Self) -> bool {
         *self == Self { line: self.line, ..other.clone() }
     }
 
-    /// The one of these services, which the owner alone runs, that it is about.
+    /// The service that this tests, among those that are started only on the owner.
     pub fn asks_of<'s>(&self, started: &[&'s str]) -> Option<&'s str> {
         if let Some(service) = self.service() {
             return started.iter().copied().find(|started| *started == service);
@@ -118,11 +118,12 @@ impl Tracked {
             return None;
         }
         let is_named = |service: &&&str| self.script.contains(**service) || self.name.contains(**service);
-        // The last one to start is there when the others are.
+        // Default to the service that starts last, because the others are running by then.
         started.iter().find(is_named).or(started.last()).copied()
     }
 
-    /// As the check of a service that the owner alone runs; none where its process is all that it looks for, as its resource does.
+    /// Converts this to the health check of a service that runs only on the owner. None if it tests for processes,
+    /// which the resource already monitors.
     pub fn check_of(&self, file: &str, service: &str, imported: &mut Imported) -> Option<toml::Table> {
         if self.service().is_some() {
             return None;
@@ -147,7 +148,7 @@ impl Tracked {
         Some(self.check(words(&self.script)))
     }
 
-    /// As a resource whose check alone counts.
+    /// Converts this to a placeholder resource with a health check.
     pub fn part(&self, file: &str, imported: &mut Imported) -> Part {
         let service = self.service();
         let command = match service {

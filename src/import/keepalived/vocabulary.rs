@@ -1,4 +1,4 @@
-//! The words of keepalived.conf(5), and what of them has no like here.
+//! The keywords of keepalived.conf(5), and notes for those that have no equivalent in pkgctl.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::machine::Machine;
 use super::syntax::Directive;
 use crate::import::draft::{ImportOutcome, Imported};
 
-/// What to do where a mail was sent.
+/// The note for mail settings that have no effect.
 const NO_MAIL: &str = "the file has no notification_email, or does not enable smtp_alert: for notifications, add a \
      [[notify]] target to agent.toml";
 const NO_NAMESPACE: &str = "pkgctl adds addresses only in the host's network namespace";
@@ -17,13 +17,13 @@ const NO_NOTICE: &str = "add what this starts or stops to the package as a resou
 const OWN_MAC: &str = "pkgctl uses the interface's own MAC address and announces the IP address when it moves";
 const WOULD_STAY: &str = "routing rules are not imported: configure them at boot on every node";
 
-/// The words of one kind of block. One that ends in `*` stands for all that begin so.
+/// The keywords of one kind of block. A trailing `*` matches any suffix.
 struct Vocabulary {
     /// The translation consumes them, unless they are invalid, overridden or unused.
     read: &'static [&'static str],
-    /// How machines find each other, announce an address and run keepalived itself: nobody misses them.
+    /// Settings for peer discovery, address announcements and the keepalived daemon, which need no equivalent.
     protocol: &'static [&'static str],
-    /// What somebody may rely on, and why it is not carried over.
+    /// Unsupported settings that an operator may rely on, each with its note.
     missed: &'static [(&'static str, &'static str)],
 }
 
@@ -207,10 +207,10 @@ const TRACKED: Vocabulary = Vocabulary {
 const ONLY_ACTIVE: &str =
     "the check tests only whether the unit is active: process counts, command lines and delays are not checked";
 
-/// Lists, and blocks of lines that should have none.
+/// For lists, and for blocks after keywords that take none.
 const NOTHING: Vocabulary = Vocabulary { read: &[], protocol: &[], missed: &[] };
 
-/// What becomes of a word.
+/// The category of a keyword.
 enum Meaning {
     Read,
     Protocol,
@@ -221,7 +221,7 @@ enum Meaning {
 impl Vocabulary {
     fn meaning(&self, word: &str) -> Meaning {
         let is = |known: &&str| known.strip_suffix('*').map_or(*known == word, |start| word.starts_with(start));
-        // A whole word counts before one that stands for many.
+        // An exact match takes precedence over a wildcard.
         let missed = self.missed.iter().find(|(known, _)| *known == word);
         if let Some((_, why)) = missed {
             return Meaning::Missed(why);
@@ -244,14 +244,14 @@ impl Vocabulary {
     }
 }
 
-/// Reports every line and word that the translation has not consumed. Returns the lines of the protocol instead.
+/// Reports every line and word that the translation has not consumed, except for protocol settings, which are returned.
 pub fn tell<'d>(file: &str, directives: &'d [Directive], imported: &mut Imported) -> Vec<&'d Directive> {
     let mut protocol: Vec<&Directive> = Vec::new();
     directives.iter().for_each(|directive| look(file, directive, &FILE, &mut protocol, imported));
     protocol
 }
 
-/// Tells the words of the protocol that any of the files has, in one note.
+/// Reports the protocol settings of all files in one note.
 pub fn tell_protocol(machines: &[Machine], imported: &mut Imported) {
     let words: BTreeSet<&str> =
         machines.iter().flat_map(|machine| &machine.protocol).map(|(_, word)| word.as_str()).collect();

@@ -1,4 +1,4 @@
-//! Serviceguard's package files, modular and of before, as `cmgetconf -p` writes them.
+//! Imports modular and legacy Serviceguard package files, as written by `cmgetconf -p`.
 
 mod placement;
 
@@ -12,15 +12,15 @@ use crate::package::kind::program::RESTARTS_MAX;
 use crate::package::parse::ALL_NODES;
 use crate::package::secret::is_secret_name;
 
-/// Parameters of one package.
+/// The maximum number of parameters in one package.
 const LINES_MAX: usize = 5000;
 
-/// Whether a line that begins so is in a package file.
+/// Whether a word is the `package_name` keyword, which identifies a Serviceguard file.
 pub fn names_package(word: &str) -> bool {
     word.eq_ignore_ascii_case("package_name")
 }
 
-/// A parameter; names are written in any letter case.
+/// A parameter. Names are case-insensitive and stored in lower case.
 struct Line {
     number: usize,
     name: String,
@@ -28,13 +28,13 @@ struct Line {
 }
 
 impl Line {
-    /// The line for a note.
+    /// The text to show in a note, without the value if it is a secret.
     fn text(&self) -> String {
         if is_secret_name(&self.name) { self.name.clone() } else { format!("{} {}", self.name, self.value) }
     }
 }
 
-/// What pkgctl does by itself, or what every package of its has.
+/// Parameters that need no translation, because pkgctl handles them automatically.
 const OURS: &[&str] = &[
     "concurrent_vgchange_operations",
     "concurrent_fsck_operations",
@@ -104,14 +104,14 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
     let is_addressed = |subnet: &str| lines.iter().any(|line| line.name == "ip_subnet" && line.value == subnet);
     let consumed = placement::read(file, lines, &mut made, imported);
     let mut subnet = "";
-    // In the order of their starts there.
+    // In Serviceguard's start order.
     let [mut first_scripts, mut groups, mut filesystems, mut addresses, mut scripts, mut services] =
         <[Records; 6]>::default();
     for line in lines.iter().filter(|line| !consumed.contains(&line.number)) {
         let (at, value) = ((file, line.number), line.value.as_str());
         let lower = value.to_ascii_lowercase();
         match (line.name.as_str(), lower.as_str()) {
-            // Written out by cmgetconf, and never set.
+            // cmgetconf also prints unset parameters.
             (_, "") | ("successor_halt_timeout", "no_timeout" | "0") => {}
             ("vg", _) => {
                 groups.begin(line, Part::new("volume_group", value).with("group", value.trim_start_matches("/dev/")));
@@ -160,7 +160,7 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
                 services.set(line, "restarts", i64::from(count))
             }
             ("service_halt_timeout", _) if let Some(time) = seconds(value) => services.set(line, "stop_timeout", time),
-            // Of the whole package, wherever they stand.
+            // These apply to the whole package and are handled after the loop.
             ("run_script_timeout" | "halt_script_timeout", _)
                 if matches!(lower.as_str(), "no_timeout" | "0") || seconds(value).is_some() => {}
             ("package_name" | "package_description" | "node_name", _) => {}
@@ -225,12 +225,13 @@ fn address(file: &str, line: &Line, subnet: &str, options: &ImportOptions, impor
     Part::ip("ip", format!("{}/{length}", line.value), options.device.clone())
 }
 
-/// A control script of packages from before there were modules.
+/// The note for a legacy package's control script.
 const CONTROL_SCRIPT: &str = "a control script calls Serviceguard commands (cmrunserv, cmmodnet) that pkgctl does not provide. Rewrite it as \
      resources: VG as volume_group, LV and FS as filesystem, IP and SUBNET as ip, SERVICE_CMD as program, and \
      customer_defined_run_cmds as script";
 
-/// Whether it says what a service runs; else the control script does, and the service is told with what is known of it.
+/// Whether the service has a command. If not, the command is in the control script, and a note lists the known
+/// settings.
 fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Imported) -> bool {
     let has = part.keys.iter().any(|(key, _)| *key == "command");
     if !has {
@@ -243,7 +244,7 @@ fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Imported) ->
     has
 }
 
-/// Times that Serviceguard has for all of a package: they are its scripts'.
+/// Applies one of Serviceguard's package-wide timeouts to the package's scripts.
 fn whole_package(file: &str, line: &Line, key: &'static str, scripts: &mut [&mut Part], imported: &mut Imported) {
     let (at, what) = ((file, line.number), format!("{} {}", line.name, line.value));
     match seconds(&line.value) {
@@ -260,12 +261,12 @@ fn whole_package(file: &str, line: &Line, key: &'static str, scripts: &mut [&mut
     }
 }
 
-/// Resources of one kind, each of several lines.
+/// Collects resources of one kind, each of which is defined by several lines.
 #[derive(Default)]
 struct Records<'l> {
-    /// Each with the line that it begins with.
+    /// Each resource with the line that declares it.
     parts: Vec<(&'l Line, Part)>,
-    /// Settings that stand above that line.
+    /// Settings that precede the declaration of their resource.
     early: Vec<(&'l Line, &'static str, toml::Value)>,
 }
 
@@ -277,7 +278,7 @@ impl<'l> Records<'l> {
         }
     }
 
-    /// What the last one has already belongs to the next.
+    /// Sets a key on the last resource, or saves it for the next one if the key is already set.
     fn set(&mut self, line: &'l Line, key: &'static str, value: impl Into<toml::Value>) {
         match self.parts.last_mut().filter(|(_, part)| part.keys.iter().all(|(known, _)| *known != key)) {
             Some((_, part)) => part.keys.push((key, value.into())),
@@ -285,7 +286,7 @@ impl<'l> Records<'l> {
         }
     }
 
-    /// Its resources, and a word about settings of none.
+    /// Returns the resources, and notes settings that belong to none of them.
     fn finished(self, file: &str, imported: &mut Imported) -> Vec<Part> {
         for (line, ..) in &self.early {
             let what = format!("{} {}", line.name, line.value);
@@ -346,12 +347,12 @@ fn restarts(given: &str) -> Option<u32> {
     }
 }
 
-/// None for zero and `no_timeout`: nothing takes too long there, which has no like here.
+/// None for zero and `no_timeout`, which mean an unlimited time. pkgctl has no equivalent.
 fn seconds(given: &str) -> Option<String> {
     given.parse().ok().filter(|seconds| *seconds > 0).map(|seconds| Millis::from_secs(seconds).to_string())
 }
 
-/// How long a subnet's prefix is, which its address tells: it ends in zeros where hosts have their numbers.
+/// The subnet's prefix length. If it is not given, it is guessed from the trailing zeros of the subnet address.
 fn prefix(subnet: &str, address: &str) -> String {
     if let Some((_, prefix)) = subnet.split_once('/') {
         return prefix.to_owned();

@@ -7,7 +7,7 @@ use toml::Value;
 use super::Line;
 use crate::import::draft::{ImportOutcome, Imported, Made, name_of};
 
-/// Serviceguard's best priority is 1, and pkgctl's this.
+/// The highest priority in pkgctl, which corresponds to Serviceguard's priority 1.
 const PRIORITY_BEST: i64 = crate::package::constraints::PRIORITY_MAX as i64;
 
 /// Sets the placement keys. Returns the numbers of the lines that it has consumed.

@@ -1,4 +1,4 @@
-//! What keepalived's files say in ways that are easily lost.
+//! Tests for keepalived settings that an import could easily lose.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Whole configurations, written after what people have published, and what has to come of each.
+//! Imports of complete configurations, modelled on published ones.
 
 mod consumption;
 mod keepalived;
@@ -9,7 +9,7 @@ mod serviceguard;
 use super::*;
 use crate::package::parse;
 
-/// Lines of a package file, without those that a reader takes for granted.
+/// The text of the generated package with this name.
 fn package<'i>(imported: &'i Imported, name: &str) -> &'i str {
     &imported.packages.iter().find(|package| package.name == name).unwrap_or_else(|| panic!("no {name}")).text
 }
@@ -38,7 +38,7 @@ fn fences(imported: &Imported) -> Vec<String> {
     imported.fences.iter().map(|fence| format!("{} {} {}", fence.node, fence.agent, fence.options.join(" "))).collect()
 }
 
-/// A note of that outcome about that, with these words in what it says to do.
+/// Asserts that a note with this outcome has `what` in its subject and `why` in its explanation.
 fn told(imported: &Imported, outcome: ImportOutcome, what: &str, why: &str) {
     let is_told =
         imported.notes.iter().any(|note| note.outcome == outcome && note.what.contains(what) && note.why.contains(why));

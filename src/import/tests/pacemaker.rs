@@ -1,4 +1,4 @@
-//! What a CIB says of its resources that no resource here has.
+//! Tests for the translation of CIB resources, constraints and fence devices.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What Serviceguard's package files say above or below the lines that one looks at.
+//! Tests for the translation of Serviceguard parameters.
 
 use super::*;
 
@@ -23,7 +23,7 @@ fn a_time_counts_wherever_its_line_stands() {
     let text = package(&service, "shop");
     let desk = text.split_once("name = \"desk\"").unwrap();
     assert!(desk.0.contains("stop_timeout = \"90s\"") && desk.1.contains("stop_timeout = \"30s\""), "{text}");
-    // What has no place is told.
+    // Settings that apply to no resource are reported.
     told(&one(times), ImportOutcome::LeftOut, "run_script_timeout 240", "start_timeout");
     told(
         &one(&format!("halt_script_timeout no_timeout\n{script}")),

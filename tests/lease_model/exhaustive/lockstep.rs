@@ -1,7 +1,7 @@
-//! The model and the shipped machines, step by step: whatever the model lets happen is done to `Holder`, `Promiser`,
-//! `Retirement` and `apply` as well, and after each step they must allow, refuse and count alike.
+//! Compares the model with the production state machines. Each step of a random walk is also applied to `Holder`,
+//! `Promiser`, `Retirement` and `apply`, which must then make the same decisions as the model.
 //!
-//! The holder runs without rule 8a: the model renews for ever, which is more than the shipped holder dares.
+//! The holder runs without rule 8a, because the model never switches from renewals to queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,35 +22,35 @@ use stateright::Model;
 use super::model::Step;
 use super::state::{Bounds, World};
 
-/// A tick of the model. Long enough that what rule 1 takes off a lease is less than one.
+/// One model tick in milliseconds. It exceeds the margin that rule 1 subtracts from a lease.
 const TICK: u64 = 1000;
 const SESSION: SessionId = SessionId(1);
-/// Somebody else's session, which lives on.
+/// Another node's session, which stays live.
 const OTHER: SessionId = SessionId(2);
 const HOST: NodeId = NodeId(90);
-/// The log's length before anything happens.
+/// The initial log index.
 const BEGINNING: LogIndex = LogIndex(10);
-/// The walks begin long after every clock's start.
+/// The initial time, late enough for every voter to meet the uptime requirement.
 const START: u64 = 1_000_000;
 
-/// The shipped machines in one arrangement with the model's world.
+/// The production state machines, in the state that corresponds to the model's `World`.
 struct Real {
     bounds: Bounds,
-    /// In force in all of them but the holder.
+    /// The rules enabled in every state machine except the holder.
     rules: Rules,
     now: u64,
     state: State,
-    /// What each entry since the beginning told keepers.
+    /// The facts that each new log entry produced for the keepers.
     log: Vec<(LogIndex, Vec<Told>)>,
     holder: Holder,
     targets: Knowledge,
     /// The renewals sent at each tick.
     renewals: BTreeMap<u64, BTreeMap<NodeId, Message>>,
     voters: Vec<RealVoter>,
-    /// Acks under way: by voter, set and tick of their t0.
+    /// Acks in flight, keyed by voter, lease set and t0.
     acks: BTreeMap<(usize, u8, u64), Message>,
     agreed: BTreeMap<NodeId, Incarnation>,
-    /// The sets in order.
+    /// The lease sets in log order.
     sets: Vec<SetId>,
     retirement: Option<Retirement>,
     lives: u64,
@@ -61,7 +61,7 @@ struct RealVoter {
     nonce: Nonce,
     promiser: Promiser,
     knowledge: Knowledge,
-    /// Entries of the log that it knows.
+    /// The number of log entries that this voter has learned.
     known: usize,
 }
 
@@ -121,7 +121,7 @@ impl Real {
         let mut targets = knowledge.clone();
         targets.sets.insert(SetId(1), (0..bounds.voters()).map(id).collect());
         let every = Millis(TICK).duration();
-        // Renewals of every age that is of use are under way from the beginning.
+        // The model starts with a renewal of every useful age in flight.
         let first = START - u64::from(bounds.lease - 1) * TICK;
         let holder = Holder::new(SESSION, ttl(bounds), every, HolderTime::from_millis(first));
         let mut real = Self {
@@ -171,7 +171,7 @@ impl Real {
         })
     }
 
-    /// The incarnation in which a voter agrees, if it does so at once.
+    /// Asks a voter to agree to the expiry. Returns its incarnation if it agrees immediately.
     fn ask(&self, voter: &mut RealVoter) -> Option<Incarnation> {
         let question = Message::Ask { session: SESSION, ttl: ttl(&self.bounds) };
         let said = voter.promiser.receive(self.at(), id(0), &question, &voter.knowledge);
@@ -249,7 +249,7 @@ impl Real {
                 let promiser = Promiser::new(id(v), nonce, self.at()).under(self.rules);
                 let knowledge = Knowledge::of(&beginning(&self.bounds));
                 self.voters[v] = RealVoter { nonce, promiser, knowledge, known: 0 };
-                // The holder meets it before it renews again.
+                // The holder learns the new nonce before its next renewal.
                 self.targets.voters.insert(id(v), (nonce, Incarnation(0)));
             }
             Step::VoterUp(v) => {
@@ -284,7 +284,7 @@ impl Real {
         u8::try_from(self.sets.iter().position(|set| *set == newest).expect("a set of the log")).unwrap()
     }
 
-    /// Both worlds allow, refuse and count alike.
+    /// Checks that the state machines and the model make the same decisions in this state.
     fn agrees_with(&mut self, world: &World) -> Same {
         let holds = self.holder.holds(HolderTime::from_millis(self.now));
         same(holds, world.lease > 0, "whether the lease is held")?;
@@ -318,7 +318,7 @@ impl Real {
     }
 }
 
-/// That the machines and the model are alike, or where they are not.
+/// The result of a comparison with the model. An error describes the difference.
 type Same = Result<(), String>;
 
 fn same<T: PartialEq + std::fmt::Debug>(machines: T, model: T, what: &str) -> Same {
@@ -334,7 +334,7 @@ fn chance(seed: &mut u64, below: usize) -> usize {
     usize::try_from((z ^ (z >> 31)) % below as u64).unwrap()
 }
 
-/// Counts how often each kind of step was taken.
+/// Runs one random walk, and counts each kind of step in `taken`.
 fn walk(bounds: &Bounds, rules: Rules, mut seed: u64, taken: &mut BTreeMap<String, usize>) -> Same {
     let (mut real, mut world) = (Real::new(bounds, rules), World::new(bounds));
     let mut path = Vec::new();

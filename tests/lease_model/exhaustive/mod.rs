@@ -29,7 +29,7 @@ const REPLACE: &[u8] = &[0b0111, 0b1110];
 /// {0} becomes {1}.
 const SWAP: &[u8] = &[0b01, 0b10];
 
-/// Every state within the bounds: no two actors, and what makes it worth something can happen.
+/// Explores every state within the bounds, and asserts the safety and reachability properties.
 fn holds(name: &str, bounds: Bounds) {
     let begun = Moment::now();
     let checked = bounds.checker().threads(threads()).spawn_bfs().join();
@@ -37,7 +37,7 @@ fn holds(name: &str, bounds: Bounds) {
     checked.assert_properties();
 }
 
-/// Without a rule two hosts act, and here is how.
+/// Asserts that disabling a rule lets two hosts be active, and prints the counterexample.
 fn breaks(name: &str, bounds: Bounds) {
     let stop = HasDiscoveries::AnyOf([ONE_ACTOR].into_iter().collect());
     let checked = bounds.checker().finish_when(stop).spawn_bfs().join();
@@ -86,7 +86,7 @@ fn a_lease_time_that_changes_while_the_lease_is_held() {
     holds("a lease time that changes", retimed());
 }
 
-/// A rule that is not needed here would make its test fail, and one without a test would not be found: so each has one.
+/// Generates one test per rule, which fails if the model is still safe without that rule.
 macro_rules! needed {
     ($($test:ident: $name:literal, $bounds:expr;)*) => {
         $(
@@ -135,8 +135,8 @@ needed! {
 
 #[test]
 fn every_rule_that_can_be_dropped_has_its_test() {
-    // Rules 6a and 8a are about liveness: without them a dead node whose datagrams are sent again, or one that sends and
-    // does not hear, is promised for ever.
+    // Rules 6a and 8a provide liveness. Without them, voters would renew forever for a dead node whose datagrams are
+    // replayed, or for a node that can send but not receive.
     let live = [Rule::TakenOnce, Rule::ThisLife, Rule::QueryMode];
     let safety = Rule::ALL.into_iter().filter(|rule| !live.contains(rule)).map(|rule| format!("{rule:?}"));
     for name in safety.chain(Driven::ALL.map(|rule| format!("{rule:?}"))) {
@@ -144,7 +144,7 @@ fn every_rule_that_can_be_dropped_has_its_test() {
     }
 }
 
-/// Minutes and gigabytes: run by hand.
+/// Larger bounds, which need minutes and gigabytes. Run these manually.
 mod further {
     use super::*;
 

@@ -1,37 +1,37 @@
-//! The model: what can happen next, in a network that keeps every message for ever and delivers it when it likes.
+//! The model's transitions, in a network that can deliver any past message at any time.
 //!
-//! One session is followed exactly; the other hosts act as soon as they are made owners, which is the worst they can do.
-//! A renewal may reach any voter at any time with any age, which covers loss, delay, duplication and reordering; acks
-//! stay until they are of no use any more.
+//! One session is modelled exactly. Other hosts become active as soon as they are assigned the package, which is the
+//! worst case. A renewal of any age may reach any voter at any time, which covers loss, delay, duplication and
+//! reordering. Acks remain deliverable until they are too old to extend the lease.
 
 use pkgctl::engine::lease::Rule;
 use stateright::{Model, Property};
 
 use super::state::{Bounds, Driven, FACTS, Fact, Voter, World};
 
-/// Something that happens.
+/// A transition. A `usize` argument is a voter's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
-    /// Time passes: so many of the holder's ticks, so many of the voters'.
+    /// The holder's clock and the voters' clocks advance by these numbers of ticks.
     Tick(u8, u8),
     /// A renewal of that age reaches a voter, and it acks.
     Renew(usize, u8),
     /// A renewal that asks for a shorter lease.
     RenewShorter(usize, u8),
-    /// An ack of a voter reaches the holder: the set it names, the age of its t0.
+    /// A voter's ack reaches the holder. The other arguments are its lease set and the age of its t0.
     Ack(usize, u8, u8),
     /// A voter agrees to the session's expiry.
     Agree(usize),
     /// A keeper learns the next fact of the log.
     Learn(usize),
-    /// A keeper learns of a lease set ahead of what precedes it.
+    /// A keeper learns a lease set before the facts that precede it in the log.
     LearnAhead(usize),
     /// A keeper applies its own `VoterUp`.
     Up(usize),
     Restart(usize),
-    /// A `VoterUp` comes into the log.
+    /// A `VoterUp` is committed.
     VoterUp(usize),
-    /// The next lease set comes into the log.
+    /// The next lease set is committed.
     AddSet,
     /// A keeper tells the leader that it knows the newest set.
     Confirm(usize),
@@ -39,23 +39,23 @@ pub enum Step {
     Retire,
     /// A collector counts the agreements.
     Count,
-    /// The session's expiry comes into the log, with the package's move to another host.
+    /// The session's expiry is committed, and moves the package to another host.
     Expire,
     /// The owner stops and releases the package.
     Release,
-    /// The keeper forgets what it released.
+    /// The keeper loses its record of the released token.
     Forget,
-    /// The keeper dies, and what it supervises with it.
+    /// The keeper crashes.
     Die,
     /// A new keeper on the same host registers a session that supersedes this one.
     Supersede,
     /// The log allows longer leases.
     Longer,
-    /// The holder asks for longer ones, or for shorter ones.
+    /// The holder starts to request longer (true) or shorter (false) leases.
     Ask(bool),
-    /// It says that nothing rests on longer ones.
+    /// The holder reports that its lease no longer depends on the longer ttl.
     SayShorter,
-    /// The log tells of shorter ones.
+    /// The shorter ttl is committed.
     Shorter,
 }
 
@@ -81,7 +81,7 @@ impl Bounds {
         now
     }
 
-    /// The same acks later; those that are too old to be of use are gone.
+    /// Ages a mask of acks by some ticks, and drops those that are too old to extend the lease.
     fn older(&self, acks: u32, by: u8) -> u32 {
         let mask = (1u32 << self.lease) - 1;
         (0..self.sets.len()).fold(0, |all, set| {
@@ -106,7 +106,7 @@ impl Bounds {
         lapsed && up && !v.fresh && !world.knows_end(voter) && !(v.agreed && v.fenced)
     }
 
-    /// Rules 6, 6a and 10, second halves.
+    /// Accepts a renewal: extends the promise and sends the ack (rules 6, 6a and 10).
     fn renewed(&self, last: &World, voter: usize, age: u8) -> Option<World> {
         let mut now = *last;
         let set = now.set_of(voter);
@@ -121,7 +121,7 @@ impl Bounds {
         self.acked(&now, voter, set, age)
     }
 
-    /// A lease that is a tick shorter is as long as one that was asked for a tick earlier.
+    /// A lease that is one tick shorter is modelled as one that was requested one tick earlier.
     fn renewed_shorter(&self, last: &World, voter: usize, age: u8) -> Option<World> {
         let mut now = *last;
         let set = now.set_of(voter);
@@ -176,7 +176,7 @@ impl Bounds {
         if self.may_agree(world, voter) {
             steps.push(Step::Agree(voter));
         }
-        // Its own `VoterUp` stands between facts: neither is passed over.
+        // A keeper applies its own `VoterUp` in log order with the other facts.
         match v.up_after {
             Some(after) if v.known >= after => steps.push(Step::Up(voter)),
             Some(_) | None if v.known < world.length => steps.push(Step::Learn(voter)),
@@ -262,7 +262,7 @@ impl Bounds {
         }
     }
 
-    /// The package goes to another host, which acts at once.
+    /// Assigns the package to another host, which becomes active immediately.
     fn give(&self, world: &mut World) {
         match (world.owns, self.law.drives(Driven::OwnerCheck)) {
             (true, _) => world.given |= 1,
@@ -279,7 +279,7 @@ impl Bounds {
         match step {
             Step::Agree(_) => {
                 v.fenced = true;
-                // With a newer `VoterUp` in the log the incarnation it says is not current.
+                // If the log has a newer `VoterUp`, the agreement names an outdated incarnation.
                 v.agreed |= v.up_after.is_none();
             }
             Step::Learn(_) => v.known += 1,
@@ -289,7 +289,7 @@ impl Bounds {
             }
             Step::Restart(_) => {
                 let (acks, heard, agreed, confirmed) = (v.acks, v.heard, v.agreed, v.confirmed);
-                // What was sent until now was for the life before (rule 6a).
+                // All renewals sent so far were addressed to the previous keeper process (rule 6a).
                 let barred = if self.replays { self.lease } else { 0 };
                 let life = Voter { until_up: self.ttl, fresh: true, barred, ..Voter::default() };
                 *v = Voter { acks, heard, agreed, confirmed, ..life };

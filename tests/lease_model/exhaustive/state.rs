@@ -1,26 +1,27 @@
-//! What a state of the model is: clocks as what is left or has passed, so that time has no bound and states do.
+//! The model's state. Times are relative to the present, so the state space is finite although time is unbounded.
 
 use pkgctl::engine::lease::{Rule, Rules, majority};
 
-/// Voters at most.
+/// The maximum number of voters.
 pub const VOTERS: usize = 4;
-/// Facts of the log that a voter can learn: further lease sets, and the session's end.
+/// The maximum number of facts in the log.
 pub const FACTS: usize = 3;
 
-/// A rule that the shipped machines cannot drop, because it is in how they are driven.
+/// A rule that `Rules` cannot disable, because it is enforced outside the lease state machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Driven {
-    /// Rule 5: a keeper takes everything of an earlier life down before it supersedes that life's session.
+    /// Rule 5: a keeper stops all resources of its predecessor before it supersedes the old session.
     CleanFirst,
-    /// Rule 7: what a keeper knows is one prefix of the log. Dropped: lease sets are learned ahead of what precedes them.
+    /// Rule 7: a keeper's knowledge is a prefix of the log. If dropped, lease sets can be learned out of order.
     OnePrefix,
-    /// Rule 12: a move needs the package's owner. Dropped: it moves whoever owns it.
+    /// Rule 12: a move requires that the expiring session owns the package. If dropped, the owner is not checked.
     OwnerCheck,
-    /// Rule 12: agreements count at the entry's place in the log. Dropped: where they were collected.
+    /// Rule 12: agreements are checked when the entry is applied. If dropped, only the collector checks them.
     CheckedInApply,
-    /// Rule 4a: longer leases are asked for once the log allows them. Dropped: at once.
+    /// Rule 4a: a longer ttl is requested only after it is committed. If dropped, it can be requested at any time.
     LongerByLog,
-    /// Rule 4a: the log tells of shorter leases once nothing rests on longer ones. Dropped: as soon as shorter ones are asked for.
+    /// Rule 4a: a shorter ttl is committed once the lease no longer depends on the longer one. If dropped, it can be
+    /// committed as soon as it is requested.
     ShorterAfterwards,
 }
 
@@ -52,38 +53,38 @@ impl Law {
     }
 }
 
-/// What is checked, and how far.
+/// The configuration and limits of one search.
 #[derive(Clone, Debug)]
 pub struct Bounds {
-    /// The lease sets, one after another, as bits of voters.
+    /// The successive lease sets, each as a bit mask of voters.
     pub sets: Vec<u8>,
-    /// A promise, in voters' ticks.
+    /// The duration of a promise, in the voters' ticks.
     pub ttl: u8,
-    /// A lease, in the holder's ticks.
+    /// The duration of a lease, in the holder's ticks.
     pub lease: u8,
-    /// Each clock runs at one or two ticks, whichever it likes at each step.
+    /// In each step, each clock can advance by one or two ticks.
     pub drift: bool,
-    /// Restarts of voters; none: without bound.
+    /// The maximum number of voter restarts. None means unlimited.
     pub restarts: Option<u8>,
-    /// `VoterUp`s of voters that did not restart (rule 11); none: without bound.
+    /// The maximum number of `VoterUp` entries without a restart (rule 11). None means unlimited.
     pub renewals_of_life: Option<u8>,
     /// Renewals arrive at any age, instead of as soon as they are sent.
     pub late_renewals: bool,
-    /// A voter takes every renewal again and again, in any life: safety does not rest on rule 6a.
+    /// Voters accept replayed renewals, even after a restart. This shows that safety does not depend on rule 6a.
     pub replays: bool,
     /// Acks arrive at any age, instead of as soon as they are sent.
     pub late_acks: bool,
     /// The owner may release the package, and its keeper may die.
     pub owner_acts: bool,
-    /// The session's lease time changes: it begins a tick shorter than `ttl` and `lease` say, which are the longer one's.
+    /// The session's ttl can change. `ttl` and `lease` are the longer values, and the session starts one tick shorter.
     pub retimes: bool,
-    /// Voters keep their places, instead of being sorted.
+    /// Disables the symmetry reduction, so that voters keep their indexes.
     pub named: bool,
     pub law: Law,
 }
 
 impl Bounds {
-    /// One lease set of three voters, everything late, no bound on anything.
+    /// One lease set of three voters, with delayed messages and unlimited restarts.
     pub fn three() -> Self {
         Self {
             sets: vec![0b111],
@@ -106,12 +107,13 @@ impl Bounds {
         Self { sets: sets.to_vec(), ..self }
     }
 
-    /// Nothing restarts, and what is sent arrives at once or never.
+    /// No restarts, and each message arrives immediately or is lost.
     pub fn lean(self) -> Self {
         Self { restarts: Some(0), renewals_of_life: Some(0), late_renewals: false, late_acks: false, ..self }
     }
 
-    /// A third of error on every clock, and a lease that allows for the errors of two clocks (or, without rule 1, one).
+    /// Each clock has a rate error of one third. The lease allows for both clocks' errors, or for only one without rule
+    /// 1.
     pub fn drifting(self) -> Self {
         let lease = if self.law.holds(Rule::TwoClocksErr) { 3 } else { 4 };
         Self { ttl: 6, lease, drift: true, ..self }
@@ -141,7 +143,7 @@ impl Bounds {
     }
 }
 
-/// Something in the log that a voter learns.
+/// A log entry that is relevant to voters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Fact {
     #[default]
@@ -150,41 +152,41 @@ pub enum Fact {
     Set,
     /// The session has ended.
     End,
-    /// Its leases may be longer.
+    /// The session has the longer ttl.
     Longer,
-    /// They are shorter.
+    /// The session has the shorter ttl.
     Shorter,
 }
 
-/// A voter, with what is under way from it.
+/// A voter's state, including its messages in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Voter {
-    /// What is missing until it has been up for a ttl.
+    /// Ticks until the voter has been up for one ttl.
     pub until_up: u8,
-    /// Facts of the log that its keeper knows.
+    /// The number of facts that the voter has learned.
     pub known: u8,
-    /// Lease sets that it knows ahead of those facts (only without rule 7).
+    /// The newest lease set learned out of order (only without rule 7).
     pub ahead: u8,
-    /// It has not applied the `VoterUp` of its life yet.
+    /// The voter has restarted and has not yet applied its `VoterUp`.
     pub fresh: bool,
-    /// A `VoterUp` of its is in the log after so many facts, and not applied here.
+    /// The number of facts before a `VoterUp` that is committed but that the voter has not yet applied.
     pub up_after: Option<u8>,
-    /// Renewals of this age and older are not taken (rule 6a); a lease's length when all are.
+    /// Renewals of at least this age are rejected (rule 6a). `Bounds::lease` means that all are accepted.
     pub barred: u8,
-    /// What is left of its promise.
+    /// Ticks until the promise expires.
     pub promise: u8,
     pub fenced: bool,
-    /// It has agreed, and the incarnation it said is current.
+    /// The voter has agreed to the expiry, in an incarnation that is still current.
     pub agreed: bool,
-    /// It has told the leader that it knows the newest lease set.
+    /// The voter has confirmed the newest lease set to the leader.
     pub confirmed: bool,
-    /// Acks on their way to the holder: which set they name, and the age of their t0.
+    /// Acks in flight to the holder, with one bit for each combination of lease set and age of t0.
     pub acks: u32,
-    /// At the holder: the age of the latest t0 that this voter acked; a lease's length when none counts.
+    /// The age of t0 in the newest ack that the holder has from this voter. `Bounds::lease` if none is valid.
     pub heard: u8,
 }
 
-/// Everything at one moment.
+/// The complete state of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct World {
     pub voters: [Voter; VOTERS],
@@ -192,37 +194,37 @@ pub struct World {
     pub length: u8,
     /// Lease sets retired so far.
     pub retired: u8,
-    /// What is left of the wait before the next one is retired; none before it begins.
+    /// Ticks until the oldest lease set may be retired. None before the wait has begun.
     pub wait: Option<u8>,
-    /// What is left of the holder's lease.
+    /// Ticks until the holder's lease expires.
     pub lease: u8,
-    /// The newest set that an ack named.
+    /// The newest lease set in any ack (n* in rule 8).
     pub star: Option<u8>,
-    /// Other hosts that were made owner, as bits.
+    /// A bit mask of the other hosts that were assigned the package.
     pub given: u8,
     /// The session still owns the package.
     pub owns: bool,
-    /// Its keeper has recorded the release of its token.
+    /// The holder's keeper has recorded the release of its token.
     pub released: bool,
-    /// Its keeper's life is over; what runs under it may be up until the lease's end.
+    /// The holder's keeper has crashed. Its resources may run until the lease expires.
     pub dead: bool,
-    /// Nothing of it is left on its host.
+    /// The crashed keeper's resources have been stopped.
     pub gone: bool,
-    /// Agreements were counted by a collector (only without rule 12's check at the entry's place).
+    /// A collector has counted a majority of agreements (only without rule 12's check in `apply`).
     pub counted: bool,
     /// The holder asks for longer leases.
     pub asks_longer: bool,
-    /// How long ago it asked for one last, and first; a lease's length when that is of no use any more.
+    /// Ticks since the last and the first request for a longer lease, capped at `Bounds::lease`.
     pub last_longer: u8,
     pub first_longer: u8,
-    /// It has said that it asks for shorter ones, and no entry about its lease time came since.
+    /// The holder has reported the shorter ttl, and no ttl change has been committed since.
     pub said_shorter: bool,
     pub restarts: u8,
     pub renewals_of_life: u8,
 }
 
 impl World {
-    /// The session's owner may act; nobody has promised anything yet.
+    /// The initial state: the session owns the package, and no voter has made a promise.
     pub fn new(bounds: &Bounds) -> Self {
         let voter = Voter { heard: bounds.lease, barred: bounds.lease, ..Voter::default() };
         Self {
@@ -248,19 +250,19 @@ impl World {
         }
     }
 
-    /// Whether what was started under the session may still do anything.
+    /// Whether the session's resources may still be active.
     pub fn acts(&self) -> bool {
         self.lease > 0 && !self.released && !self.gone
     }
 
-    /// Whether the session's leases may be long, after so many facts.
+    /// Whether the session has the longer ttl after this number of facts.
     pub fn is_longer(&self, bounds: &Bounds, facts: u8) -> bool {
         let timed = |fact: &&Fact| matches!(fact, Fact::Longer | Fact::Shorter);
         let newest = self.facts[..usize::from(facts)].iter().rev().find(timed);
         newest.map_or(!bounds.retimes, |fact| *fact == Fact::Longer)
     }
 
-    /// The newest lease set after so many facts.
+    /// The newest lease set after this number of facts.
     pub fn set_after(&self, facts: u8) -> u8 {
         let sets = self.facts[..usize::from(facts)].iter().filter(|fact| **fact == Fact::Set).count();
         u8::try_from(sets).expect("a few")
@@ -289,12 +291,12 @@ impl World {
         Some(())
     }
 
-    /// The voters for which something holds, as bits.
+    /// A bit mask of the voters that satisfy a predicate.
     pub fn who(&self, bounds: &Bounds, holds: impl Fn(&Voter) -> bool) -> u8 {
         (0..bounds.voters()).filter(|v| holds(&self.voters[*v])).fold(0, |bits, v| bits | 1 << v)
     }
 
-    /// Voters that are in the same sets are interchangeable: puts them in order.
+    /// Symmetry reduction: sorts voters that belong to the same lease sets, because they are interchangeable.
     pub fn canonical(mut self, bounds: &Bounds) -> Self {
         if bounds.named {
             return self;

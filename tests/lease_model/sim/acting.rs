@@ -1,5 +1,5 @@
-//! What acts for the package, and where, in true time. An act ends at T by itself: the kernel enforces it, whether or
-//! not anything of ours runs.
+//! Tracks where the package is active, in true time. Activity ends at the lease deadline T even if pkgctl is frozen,
+//! because the kernel enforces it.
 
 use pkgctl::engine::check::{ActivityPeriod, one_actor};
 use pkgctl::engine::lease::Rule;
@@ -11,7 +11,7 @@ use super::node::Act;
 use super::world::World;
 
 impl World {
-    /// Closes what has ended by itself. Called before anything else happens on a node.
+    /// Ends activity whose deadline has passed. Must be called before a node handles any event.
     pub fn end_lapsed_acts(&mut self, node: usize) {
         let at = self.nodes[node].clock.holder(self.now);
         let lapsed: Vec<PackageName> =
@@ -21,7 +21,7 @@ impl World {
         }
     }
 
-    /// Brings what acts in line with what the node knows: rules 13 and 20.
+    /// Starts, extends or stops activity according to the node's state (rules 13 and 20).
     pub fn update_acts(&mut self, node: usize) {
         let packages: Vec<PackageName> = self.nodes[node].state.packages.keys().cloned().collect();
         for package in packages {
@@ -38,14 +38,14 @@ impl World {
         }
     }
 
-    /// Ends every act of a node at once: its keeper died.
+    /// Ends all activity on a node whose keeper has crashed.
     pub fn end_all_acts(&mut self, node: usize) {
         self.end_lapsed_acts(node);
         let all: Vec<PackageName> = self.nodes[node].acts.keys().cloned().collect();
         all.iter().for_each(|package| self.end_act(node, package));
     }
 
-    /// What acts now, as periods up to now.
+    /// The current activity on all nodes, as periods that end now.
     pub fn open_periods(&self) -> Vec<ActivityPeriod> {
         let period = |node: usize, package: &PackageName, act: &Act| ActivityPeriod {
             package: package.clone(),
@@ -58,7 +58,8 @@ impl World {
         (0..self.nodes.len()).flat_map(of).filter(|period| period.until_ns > self.now).collect()
     }
 
-    /// The token it may act under: its own session's ownership is applied, T lies ahead, nothing was released.
+    /// The token under which the node may be active. This requires an applied ownership, a valid lease and an
+    /// unreleased token.
     fn may_act(&self, node: usize, package: &PackageName) -> Option<Token> {
         let of = &self.nodes[node];
         let session = of.held(self.now)?;

@@ -1,16 +1,16 @@
-//! A node's two clocks as functions of true time: each within 1 % of it, the holder's never slower than the voter's
-//! (rule 2 takes the faster of two kernel clocks for the one and the slower for the other).
+//! A node's holder and voter clocks as functions of true time, each with a rate error of at most 1 %. As in rule 2, the
+//! holder's clock is never slower than the voter's.
 
 use pkgctl::engine::{HolderTime, VoterTime};
 
 use test_support::Random;
 
-/// How clocks are drawn.
+/// How clock rates are chosen.
 #[derive(Clone, Copy, Debug)]
 pub enum Clocks {
-    /// Anywhere within the bound, often at its ends.
+    /// Random rates within the bound, biased towards the extremes.
     Any,
-    /// The first node's clocks are as slow as allowed and all others' as fast as allowed: the worst for a lease.
+    /// The worst case for a lease: the first node's clocks are as slow as allowed, and all others as fast as allowed.
     FirstSlow,
 }
 
@@ -60,7 +60,7 @@ impl Clock {
         Self::running(faster, slower, rng)
     }
 
-    /// Clocks of those rates, and any origins.
+    /// Clocks with these rate errors in ppm, and random origins.
     pub fn running(faster: i64, slower: i64, rng: &mut Random) -> Self {
         let mut rate = |ppm| Rate { origin: rng.below(1 << 50), ppm };
         Self { holder: rate(faster), voter: rate(slower) }

@@ -1,4 +1,4 @@
-//! How things go wrong.
+//! Fault types and their injection.
 
 use std::collections::BTreeSet;
 
@@ -9,25 +9,25 @@ use super::net::Kind;
 use super::setup::package;
 use super::world::{Event, Item, World};
 
-/// Which node.
+/// Selects the node that a fault affects.
 #[derive(Clone, Copy, Debug)]
 pub enum Who {
     Node(usize),
-    /// The package's owner when a fault first named it.
+    /// The package's owner at the first use of this selector in the run.
     Owner,
-    /// The package's owner when the fault strikes.
+    /// The package's current owner.
     Holder,
-    /// Any node, drawn when the fault strikes.
+    /// A node that is chosen at random when the fault is injected.
     Any,
 }
 
-/// Which way a node is cut off from all others.
+/// The direction in which a node is isolated.
 #[derive(Clone, Copy, Debug)]
 pub enum Way {
     Both,
-    /// It hears nothing.
+    /// Inbound traffic is dropped.
     In,
-    /// It is not heard.
+    /// Outbound traffic is dropped.
     Out,
 }
 
@@ -53,20 +53,20 @@ pub enum Fault {
         who: Who,
         ms: u64,
     },
-    /// Of what a node sent to each voter until it was cut off, the renewal or query of that number comes again, over the
-    /// cut link; after the last the first.
+    /// Redelivers a node's recorded renewal or query to each voter, even over a cut link. `number` indexes the
+    /// recording and wraps around.
     Replay {
         who: Who,
         number: usize,
     },
-    /// Mends every link and lifts every spell.
+    /// Restores every link and ends all stalls, freezes and mutes.
     Heal,
-    /// The keeper dies, with everything it runs; a new life begins later.
+    /// The keeper and its resources are killed. A new keeper starts after `down_ms`.
     Restart {
         who: Who,
         down_ms: u64,
     },
-    /// The agent restarts with a log that is shorter by so many entries.
+    /// The agent restarts without the last `back` log entries.
     RestartAgent {
         who: Who,
         back: u64,
@@ -76,7 +76,7 @@ pub enum Fault {
         who: Who,
         ms: u64,
     },
-    /// Nothing of ours runs for a while.
+    /// The agent and the keeper are frozen for a while.
     Freeze {
         who: Who,
         ms: u64,
@@ -89,7 +89,7 @@ pub enum Fault {
     NewLeader,
     /// An operator moves the package to another node.
     Move,
-    /// The agents of all nodes that lately released the package restart with an old log.
+    /// Restarts the agent with an old log on every node whose keeper has released the package.
     RestartReleasers {
         back: u64,
     },

@@ -1,5 +1,5 @@
-//! The leader: it sees what its own keeper hears, asks the planner, collects agreements and proposes. Nothing it
-//! believes is trusted by `apply`; it may be replaced at any time and starts over.
+//! The simulated leader, which observes heartbeats, runs the planner, collects agreements and proposes commands.
+//! `apply` does not trust its observations. It can be replaced at any time, and its successor starts from scratch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,7 @@ impl World {
         of.up && of.frozen_until <= self.now && voters.iter().filter(reached).count() >= majority(voters.len())
     }
 
-    /// Some node becomes leader: the one that the plot wants, or any that can.
+    /// Elects the plot's designated leader, or else a random node that can commit.
     pub fn elect(&mut self) {
         let able = |at: &usize| self.can_commit(*at);
         let candidates: Vec<usize> = match self.script.leader {
@@ -102,7 +102,7 @@ impl World {
                 Step::Collect(session) => self.collect(&mut leader, session),
                 Step::Confirm { old, newer, keepers } => self.confirm(&mut leader, old, newer, keepers),
                 Step::AskReach { members, hosts } => self.ask_reach(&mut leader, &members, &hosts),
-                // The plots change Raft's voters themselves; no node of theirs has a fence device.
+                // Plots change the Raft voters directly, and their nodes have no fence devices.
                 Step::Fence { .. }
                 | Step::AddLearner { .. }
                 | Step::Promote(_)
@@ -120,8 +120,8 @@ impl World {
         }
     }
 
-    /// What this leader sees. An eager one (the plot says so) collects against every session all the time and never
-    /// abandons a collection, which the rules allow to anyone.
+    /// Builds the planner's input. An eager leader continuously collects agreements against every session and never
+    /// abandons a collection, which the rules allow.
     fn observe(&mut self, leader: &mut Leader) -> Observations {
         let of = &self.nodes[leader.node];
         let mut silent = self.silent_sessions(leader.node);
@@ -136,7 +136,7 @@ impl World {
         };
         let mut agreed: BTreeMap<SessionId, Agreement> =
             leader.collections.iter().filter_map(|(id, c)| Some((*id, agreement(c)?))).collect();
-        // One that is not silent at a time, the owner's first: others remain to take over.
+        // Expire only one responsive session at a time, preferably the owner's, so that others remain to take over.
         let owning = of.state.packages.values().find_map(|entry| entry.owner.as_ref()).map(|owner| owner.session);
         let heard = |id: &SessionId| !unheard.contains(id);
         let chosen = owning.filter(|id| agreed.contains_key(id)).or(agreed.keys().copied().find(heard));
@@ -145,7 +145,7 @@ impl World {
         let now = of.clock.voter(self.now);
         let retirable = leader.retirement.as_mut().and_then(|r| r.due(&of.state, now).then(|| r.old()));
         let reach = self.reports(leader.node);
-        // A keeper is ready if any host says so; `apply` and the rules do not rest on it.
+        // A keeper counts as ready if any host reports that. Neither `apply` nor the safety rules depend on it.
         let ready = self.nodes.iter().flat_map(|n| n.reached.iter().filter(|(_, ready)| **ready).map(|(id, _)| *id));
         Observations {
             wall: WallMillis(self.now / MS),
@@ -159,8 +159,8 @@ impl World {
         }
     }
 
-    /// What a leader takes for silent: what its own keeper misses, or, while it is in no lease set and so is sent no
-    /// renewals, what a majority of a set's members miss.
+    /// The sessions whose renewals the leader's keeper is missing. A leader outside every lease set receives no
+    /// renewals, and uses the view of a majority of the newest set.
     fn silent_sessions(&self, leader: usize) -> BTreeSet<SessionId> {
         let of = &self.nodes[leader];
         let sets = &of.state.lease_sets;
@@ -174,7 +174,7 @@ impl World {
         sessions.filter(|id| missed(id) >= majority(members.len())).copied().collect()
     }
 
-    /// Whom the hosts have reached, as far as the leader can ask them.
+    /// The keepers that each host has reached, for the hosts that the leader can query.
     fn reports(&self, leader: usize) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
         let asked = |at: &usize| self.nodes[*at].up && self.net.both_ways(Kind::Stream, leader, *at);
         let of = |at: usize| (self.nodes[at].id, self.nodes[at].reached.keys().copied().collect());
@@ -188,7 +188,7 @@ impl World {
         leader.begin(session, last, now, self);
     }
 
-    /// Asks every member of every unretired lease set, again and again.
+    /// Periodically sends `Ask` to every member of every unretired lease set.
     fn ask(&mut self, leader: &mut Leader) {
         if self.script.eager {
             let now = self.nodes[leader.node].clock.voter(self.now);
@@ -227,7 +227,7 @@ impl World {
         }
     }
 
-    /// A keeper's answer to this leader's own question; a new leader asks anew.
+    /// Handles a keeper's confirmation of a lease set. Replies to an earlier leader are ignored.
     pub fn confirmed(&mut self, node: usize, keeper: NodeId, nonce: Nonce, set: Option<SetId>) {
         let now = self.nodes[node].clock.voter(self.now);
         let leader = self.leader.as_mut().filter(|leader| leader.node == node && Nonce(leader.term) == nonce);
@@ -261,7 +261,7 @@ impl Leader {
         self.collections.entry(session).or_insert_with(new);
     }
 
-    /// Whether a step may be taken now; if so, not again for a while.
+    /// Rate limit: returns true at most once per `REPEAT_NS` for each key.
     fn may(&mut self, key: &str, now: u64) -> bool {
         if self.quiet.get(key).is_some_and(|until| now < *until) {
             return false;

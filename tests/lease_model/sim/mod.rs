@@ -1,10 +1,12 @@
-//! A deterministic simulation of the lease line: real machines, real `apply`, real planner, and around them a network,
-//! clocks, keepers, agents and a leader that all follow from one seed. The committed log is atomic; there is no Raft.
+//! A deterministic simulation of the lease protocol. It runs the production state machines, `apply` and planner with a
+//! simulated network, clocks, keepers, agents and leader, all derived from one seed. An atomic log replaces Raft.
 //!
-//! - `world`: the event queue and the log. `node`, `turn`: a node and what it does when it is called. `leader`: who
-//!   collects and proposes. `acting`: what acts for packages, judged in true time.
-//! - `plot`: what goes wrong when. `faults`: how it goes wrong.
-//! - `net`, `clock`, `random`, `trace`: what they say.
+//! - `world`: the event queue and the log.
+//! - `node`, `turn`: a node's state and its event handling.
+//! - `leader`: planning, collection of agreements, and proposals.
+//! - `acting`: where the package is active, in true time.
+//! - `plot`, `faults`: fault schedules and fault injection.
+//! - `net`, `clock`, `trace`: the network, drifting clocks and the event trace.
 
 pub mod acting;
 pub mod clock;

@@ -1,21 +1,21 @@
-//! The network: datagrams that are lost, delayed, duplicated and reordered, links cut one way, and the streams of the
-//! agents, which can be cut apart from the datagrams.
+//! The simulated network. Datagrams can be lost, delayed, duplicated and reordered. Links can be cut in one direction,
+//! separately for datagrams and for the agents' streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{MS, US};
 use test_support::Random;
 
-/// What travels between two nodes.
+/// A kind of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Keepers' datagrams.
     Datagram,
-    /// Agents' streams: the log on its way to a node, proposals on their way to the leader.
+    /// Agents' streams, which carry log entries and proposals.
     Stream,
 }
 
-/// How bad the network is everywhere.
+/// Fault rates that apply to every link.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
     pub loss_permille: u64,
@@ -58,7 +58,7 @@ impl Net {
         *self = Self::new(Weather::FAIR);
     }
 
-    /// Whether something sent now gets through. A node always reaches itself.
+    /// Whether the link is up in this direction. A node always reaches itself.
     pub fn open(&self, kind: Kind, from: usize, to: usize) -> bool {
         from == to || !self.cuts.contains(&(kind, from, to))
     }
@@ -68,8 +68,8 @@ impl Net {
         self.open(kind, a, b) && self.open(kind, b, a)
     }
 
-    /// When the copies of a datagram sent now arrive, in nanoseconds from now; what is under way arrives even if the
-    /// link is cut meanwhile.
+    /// The delay in nanoseconds of each delivered copy of a datagram. A copy in flight arrives even if the link is cut
+    /// later.
     pub fn copies(&self, from: usize, to: usize, rng: &mut Random) -> Vec<u64> {
         if from == to {
             return vec![rng.between(5, 30) * US];

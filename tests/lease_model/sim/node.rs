@@ -1,4 +1,5 @@
-//! A node: one life of its keeper (holder, voter, known prefix, token guard) and its agent (the applied state).
+//! A simulated node: its current keeper (holder, voter, known log prefix, released tokens) and its agent's applied
+//! state.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +9,12 @@ use pkgctl::package::PackageName;
 
 use super::clock::Clock;
 
-/// Something that acts on this node.
+/// A period in which a package is active on this node.
 #[derive(Clone, Copy, Debug)]
 pub struct Act {
     pub token: Token,
     pub from: u64,
-    /// It ends by itself then, whatever the keeper does: the kernel enforces it.
+    /// The deadline, which the kernel enforces independently of the keeper.
     pub until: HolderTime,
 }
 
@@ -21,7 +22,7 @@ pub struct Node {
     pub id: NodeId,
     pub clock: Clock,
     pub up: bool,
-    /// Counts keeper lives; what was meant for an earlier one is dropped.
+    /// Counts keeper starts. Events for an earlier keeper process are dropped.
     pub life: u64,
     pub nonce: Nonce,
     pub knowledge: Knowledge,
@@ -29,24 +30,24 @@ pub struct Node {
     pub holder: Option<Holder>,
     /// Rule 20: the released token of each package.
     pub released: BTreeMap<PackageName, Token>,
-    /// Sessions up to this one are never held again by this life.
+    /// This keeper process never again holds a session up to this id.
     pub ended: SessionId,
-    /// What the agent has applied.
+    /// The agent's applied state.
     pub state: State,
-    /// Sessions whose renewals this voter misses, since when.
+    /// Sessions whose renewals have stopped, with the time of the last one.
     pub silent: BTreeMap<SessionId, VoterTime>,
     pub acts: BTreeMap<PackageName, Act>,
     /// Keepers that answered a ping, and whether they are ready.
     pub reached: BTreeMap<NodeId, bool>,
     /// Until then the agent applies nothing.
     pub stalled_until: u64,
-    /// Until then nothing of ours runs; what acts goes on.
+    /// The agent and keeper are frozen until this time. Resources keep running.
     pub frozen_until: u64,
     /// Until then the agent's proposals are lost.
     pub mute_until: u64,
     /// When a kind of proposal may be repeated.
     pub quiet: BTreeMap<&'static str, u64>,
-    /// The earliest wake under way.
+    /// The earliest scheduled wake-up.
     pub wake: Option<u64>,
 }
 
@@ -75,7 +76,7 @@ impl Node {
         }
     }
 
-    /// A new keeper life; the agent's state survives on disk up to where its prefix is handed in.
+    /// Starts a new keeper process. `state` is the log prefix that survived on the agent's disk.
     pub fn start(&mut self, nonce: Nonce, now: u64, rules: Rules, state: State) {
         self.up = true;
         self.life += 1;
@@ -92,7 +93,7 @@ impl Node {
         self.wake = None;
     }
 
-    /// Whether a kind of proposal may be made now; if so, not again for a while.
+    /// Rate limit: allows each kind of proposal once per `pause`, and none while the agent is muted.
     pub fn may_propose(&mut self, what: &'static str, now: u64, pause: u64) -> bool {
         if self.mute_until > now || self.quiet.get(what).is_some_and(|until| now < *until) {
             return false;
@@ -101,12 +102,12 @@ impl Node {
         true
     }
 
-    /// The session held, if its lease runs now.
+    /// The node's session, if its lease is valid now.
     pub fn held(&self, now: u64) -> Option<SessionId> {
         self.holder.as_ref().filter(|h| h.holds(self.clock.holder(now))).map(Holder::session)
     }
 
-    /// When its machines want to be called, in true time.
+    /// The next timeout of the holder or the promiser, in true time.
     pub fn next_wake(&self) -> Option<u64> {
         let holder = self.holder.as_ref().and_then(Holder::next_wake).map(|at| self.clock.holder_instant(at));
         let voter = self.promiser.next_wake().map(|at| self.clock.voter_instant(at));

@@ -1,4 +1,4 @@
-//! What goes wrong when. Each plot is a family of runs: its seed draws the clocks, the delays and the times.
+//! Fault schedules. A plot is a family of runs whose clocks, delays and fault times depend on the seed.
 
 use super::clock::Clocks;
 use super::faults::{Fault, Way, Who};
@@ -9,29 +9,29 @@ use test_support::Random;
 /// A family of runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plot {
-    /// Anything at any time, with a leader that collects against silent sessions.
+    /// Random faults, with a leader that collects agreements only against unresponsive sessions.
     Chaos,
-    /// The same, with a leader that collects against every session all the time.
+    /// Like `Chaos`, but the leader continuously collects against every session.
     Eager,
     /// The owner is cut off, both ways.
     CutOwner,
-    /// The same, with the slowest holder and the fastest voters.
+    /// Like `CutOwner`, with the slowest holder and the fastest voters.
     Drift,
     /// Acks reach the owner late; then it is cut off.
     LateAcks,
-    /// The owner hears nothing and is heard, until the end.
+    /// The owner can send but not receive for the rest of the run.
     Deaf,
-    /// The owner is cut off, and what it had sent is sent again, over and over, until the end.
+    /// The owner is cut off, and its earlier datagrams are replayed for the rest of the run.
     Replays,
-    /// The same; and every other voter restarts at once.
+    /// Like `Replays`, but all other voters also restart.
     RestartReplays,
     /// The owner is cut off and every other voter restarts at once.
     RestartVoters,
-    /// A voter misses renewals, agrees, and hears them again; then the other voter misses them.
+    /// One voter misses renewals, agrees to the expiry, and receives renewals again. Then the other voter misses them.
     Dance,
-    /// The same; in between, the first voter restarts.
+    /// Like `Dance`, but the first voter restarts in between.
     RestartDance,
-    /// The same; and the restarted voter's VoterUp is slow.
+    /// Like `RestartDance`, but the restarted voter's `VoterUp` is delayed.
     MuteDance,
     /// A host does not learn that its session, never renewed yet, has expired; the voters that agreed restart.
     StaleHost,
@@ -43,7 +43,7 @@ pub enum Plot {
     Moves,
 }
 
-/// A run's circumstances.
+/// The configuration and fault schedule of one run.
 #[derive(Clone, Debug)]
 pub struct Script {
     pub nodes: usize,
@@ -51,10 +51,10 @@ pub struct Script {
     pub voters: Vec<usize>,
     pub clocks: Clocks,
     pub weather: Weather,
-    /// Who leads; anyone if nobody is named.
+    /// The only node that may become leader. None allows any.
     pub leader: Option<usize>,
     pub eager: bool,
-    /// Entries are now and then slow to commit and to arrive.
+    /// Entries are occasionally slow to commit and to replicate.
     pub slow_log: bool,
     pub faults: Vec<(u64, Fault)>,
     pub end_ms: u64,
@@ -169,7 +169,8 @@ fn restart_voters(rng: &mut Random, at: u64) -> Vec<(u64, Fault)> {
     vec![(at, cut_off(Who::Node(0), Way::Both)), one, two]
 }
 
-/// The first node never comes back; after the faults its datagrams do, oldest first, half a lease time apart.
+/// Adds replays of the first node's datagrams after the faults, oldest first and half a ttl apart. That node never
+/// returns.
 fn replayed(faults: Vec<(u64, Fault)>) -> Script {
     let from = faults.iter().map(|(at, _)| *at).max().unwrap_or_default() + 50;
     let again = (0..).map(|n| from + n * TTL.0 / 2).take_while(|at| *at < REPLAYED_MS).enumerate();
@@ -178,7 +179,7 @@ fn replayed(faults: Vec<(u64, Fault)>) -> Script {
     Script { deaf_at_end: vec![0], ..calm(faults, REPLAYED_MS, 0) }
 }
 
-/// Longer than a takeover takes by ten lease times.
+/// The length of a run with replays, which allows ten ttls for the takeover.
 const REPLAYED_MS: u64 = 1100 + 10 * TTL.0;
 
 /// Three voters, watched by a fourth node that leads and collects against every session.
@@ -186,16 +187,16 @@ fn watched(faults: Vec<(u64, Fault)>) -> Script {
     Script { nodes: 4, leader: Some(3), eager: true, ..calm(faults, 4500, 3000) }
 }
 
-/// The lease's majority moves from one voter to the other while each agrees to its end.
+/// Moves the lease's majority from one voter to the other while each in turn agrees to the expiry.
 fn dance(rng: &mut Random, between: Vec<(u64, Fault)>) -> Vec<(u64, Fault)> {
     let (owner, first, second) = (Who::Node(0), Who::Node(2), Who::Node(1));
     let mend = 1600 + rng.below(40);
     let mut faults = vec![
-        // The worst owner: it never learns that it lost the package.
+        // In the worst case, the owner never learns that it lost the package.
         (1300, Fault::Stall { who: owner, ms: 1600 }),
         (1000 + rng.below(40), Fault::Cut { from: owner, to: first }),
         (mend, Fault::Mend { from: owner, to: first }),
-        // Before rule 11 heals the first voter's fence, which takes it a ttl.
+        // This must happen before rule 11 clears the first voter's fence, which takes one ttl.
         (mend - rng.below(80), Fault::Cut { from: owner, to: second }),
     ];
     faults.extend(between);
@@ -209,7 +210,8 @@ fn stale_host(rng: &mut Random) -> Script {
     let faults = vec![
         (at, datagrams(Way::Both)),
         (at, Fault::Restart { who: owner, down_ms: 10 }),
-        // It owns the package again under a session that no other voter ever heard of, and then learns nothing more.
+        // The node owns the package again under a session that no other voter has renewed, and then stops applying
+        // entries.
         (at + 90, Fault::Stall { who: owner, ms: 1500 }),
         (at + 300, Fault::Restart { who: Who::Node(1), down_ms: rng.between(5, 20) }),
         (at + 300, Fault::Restart { who: Who::Node(2), down_ms: rng.between(5, 20) }),
@@ -231,10 +233,10 @@ fn moves(rng: &mut Random) -> Script {
 }
 
 const CHAOS_ENDS_MS: u64 = 5200;
-/// With everything healed the package runs again within ten lease times.
+/// After all faults have ended, the package must run again within ten ttls.
 const SETTLES_WITHIN_MS: u64 = 10 * TTL.0;
 
-/// Anything at any time.
+/// A random cluster with random faults.
 fn chaos(rng: &mut Random, eager: bool) -> Script {
     let nodes = rng.between(3, 5) as usize;
     let voters = some_voters(rng, nodes);
@@ -249,7 +251,8 @@ fn chaos(rng: &mut Random, eager: bool) -> Script {
         }
     }
     let weather = if rng.chance(500) { Weather::FOUL } else { Weather::FAIR };
-    // Healing ends the eagerness too: a leader that goes on asking for every session's end is no live majority's.
+    // `Heal` also ends the eager mode, in which liveness cannot be expected. An eager run therefore heals only at the
+    // end.
     faults.retain(|(at, fault)| *at < CHAOS_ENDS_MS && !(eager && matches!(fault, Fault::Heal)));
     faults.push((CHAOS_ENDS_MS, Fault::Heal));
     let script = calm(faults, CHAOS_ENDS_MS + SETTLES_WITHIN_MS, 0);

@@ -1,4 +1,4 @@
-//! The cluster that every plot begins with: its nodes have joined, one package is defined and told to run.
+//! The initial cluster of every plot: all nodes have joined, and one package is defined and enabled.
 
 use std::collections::BTreeMap;
 
@@ -96,7 +96,7 @@ impl World {
         self.append(Item::Command(Entry { wall: WallMillis(0), by: "setup".into(), command }));
     }
 
-    /// A node comes up: a new keeper life, and an agent that has some prefix of the log on its disk.
+    /// Boots a node with a new keeper and a random prefix of the log on the agent's disk.
     pub fn start(&mut self, node: usize) {
         let kept = self.rng.below(self.log.len() as u64 + 1);
         let kept = kept.max(self.nodes[node].state.applied.0.min(kept + 3));

@@ -1,10 +1,10 @@
-//! What happened, as lines for people and as one number to compare two runs by.
+//! The event trace, as readable lines and as a hash for comparing runs.
 
 use std::fmt;
 
 use super::MS;
 
-/// A running hash of every event; the lines themselves only when somebody reads them.
+/// A running hash of every event. Lines are printed only if `print` is set.
 #[derive(Clone, Debug)]
 pub struct Trace {
     hash: u64,
@@ -20,14 +20,14 @@ impl Trace {
         self.hash
     }
 
-    /// FNV-1a over the numbers that make an event.
+    /// Adds an event's numbers to the FNV-1a hash.
     pub fn mix(&mut self, numbers: &[u64]) {
         for byte in numbers.iter().flat_map(|n| n.to_le_bytes()) {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
     }
 
-    /// A line worth reading; it is part of the hash too.
+    /// Adds a line to the hash, and optionally prints it.
     pub fn line(&mut self, at: u64, text: fmt::Arguments) {
         let text = text.to_string();
         self.mix(&[at]);

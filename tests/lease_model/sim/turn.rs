@@ -1,4 +1,4 @@
-//! What a node does when something reaches it: a datagram, a log entry, its own time.
+//! A node's handling of datagrams, log entries and timeouts.
 
 use pkgctl::engine::command::ReleaseOutcome;
 use pkgctl::engine::lease::{Holder, Knowledge, Learn, Message, Notice};
@@ -13,7 +13,7 @@ use super::world::{Event, World, apply_item};
 use super::{MS, US};
 
 impl World {
-    /// Whether a node runs, in that life. A frozen one takes the event when it thaws.
+    /// Whether the addressed keeper process can handle an event now. If it is frozen, the event is rescheduled.
     fn awake(&mut self, node: usize, life: u64, event: &Event) -> bool {
         let of = &self.nodes[node];
         if !of.up || of.life != life {
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// A node's turn: renewals, agreements due, the agent's wishes, what acts, and when to be called again.
+    /// Sends due renewals and agreements, runs the agent, updates activity, and schedules the next wake-up.
     pub fn turn(&mut self, node: usize) {
         let of = &mut self.nodes[node];
         let (held, voted) = (of.clock.holder(self.now), of.clock.voter(self.now));
@@ -132,7 +132,7 @@ impl World {
         }
     }
 
-    /// The agent: its keeper's life and session are in the log, and what is to be yielded is released.
+    /// The agent's work: commits the keeper's `VoterUp` and session, and releases packages that must leave.
     fn agent(&mut self, node: usize) {
         let of = &self.nodes[node];
         if of.stalled_until > self.now {
@@ -146,7 +146,7 @@ impl World {
         packages.iter().for_each(|package| self.yield_package(node, package));
     }
 
-    /// Rules 4, 5 and 8a: a session of this keeper's own nonce is held once; an ended one is superseded.
+    /// Rules 4, 5 and 8a: a keeper holds only a session with its own nonce, and supersedes it instead of resuming it.
     fn tend_session(&mut self, node: usize) {
         let of = &mut self.nodes[node];
         if let Some(over) = of.holder.as_ref().filter(|holder| holder.over()).map(Holder::session) {
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    /// Rule 20: the keeper records the token with everything down; then the release is proposed, again and again.
+    /// Rule 20: stops the package and records the token, then proposes the release until it is applied.
     fn yield_package(&mut self, node: usize, package: &PackageName) {
         let of = &self.nodes[node];
         let Some(session) = of.held(self.now) else { return };
@@ -191,7 +191,7 @@ impl World {
         }
     }
 
-    /// The agent attaches to its keeper and hands over its prefix, however old; the keeper goes no way back (rule 7).
+    /// Gives the keeper the agent's possibly outdated state. The keeper's knowledge never regresses (rule 7).
     pub fn attach(&mut self, node: usize) {
         let of = &mut self.nodes[node];
         of.knowledge.learn(Learn::Whole(Knowledge::of(&of.state)));
@@ -200,7 +200,7 @@ impl World {
         self.turn(node);
     }
 
-    /// Schedules the next entry's way to a node, if there is one that it has not applied.
+    /// Schedules the delivery of the next entry that the node has not applied, if any.
     pub fn expect_learning(&mut self, node: usize) {
         let of = &self.nodes[node];
         if of.up && of.state.applied.0 < self.log.len() as u64 {

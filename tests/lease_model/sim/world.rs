@@ -1,4 +1,4 @@
-//! The world: true time, the queue of events, the committed log, and the run from a seed to its outcome.
+//! The simulation's true time, event queue, committed log and main loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use super::trace::Trace;
 use super::{MS, US};
 use test_support::Random;
 
-/// What lies in the log.
+/// A log entry.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all of them are commands")]
 pub enum Item {
@@ -24,7 +24,7 @@ pub enum Item {
     Voters(BTreeSet<NodeId>),
 }
 
-/// Something that is to happen.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 pub enum Event {
     Deliver {
@@ -56,13 +56,13 @@ pub enum Event {
     Fault(Fault),
 }
 
-/// How a run went.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// The first thing that did not hold.
+    /// The first violation.
     pub failure: Option<String>,
     pub hash: u64,
-    /// Sessions that ended, ownerships that moved with them, planned moves, lease sets made or retired.
+    /// Counts of expired sessions, takeovers, planned moves, and lease sets added or retired.
     pub expired: usize,
     pub taken_over: usize,
     pub moved: usize,
@@ -71,7 +71,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Adds what another run did.
+    /// Adds another run's counters.
     pub fn add(&mut self, other: &Self) {
         self.expired += other.expired;
         self.taken_over += other.taken_over;
@@ -96,7 +96,7 @@ pub struct World {
     pub trace: Trace,
     pub failure: Option<String>,
     pub nonces: u64,
-    /// Renewals and queries that reached somebody: from whom, to whom.
+    /// Renewals and queries that were sent over an open link, with their sender and recipient.
     pub recorded: Vec<(usize, usize, Message)>,
     /// The node that owned the package when a fault first named the owner.
     pub marked: Option<usize>,
@@ -215,7 +215,7 @@ impl World {
         }
     }
 
-    /// Puts a command on its way into the log, if the proposer reaches the leader.
+    /// Schedules a command's commit, if the proposer reaches a leader that has quorum.
     pub fn propose(&mut self, by: usize, command: Command) {
         let Some(leader) = self.leader.as_ref().map(|l| l.node) else { return };
         if !self.net.both_ways(Kind::Stream, by, leader) || !self.can_commit(leader) {
@@ -231,7 +231,7 @@ impl World {
         self.append(Item::Command(entry));
     }
 
-    /// Appends to the log and applies it at its one true place, then judges the state.
+    /// Appends an entry, applies it to the authoritative state, and checks the invariants.
     pub fn append(&mut self, item: Item) {
         let before = self.state.clone();
         let index = LogIndex(self.log.len() as u64 + 1);
@@ -259,7 +259,7 @@ impl World {
         }
     }
 
-    /// What must hold at the end: one actor throughout, everybody's state the same, and the package runs somewhere.
+    /// The final checks: the package was never active twice, it is running now, and the nodes' states agree.
     fn judge(&mut self) {
         for node in 0..self.nodes.len() {
             self.end_lapsed_acts(node);

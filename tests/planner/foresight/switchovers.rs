@@ -231,7 +231,7 @@ fn a_failing_companion_moves_its_base_once_to_each_node_unless_it_has_a_lower_pr
         let mut world = World::with(&["", &format!("with = ['p1']\npriority = {priority}")]);
         world.log = false;
         world.break_on(2, broken);
-        // A package that fails everywhere is retried forever, so this may not come to rest.
+        // A package that fails everywhere is retried forever, so the cluster may never settle.
         let recovered = world.rest().is_ok() && world.running().len() == 2;
         assert_eq!((world.places()[0], recovered), (base, moves == 1), "{priority} {broken:?}");
         assert_eq!(world.starts[&name(1)], moves + 1, "{priority} {broken:?}");

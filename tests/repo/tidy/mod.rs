@@ -1,6 +1,6 @@
-//! The source checks itself: file headers and sizes, the order of layers, the purity of the core, names.
+//! Lints for src/: file headers and sizes, the order of layers, the purity of the core, and names.
 //!
-//! Each rule is one function from a file to the places that break it, and is shown to bite on a bad sample.
+//! Each rule is a function that returns a file's violations, and is tested with a sample that violates it.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -13,7 +13,7 @@ mod stages;
 struct Source {
     path: String,
     text: String,
-    /// Its code alone; nothing for a file that is for tests only.
+    /// The text without comments, literals and tests. Empty for a test-only file.
     code: String,
 }
 
@@ -33,13 +33,13 @@ impl Source {
         self.code.lines().enumerate().map(|(n, l)| (n + 1, l))
     }
 
-    /// Lines of code, and every path of every `use` as a line of its own: `use std::{fs, io}` hides nothing.
+    /// The lines of code, plus one line for each imported path, so that `use std::{fs, io}` matches `std::fs`.
     fn code_and_uses(&self) -> Vec<(usize, String)> {
         let lines = self.code().map(|(n, l)| (n, l.to_owned()));
         lines.chain(reading::uses(&self.code)).collect()
     }
 
-    /// Path of the module that the file is, below src/: `package/file` for both `package/file.rs` and its `mod.rs`.
+    /// The module's path below src/: `package/file` for both `package/file.rs` and `package/file/mod.rs`.
     fn module(&self) -> &str {
         let path = self.path.strip_suffix(".rs").unwrap_or(&self.path);
         path.strip_suffix("/mod").unwrap_or(path)
@@ -105,7 +105,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("lab", &["table", "package", "engine", "config", "host", "keeper", "api"]),
     ("cli", &["table", "bounded", "package", "import", "engine", "config", "raft", "net", "api", "lab"]),
     ("service", &["blocking", "bounded", "package", "engine", "config", "raft", "host", "net", "api", "daemon", "cli"]),
-    // Packages of their own.
+    // Separate Cargo packages.
     ("crates", &[]),
 ];
 
@@ -145,7 +145,7 @@ fn keeps_the_layers(source: &Source) -> Found {
     found
 }
 
-/// What the pure core must not name.
+/// Names that the pure core must not use.
 const IMPURE: &[&str] = &[
     "std::time::Instant",
     "SystemTime",
@@ -198,13 +198,13 @@ fn names_tokio_only_where_it_may(source: &Source) -> Found {
     if matches!(source.layer(), "main" | "net" | "api" | "host" | "cli" | "daemon" | "service" | "lab" | "replica") {
         return vec![];
     }
-    // Crates of openraft's that have the word in their names are about its runtimes, not about ours.
+    // Match only paths and crate names, so that other identifiers that contain "tokio" are allowed.
     let names = |line: &str| line.contains("tokio::") || line.contains("tokio_");
     let lines = source.code_and_uses().into_iter().filter(|(_, line)| names(line));
     lines.map(|(n, _)| (n, "this layer is generic over its runtime; tokio is not named here".to_owned())).collect()
 }
 
-/// Leases that end nothing are for the lab's demonstration; the core has both kinds, and everyone else enforces.
+/// Only the lab's demo may disable lease enforcement. `keeper/core/ports.rs` defines the option.
 fn enforces_leases(source: &Source) -> Found {
     if source.path == "keeper/core/ports.rs" || source.path == "lab/unleased.rs" {
         return vec![];
@@ -213,7 +213,7 @@ fn enforces_leases(source: &Source) -> Found {
     lines.map(|(n, _)| (n, "the end of a lease is enforced everywhere but in lab/unleased.rs".to_owned())).collect()
 }
 
-/// What a kind is to everybody else stands in its room.
+/// Only `package/kind` may name the variants of `Kind`.
 fn knows_no_kind(source: &Source) -> Found {
     if source.path.starts_with("package/kind/") {
         return vec![];
@@ -230,7 +230,7 @@ fn knows_no_kind(source: &Source) -> Found {
 
 const BANNED: &[&str] = &["manager", "handler", "helper", "util", "utils", "common", "data", "info"];
 
-/// Names that another crate's trait makes us use.
+/// Names that are imposed by other crates' traits.
 const FOREIGN: &[&str] = &["SnapshotData", "sync_data"];
 
 fn has_no_empty_names(source: &Source) -> Found {
@@ -266,7 +266,7 @@ fn banned(name: &str) -> Option<&'static str> {
 
 type Rule = (&'static str, fn(&Source) -> Found, &'static str, &'static str);
 
-/// Every rule, with samples that break it: where the sample would lie, and its text.
+/// Each rule, with the path and text of a sample that violates it.
 const RULES: &[Rule] = &[
     ("has_a_header", has_a_header, "engine/x.rs", "use std::fmt;\n"),
     ("keeps_the_layers", keeps_the_layers, "engine/x.rs", "//! X.\nuse crate::raft::Consensus;\n"),
@@ -294,7 +294,7 @@ const RULES: &[Rule] = &[
     ("enforces_leases", enforces_leases, "keeper/daemon/x.rs", "//! X.\nfn f() -> Enforcement { Enforcement::Off }\n"),
 ];
 
-/// Every rule once.
+/// The rules without duplicates.
 fn rules() -> impl Iterator<Item = fn(&Source) -> Found> {
     let first = |(at, rule): &(usize, &Rule)| RULES[..*at].iter().all(|earlier| earlier.0 != rule.0);
     RULES.iter().enumerate().filter(first).map(|(_, rule)| rule.1)
@@ -313,7 +313,7 @@ fn sources(folder: &Path, below: &str, into: &mut Vec<Source>) {
     }
 }
 
-/// Takes the code out of files that their parent declares for tests only; header and size rules hold for them too.
+/// Clears the code of modules declared under `#[cfg(test)]`. The header and size rules still apply to them.
 fn set_tests_apart(all: &mut [Source]) {
     let declared = all.iter().flat_map(|s| {
         let parent = if s.module() == "lib" { String::new() } else { format!("{}/", s.module()) };

@@ -1,13 +1,13 @@
-//! Rust source as the rules read it: without comments, texts and tests, on the same lines; and the paths that it uses.
+//! Prepares Rust source for the lints: strips comments, literals and tests, and lists imported paths.
 //!
-//! Not a parser: enough of one for source that compiles and is formatted.
+//! This is not a full parser. It assumes that the source compiles and is formatted.
 
-/// The text with comments, the content of texts and characters, and test items blanked. Lines stay where they are.
+/// Blanks comments, string and character literals, and test items. Line numbers are preserved.
 pub fn code_of(text: &str) -> String {
     without_tests(&without_words(text))
 }
 
-/// Comments and the content of literals, blanked.
+/// Blanks comments and literals.
 fn without_words(text: &str) -> String {
     let chars: Vec<char> = text.chars().collect();
     let mut out = String::with_capacity(text.len());
@@ -38,7 +38,7 @@ fn until(chars: &[char], from: usize, stop: impl Fn(&[char]) -> bool) -> usize {
     (from..chars.len()).find(|at| stop(&chars[*at..])).unwrap_or(chars.len())
 }
 
-/// Comments in `/* */` may hold others.
+/// The end of a block comment, which may contain nested ones.
 fn comment_end(chars: &[char], from: usize) -> usize {
     let (mut at, mut depth) = (from, 0);
     while at < chars.len() {
@@ -62,7 +62,7 @@ fn quoted_end(chars: &[char], from: usize, quote: char) -> usize {
     (at + 1).min(chars.len())
 }
 
-/// `r"…"` and `r#"…"#`; none for a raw identifier.
+/// The end of a raw string. None for a raw identifier.
 fn raw_end(chars: &[char], from: usize) -> Option<usize> {
     let hashes = chars[from + 1..].iter().take_while(|c| **c == '#').count();
     let open = from + 1 + hashes;
@@ -73,7 +73,7 @@ fn raw_end(chars: &[char], from: usize) -> Option<usize> {
     Some((until(chars, open + 1, |rest| rest.starts_with(&close)) + close.len()).min(chars.len()))
 }
 
-/// Items marked `#[cfg(test)]`, blanked.
+/// Blanks items marked `#[cfg(test)]`.
 fn without_tests(code: &str) -> String {
     let mut out = code.to_owned();
     while let Some(start) = out.find("#[cfg(test)]") {
@@ -107,14 +107,14 @@ pub fn test_modules(text: &str) -> Vec<String> {
     let after = code.split("#[cfg(test)]").skip(1);
     let declared = after.filter_map(|rest| {
         let rest = rest.trim_start();
-        // Past the visibility: `pub`, `pub(crate)`, `pub(super)`.
+        // Skip the visibility: `pub`, `pub(crate)` or `pub(super)`.
         let rest = rest.strip_prefix("pub").map_or(rest, |r| r.split_once(") ").map_or(r, |(_, r)| r)).trim_start();
         rest.strip_prefix("mod ")?.split_once(';').map(|(name, _)| name.trim().to_owned())
     });
     declared.filter(|name| name.chars().all(|c| c.is_alphanumeric() || c == '_')).collect()
 }
 
-/// Every path of every `use`, groups taken apart, with its line from 1.
+/// Every imported path with its 1-based line number. Groups are expanded.
 pub fn uses(code: &str) -> Vec<(usize, String)> {
     let mut found = vec![];
     let mut rest = code;

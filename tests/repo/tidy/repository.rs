@@ -1,7 +1,7 @@
 //! Rules for every file of the repository: no registry's host is named, and all dependencies come from one source.
 //!
-//! A host in a file ties a build to one network. Cargo knows its registry by itself; the lock file names it once for
-//! each crate, always the same.
+//! A hard-coded host ties the build to one network. Cargo gets its registry from its own configuration, and the lock
+//! file must give the same default source for every crate.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ const HOSTS: &[(&str, &str)] = &[
     ("quay", ".io"),
 ];
 
-/// Where Cargo says that a crate comes from.
+/// The `source` of a crate from the default registry in a lock file.
 const CARGO_SOURCE: (&str, &str) = ("registry+https://github.com/rust-lang/crates", ".io-index");
 
 /// Places in a text that name a registry's host.
@@ -30,7 +30,7 @@ fn hosts_named(text: &str) -> Vec<(usize, String)> {
         .collect()
 }
 
-/// Places in a lock file that name another source than Cargo's own registry.
+/// Lines of a lock file with a source other than Cargo's default registry.
 fn other_sources(lock: &str) -> Vec<(usize, String)> {
     let usual = format!("source = \"{}{}\"", CARGO_SOURCE.0, CARGO_SOURCE.1);
     let lines = lock.lines().enumerate().filter(|(_, line)| line.starts_with("source = ") && *line != usual);

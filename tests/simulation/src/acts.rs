@@ -1,4 +1,4 @@
-//! What acts for a package, where and until when, in true time: the record that I1 and I2 are judged by.
+//! Records where and when each package's resources are active, in true time, to check I1 and I2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,28 +7,23 @@ use pkgctl::engine::check::{ActivityPeriod, one_actor};
 use pkgctl::engine::{NodeId, Token};
 use pkgctl::package::PackageName;
 
-/// Names an act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ActId(u64);
 
-/// Something that acts, or acted.
+/// A period in which one resource is active on one machine.
 #[derive(Clone, Debug)]
 pub struct Act {
-    /// For which package.
     pub package: PackageName,
-    /// Its resource.
     pub resource: String,
-    /// On which machine.
     pub machine: usize,
-    /// Under which ownership.
     pub token: Token,
-    /// Since when, in nanoseconds of true time.
+    /// The start, in nanoseconds of true time.
     pub from: u64,
-    /// It is over by then at the latest.
+    /// The latest possible end.
     pub until: u64,
 }
 
-/// Every act.
+/// All activity of a run.
 #[derive(Default)]
 pub struct Acts(Mutex<Inner>);
 
@@ -37,9 +32,9 @@ struct Inner {
     born: u64,
     open: BTreeMap<ActId, Act>,
     done: Vec<ActivityPeriod>,
-    /// The largest token that anything acted under.
+    /// The highest token under which each package has been active.
     largest: BTreeMap<PackageName, Token>,
-    /// What a machine's keeper recorded as released.
+    /// The released token that each machine's keeper has recorded.
     released: BTreeMap<(usize, PackageName), Token>,
     broken: Option<String>,
 }
@@ -49,7 +44,7 @@ impl Acts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something begins to act.
+    /// Records the start of an activity and checks it against I1 and I2.
     pub fn begin(&self, act: Act) -> ActId {
         let mut inner = self.lock();
         inner.born += 1;
@@ -61,14 +56,14 @@ impl Acts {
         id
     }
 
-    /// It may go on until then, if it has not ended by now.
+    /// Moves an activity's deadline, unless it has already passed.
     pub fn prolong(&self, id: ActId, now: u64, until: u64) {
         if let Some(act) = self.lock().open.get_mut(&id).filter(|act| act.until > now) {
             act.until = until;
         }
     }
 
-    /// It ends, unless it has ended by itself before.
+    /// Ends an activity now, or at its deadline if that was earlier.
     pub fn end(&self, id: ActId, now: u64) -> Option<Act> {
         let mut inner = self.lock();
         let mut act = inner.open.remove(&id)?;
@@ -77,26 +72,23 @@ impl Acts {
         Some(act)
     }
 
-    /// The keeper there has recorded a token as released.
+    /// Notes that a machine's keeper has recorded a token as released.
     pub fn released(&self, machine: usize, package: &PackageName, token: Token) {
         self.lock().released.insert((machine, package.clone()), token);
     }
 
-    /// The largest token that the keeper there has recorded as released.
+    /// The highest token that a machine's keeper has recorded as released.
     pub fn largest_released(&self, machine: usize, package: &PackageName) -> Token {
         self.lock().released.get(&(machine, package.clone())).copied().unwrap_or_default()
     }
 
-    /// What acts now.
+    /// The activities that are in progress.
     pub fn now(&self, now: u64) -> BTreeMap<ActId, Act> {
         let inner = self.lock();
         inner.open.iter().filter(|(_, act)| act.until > now).map(|(id, act)| (*id, act.clone())).collect()
     }
 
-    /// What did not hold.
-    ///
-    /// # Errors
-    /// The first of it.
+    /// Returns the first violation of I1 or I2 as an error.
     pub fn check(&self, now: u64) -> Result<(), String> {
         let inner = self.lock();
         if let Some(broken) = &inner.broken {
@@ -107,7 +99,7 @@ impl Acts {
         one_actor(&periods).map_err(|violation| violation.to_string())
     }
 
-    /// Every token that anything acted under.
+    /// The tokens under which each package has been active.
     pub fn tokens(&self) -> BTreeMap<PackageName, BTreeSet<Token>> {
         let inner = self.lock();
         let open = inner.open.values().map(|act| (&act.package, act.token));
@@ -118,7 +110,7 @@ impl Acts {
         all
     }
 
-    /// How many acts there were.
+    /// The number of activities started so far.
     pub fn count(&self) -> u64 {
         self.lock().born
     }

@@ -1,4 +1,4 @@
-//! An agent's life: the shipped agent and consensus, on this machine's clock, disk and network.
+//! Runs the production agent and consensus on a simulated machine's clock, disk and network.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,13 +25,13 @@ use crate::table::SimTable;
 use crate::world::{World, now};
 use test_support::Random;
 
-/// The shipped agent in this world.
+/// The production agent on the simulated platform.
 pub type SimAgent = Agent<SimPlatform>;
 
-/// How long a machine's services are ill at a time.
+/// The length of the intervals in which a machine's health checks all pass or all fail.
 const ILL_FOR_NS: u64 = 700_000_000;
 
-/// The world around an agent.
+/// The agent's interface to the simulated machine.
 #[derive(Clone)]
 pub struct SimPlatform {
     world: Arc<World>,
@@ -70,7 +70,7 @@ impl Platform for SimPlatform {
 
     async fn ask(&self, _question: Question, _within: Duration) -> Result<(), String> {
         HostRt::sleep(self.world.pause(100, 3_000)).await;
-        // For as long as a few checks take.
+        // Seed by time interval and machine, so that several consecutive checks get the same result.
         let (moment, machine) = (now() / ILL_FOR_NS, self.machine.index as u64);
         match Random::new(moment << 8 | machine).chance(self.world.weather().ill) {
             true => Err("no answer".to_owned()),
@@ -89,18 +89,17 @@ impl Platform for SimPlatform {
     }
 }
 
-/// How an agent's life ended.
+/// The reason why an agent exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// Its store was refused.
+    /// The agent rejected its store.
     Refused(String),
-    /// The disk refused; it is tried again.
+    /// Opening the store failed with an I/O error. The start is retried.
     NoDisk(String),
-    /// It retired.
+    /// The agent stopped itself after a fatal error.
     Retired {
-        /// Why.
         why: String,
-        /// The disk failed, and not for want of room.
+        /// The cause was a disk failure other than a full disk.
         disk: bool,
     },
 }
@@ -111,10 +110,9 @@ struct Life {
     ended: Option<Ended>,
 }
 
-/// An agent that runs.
+/// A handle to an agent process.
 #[derive(Clone)]
 pub struct AgentLife {
-    /// Its process.
     pub process: Arc<Process>,
     life: Arc<Mutex<Life>>,
 }
@@ -124,24 +122,24 @@ impl AgentLife {
         self.life.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What others may ask of it, once it serves.
+    /// The agent, once it is serving requests.
     pub fn agent(&self) -> Option<SimAgent> {
         self.lock().agent.clone()
     }
 
-    /// How it ended.
+    /// The reason for the exit, if the agent has exited.
     pub fn ended(&self) -> Option<Ended> {
         self.lock().ended.clone()
     }
 
-    /// Ends it where it stands.
+    /// Kills the process immediately.
     pub fn kill(&self) {
         self.process.kill();
         let agent = self.lock().agent.take();
         drop(agent);
     }
 
-    /// Has it do something; none if it was killed meanwhile, or did not answer in time.
+    /// Runs a future in the agent's process. None if the process is killed or the time runs out.
     pub async fn ask<T: Send + 'static>(
         &self,
         within: Duration,
@@ -151,7 +149,7 @@ impl AgentLife {
     }
 }
 
-/// Starts an agent's life on a machine that has a store.
+/// Starts an agent on a machine that has a store.
 pub fn start(world: &Arc<World>, machine: &Arc<Machine>, disk_takes: Duration) -> AgentLife {
     let process = Process::new(machine.ppm(), world.new_chance());
     let life = AgentLife { process, life: Arc::default() };
@@ -204,7 +202,7 @@ async fn live(world: &Arc<World>, machine: &Arc<Machine>, life: &AgentLife, disk
     Ended::Retired { why: failure.why, disk: failure.disk }
 }
 
-/// The way to other agents.
+/// The simulated transport between agents.
 #[derive(Clone)]
 pub struct SimPeers {
     world: Arc<World>,
@@ -212,19 +210,19 @@ pub struct SimPeers {
     node: NodeId,
 }
 
-/// A stream's segment that was lost is sent again after so long, and after twice as long each further time.
+/// The initial retransmission delay of a stream. It doubles with each attempt.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 
-/// Of a thousand requests so many arrive, however late, though whoever made them has given up or died: what was written
-/// to a socket is the kernel's.
+/// The permille of requests that are delivered even if the caller times out or dies, as data already written to a
+/// socket would be.
 const OUTLIVE: u64 = 100;
 
 /// Why a request has no answer.
 enum Lost {
-    /// Nobody listens there.
+    /// The connection was refused.
     Refused,
-    /// Whoever took it is gone.
+    /// The connection was closed before the response.
     Broken,
 }
 
@@ -262,7 +260,7 @@ impl SimPeers {
         Ok(answer)
     }
 
-    /// Nobody says so when nothing passes; what was sent arrives when something does again, however late.
+    /// Retransmits until the link is up. As with TCP, a cut link causes a delay and no error.
     async fn travel(&self, from: usize, to: usize) {
         let mut again = RETRANSMIT;
         loop {
@@ -275,7 +273,7 @@ impl SimPeers {
     }
 }
 
-/// As the shipped listener and its calls: members only, and what is for the agent goes to the agent.
+/// Mirrors the production listener: admits only members, and routes each call to the agent or to consensus.
 async fn serve(agent: &SimAgent, from: NodeId, call: PeerCall, body: Vec<u8>) -> Option<Vec<u8>> {
     if !agent.consensus.read(|state| state.admits(from)) {
         return None;

@@ -1,4 +1,4 @@
-//! Operators at work: definitions written and read, packages run, stopped and moved, through whichever agent is there.
+//! Simulated operators, who read and update definitions and run, stop and move packages through any available agent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::world::{World, now, sleep};
 /// How busy an operator is.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// Between two requests, in milliseconds.
+    /// The range of the delay between requests.
     pub pause_ms: (u64, u64),
-    /// Of a thousand requests so many change what packages should do.
+    /// The permille of requests that run, stop or move a package.
     pub verbs: u64,
 }
 
-/// Works until `until`.
+/// Sends random requests until the given time.
 pub async fn work(world: Arc<World>, history: Arc<History>, packages: usize, pace: Pace, until: u64) {
     while now() < until {
         sleep(world.pause(pace.pause_ms.0 * 1000, pace.pause_ms.1 * 1000)).await;
@@ -94,7 +94,7 @@ async fn define(world: &Arc<World>, number: usize, value: u64, replaces: u64) ->
     }
 }
 
-/// One verb.
+/// Runs, stops or moves a random package.
 async fn change(world: &Arc<World>, packages: usize) {
     let drawn = world.chance().index(packages);
     let Ok(package) = PackageName::new(format!("p{}", drawn + 1)) else { return };
@@ -112,7 +112,7 @@ async fn change(world: &Arc<World>, packages: usize) {
     }
 }
 
-/// Gives the cluster another lease time, again and again.
+/// Repeatedly changes the timing profile until the given time.
 pub async fn tune(world: Arc<World>, until: u64) {
     while now() < until {
         another_profile(&world).await;
@@ -120,7 +120,7 @@ pub async fn tune(world: Arc<World>, until: u64) {
     }
 }
 
-/// A profile that the cluster has not.
+/// Switches the cluster to a different, random profile.
 pub async fn another_profile(world: &Arc<World>) {
     let present = look(world, |state| state.cluster.as_ref().map(|cluster| cluster.profile)).flatten();
     let others: Vec<Profile> =
@@ -130,7 +130,7 @@ pub async fn another_profile(world: &Arc<World>) {
     let _said = submit(world, Command::SetProfile { profile }, "operator").await;
 }
 
-/// Every session has taken the profile's lease time.
+/// Checks that every session uses the profile's ttl.
 pub fn has_one_lease_time(world: &World) -> Result<(), String> {
     let other = look(world, |state| {
         let wanted = state.cluster.as_ref()?.profile.ttl();
@@ -151,7 +151,7 @@ fn moved(world: &World, package: &PackageName) -> Option<Command> {
     })?
 }
 
-/// Every package is to run wherever it may: what an operator types when a storm is over.
+/// Enables every package on all its nodes, as an operator would after the faults have ended.
 pub async fn run_all(world: &Arc<World>, packages: usize) {
     for number in 0..packages {
         let Ok(package) = PackageName::new(format!("p{}", number + 1)) else { return };

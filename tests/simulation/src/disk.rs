@@ -1,7 +1,7 @@
-//! A machine's disk: what was synced survives power loss; what was not may, in part.
+//! A simulated disk. Synced data survives a power loss, and unsynced data may survive in part.
 //!
-//! The store's files are real and lie in a scratch directory. The disk remembers what each sync made durable, and at a
-//! power loss puts files and names back to that, or to anything between that and what was written since.
+//! The store uses real files in a temporary directory. The disk records the durable state at each sync. A power loss
+//! resets file contents and directory entries to a random state between the durable and the current one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -16,39 +16,37 @@ use pkgctl::raft::store::disk::{Disk, Part};
 
 use test_support::Random;
 
-/// What a disk writes whole or not at all.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 
-/// What is wrong with a disk.
+/// An injected disk fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Trouble {
-    /// Nothing.
     #[default]
     None,
-    /// There is no room for another byte.
+    /// Every write fails with ENOSPC.
     Full,
     /// Every sync fails.
     SyncFails,
 }
 
-/// The disk.
 #[derive(Default)]
 pub struct SimDisk(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
     trouble: Trouble,
-    /// Every sync says that it is done and does nothing. For a planted bug.
+    /// A planted bug: syncs report success without making data durable.
     lies: bool,
     /// Durable content by inode.
     synced: BTreeMap<u64, Synced>,
-    /// Durable names by directory.
+    /// The durable entries of each directory.
     names: BTreeMap<PathBuf, BTreeMap<String, u64>>,
 }
 
 #[derive(Clone)]
 enum Synced {
-    /// Of a file that is only appended to.
+    /// The durable length of an append-only file.
     Length(u64),
     Bytes(Vec<u8>),
 }
@@ -88,22 +86,21 @@ impl SimDisk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something is wrong with it from now on, or nothing any more.
+    /// Sets or clears the fault.
     pub fn set_trouble(&self, trouble: Trouble) {
         self.lock().trouble = trouble;
     }
 
-    /// Whether anything is wrong.
     pub fn trouble(&self) -> Trouble {
         self.lock().trouble
     }
 
-    /// From now on it never syncs and says that it did.
+    /// Makes all later syncs succeed without effect.
     pub fn lie(&self) {
         self.lock().lies = true;
     }
 
-    /// Everything below `root` is durable as it is.
+    /// Marks the current state of all files below `root` as durable.
     pub fn settle(&self, root: &Path) -> io::Result<()> {
         let mut inner = self.lock();
         for dir in directories(root)? {
@@ -125,8 +122,8 @@ impl SimDisk {
         Ok(())
     }
 
-    /// The power goes, or the kernel drops what a failed sync left: unsynced bytes and names below `root` are lost, all
-    /// or some.
+    /// Discards a random part of the unsynced data and directory entries below `root`, as after a power loss or a
+    /// failed sync.
     pub fn lose(&self, root: &Path, chance: &mut Random) -> io::Result<()> {
         for dir in directories(root)? {
             self.lose_in(&dir, chance)?;
@@ -146,7 +143,7 @@ impl SimDisk {
                 continue;
             }
             let (there, was) = (now.get(name), durable.get(name));
-            // A name that was not synced is on the disk as it was, or as it is.
+            // An unsynced directory entry has either its old or its new state.
             let chosen = if there == was || chance.chance(500) { there } else { was };
             let content = match chosen {
                 None => None,
@@ -167,7 +164,7 @@ impl SimDisk {
     }
 }
 
-/// What is left of a file.
+/// The content of a file after a power loss.
 fn content(synced: Option<&Synced>, written: Option<&[u8]>, chance: &mut Random) -> Vec<u8> {
     match (synced, written) {
         (Some(Synced::Length(length)), Some(written)) => {
@@ -182,7 +179,7 @@ fn content(synced: Option<&Synced>, written: Option<&[u8]>, chance: &mut Random)
         }
         (Some(Synced::Length(_)), None) | (None, None) => Vec::new(),
         (Some(Synced::Bytes(durable)), Some(written)) if written.len() == durable.len() => {
-            // Of what was written over what was there, each sector has arrived or has not.
+            // Each overwritten sector independently has its old or its new content.
             let sectors = written.chunks(SECTOR_BYTES).zip(durable.chunks(SECTOR_BYTES));
             sectors.flat_map(|(new, old)| if chance.chance(500) { new } else { old }).copied().collect()
         }

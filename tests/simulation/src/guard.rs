@@ -1,5 +1,5 @@
-//! A keeper's address worker and its renewing thread, on the simulated kernel: what may be asked for is decided by the
-//! shipped `keeper::guard`; here it is asked, late, and the answer is read late.
+//! Simulates a keeper's address worker and renewal thread. The production `keeper::guard` decides each kernel request,
+//! and this module adds random delays before and after it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ use crate::machine::Machine;
 use crate::rt::HostRt;
 use crate::world::World;
 
-/// As the shipped renewer: how often a grant starts over, and how long it waits with nothing to do.
+/// The retry limit of a grant and the idle wait, as in the production renewal thread.
 const GRANT_ATTEMPTS_MAX: u32 = 5;
 const IDLE: Duration = Duration::from_secs(1);
 /// Duplicate address detection: two probes and the wait for answers.
@@ -32,14 +32,14 @@ enum Call {
     Look,
 }
 
-/// A keeper's addresses.
+/// Manages a keeper's floating addresses.
 pub struct Guard {
     world: Arc<World>,
     machine: Arc<Machine>,
     to_keeper: async_channel::Sender<Inbox>,
     calls: async_channel::Sender<Call>,
     lease: Mutex<Option<(HolderTime, Millis)>>,
-    /// Addresses taken over or being so; a stop takes them out.
+    /// Addresses that are up or starting, each with the id of its start attempt. A stop removes the entry.
     there: Mutex<BTreeMap<Place, u64>>,
 }
 
@@ -48,7 +48,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Guard {
-    /// Starts the renewing thread, as a task of the keeper's process.
+    /// Starts the renewal thread as a task of the keeper's process.
     pub fn start(world: Arc<World>, machine: Arc<Machine>, to_keeper: async_channel::Sender<Inbox>) -> Arc<Self> {
         let (calls, inbox) = async_channel::unbounded();
         let guard =
@@ -58,7 +58,7 @@ impl Guard {
         guard
     }
 
-    /// Takes the newest lease.
+    /// Updates the lease and wakes the renewal thread.
     pub fn set_lease(&self, lease: Option<(HolderTime, Millis)>) {
         *locked(&self.lease) = lease;
         let _ = self.calls.try_send(Call::Look);
@@ -68,7 +68,7 @@ impl Guard {
         let _ = self.to_keeper.try_send(Inbox::Input(Input::Address { place: place.clone(), event }));
     }
 
-    /// Begins to take an address over.
+    /// Starts an address in the background.
     pub fn begin(self: &Arc<Self>, place: Place) {
         let (guard, number) = (self.clone(), self.world.chance().next());
         locked(&self.there).insert(place.clone(), number);
@@ -96,7 +96,7 @@ impl Guard {
         let granted = answer.await.unwrap_or_else(|_| Err("the renewing thread has ended".to_owned()));
         match granted {
             Ok(()) if wanted() => self.tell(&place, AddressEvent::Up),
-            // Given up meanwhile: the stop that did so closes it.
+            // The address was stopped meanwhile, and that stop revokes the grant.
             Ok(()) => {}
             Err(why) => {
                 if locked(&self.there).get(&place) == Some(&number) {
@@ -107,7 +107,7 @@ impl Guard {
         }
     }
 
-    /// Gives an address up.
+    /// Stops an address in the background.
     pub fn end(self: &Arc<Self>, place: Place) {
         let guard = self.clone();
         drop(HostRt::spawn(async move { guard.give_up(place).await }));
@@ -120,7 +120,7 @@ impl Guard {
             return self.tell(&place, AddressEvent::Stuck { why: "it could not be deleted".to_owned() });
         }
         locked(&self.there).remove(&place);
-        // A grant that was under way when the stop came.
+        // Revoke again, in case a grant was in progress when the stop began.
         self.revoke(&place).await;
         self.tell(&place, AddressEvent::Down);
     }
@@ -138,7 +138,7 @@ impl Guard {
     }
 }
 
-/// The renewing thread.
+/// The renewal thread.
 struct Keep {
     guard: Arc<Guard>,
     open: BTreeMap<Place, Slice>,
@@ -169,7 +169,7 @@ impl Keep {
         *locked(&self.guard.lease)
     }
 
-    /// Before and after a transaction something may come between; now and then another one holds it up for long.
+    /// A random delay around an nftables transaction. It is occasionally long, as if another transaction blocked it.
     async fn come_between(&self) {
         let world = &self.guard.world;
         let held_up = world.weather().held_up;

@@ -1,5 +1,5 @@
-//! A keeper's life: the shipped core, driven by this machine's clocks, and its effects carried out on the simulated
-//! kernel and network. Between two effects the process may be held up.
+//! Drives the production keeper core with a machine's clocks, and executes its effects on the simulated kernel and
+//! network. The process may stall between two effects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,42 +23,40 @@ use crate::rt::HostRt;
 use crate::wire;
 use crate::world::{World, spawn};
 
-/// Silence of the agent after which renewals stop; the shipped default.
+/// Renewals stop if the agent is unresponsive for this long. This is the production default.
 const AGENT_GRACE: Duration = Duration::from_secs(15);
-/// The least wait of the shipped daemon's poll.
+/// The minimum poll timeout of the production daemon.
 const TURN_MIN: Duration = Duration::from_millis(1);
 
-/// What reaches a keeper.
+/// A message to the keeper's main loop.
 pub enum Inbox {
-    /// An input of the core's.
+    /// An input for the core.
     Input(Input),
     /// An agent connects.
     Connect {
-        /// Where it hears.
+        /// Events for the agent.
         to: async_channel::Sender<KeeperEvent>,
-        /// What it says.
+        /// Frames from the agent.
         frames: async_channel::Receiver<ToKeeper>,
     },
-    /// A frame of that connection.
+    /// A frame from the connection with this number.
     Frame(u64, ToKeeper),
-    /// That connection is gone.
+    /// The connection with this number has closed.
     Gone(u64),
 }
 
-/// A keeper that runs.
+/// A handle to a keeper process.
 #[derive(Clone)]
 pub struct Keeper {
-    /// Its process.
     pub process: Arc<Process>,
-    /// Where it is reached.
     pub inbox: async_channel::Sender<Inbox>,
-    /// It has ended in good order.
+    /// The keeper has exited gracefully.
     pub ended: Arc<AtomicBool>,
-    /// It listens: nothing of an earlier life is left.
+    /// The keeper has cleaned up after its predecessor and accepts connections.
     pub listens: Arc<AtomicBool>,
 }
 
-/// Starts a keeper's life.
+/// Starts a keeper process.
 pub fn start(world: &Arc<World>, machine: &Arc<Machine>) -> Keeper {
     let process = Process::new(machine.ppm(), world.new_chance());
     let (to_inbox, inbox) = async_channel::unbounded();
@@ -74,7 +72,7 @@ pub fn start(world: &Arc<World>, machine: &Arc<Machine>) -> Keeper {
     keeper
 }
 
-/// Nothing of an earlier life is left before a new one begins (rule 5).
+/// Waits for the previous keeper's programs to exit, and removes its elements (rule 5).
 async fn clean(world: &World, machine: &Machine) {
     if world.has(Plant::UncleanStart) {
         return;
@@ -94,7 +92,7 @@ struct Life {
     guard: Arc<Guard>,
     connection: u64,
     agent: Option<async_channel::Sender<KeeperEvent>>,
-    /// Releases asked for, by the agent's number.
+    /// Pending releases, keyed by the agent's request id.
     releases: BTreeMap<u64, (PackageName, Token)>,
     done: bool,
 }
@@ -186,7 +184,7 @@ impl Life {
             Effect::StopAddress { place } => self.guard.end(place),
             Effect::Announce | Effect::ConfigureAddress { .. } => {}
             Effect::Lease { until, ttl } => self.guard.set_lease(until.map(|until| (until, ttl))),
-            // No simulated package has storage or commands that check it, no machine a watchdog, and all are of one release.
+            // Storage, check commands, watchdogs and upgrades are not simulated.
             Effect::Run { .. }
             | Effect::EndRun { .. }
             | Effect::StartStorage { .. }

@@ -1,6 +1,6 @@
-//! Programs and operators that keep keys: they put, compare and put, change two at once, and write under a package's token,
-//! a current one or one that is over. Each change is named, and asked for again under that name when its answer was lost,
-//! and now and then when it was not.
+//! The key/value workload: puts, compare-and-sets, two-key transactions, and writes guarded by a current or outdated
+//! token. Each change has a request id. It is retried with that id if the response is lost, and sometimes even if it is
+//! not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,21 +17,20 @@ use crate::members::{any_agent, look, look_now};
 use crate::plant::Plant;
 use crate::world::{World, now, sleep};
 
-/// How many keys there are: few, so that everybody is at the same ones.
+/// The number of keys, kept small to cause contention.
 pub const KEYS: usize = 3;
-/// How long one attempt is waited for; a request outlives it.
+/// The timeout of one attempt. The request can still take effect later.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// Attempts for one request while a storm lasts.
+/// The maximum number of attempts per request while faults are injected.
 const ATTEMPTS: usize = 4;
-/// How long what has no answer yet may take once nothing is wrong.
+/// The time allowed for resolving open requests after the faults have ended.
 const SETTLED_WITHIN: Duration = Duration::from_secs(45);
 
-/// The key of that number.
 pub fn key(number: usize) -> Key {
     Key::new(&format!("k{number}")).expect("it is a key")
 }
 
-/// Works until `until`.
+/// Sends random requests until the given time.
 pub async fn work(world: Arc<World>, history: Arc<History>, packages: usize, until: u64) {
     let mut tokens = Vec::new();
     while now() < until {
@@ -65,14 +64,14 @@ async fn read(world: &Arc<World>, history: &History) {
     }
 }
 
-/// Revision and value of a key; zeroes where there is none.
+/// A key's revision and value, or zeroes if the key does not exist.
 fn held(state: &State, number: usize) -> (u64, u64) {
     let item = state.kv.get(&key(number));
     let value = item.and_then(|item| item.value.text()?.parse().ok()).unwrap_or_default();
     (item.map_or(0, |item| item.revision.0), value)
 }
 
-/// What all keys hold.
+/// Reads the revision and value of every key.
 pub async fn all(world: &Arc<World>) -> Vec<(u64, u64)> {
     loop {
         match look_now(world, |state| (0..KEYS).map(|number| held(state, number)).collect()).await {
@@ -99,13 +98,13 @@ fn drawn(world: &World, history: &History, packages: usize, tokens: &mut Vec<Gua
     }
 }
 
-/// That the key is as some node has it.
+/// A condition that the key still has the revision that a random node shows.
 fn unmoved(world: &World, number: usize) -> Vec<Condition> {
     let revision = look(world, |state| held(state, number).0).unwrap_or_default();
     vec![Condition { key: key(number), test: Test::Revision(Compare::Equal, LogIndex(revision)) }]
 }
 
-/// The token of a package's owner as some node knows it, or one that was seen before.
+/// The current token of a package according to a random node, or a token seen earlier.
 fn guard(world: &World, package: usize, seen: &mut Vec<Guard>) -> Option<Guard> {
     let package = PackageName::new(format!("p{}", package + 1)).ok()?;
     let current = look(world, |state| Some(state.packages.get(&package)?.owner.as_ref()?.token)).flatten();
@@ -115,7 +114,7 @@ fn guard(world: &World, package: usize, seen: &mut Vec<Guard>) -> Option<Guard> 
     at.and_then(|at| seen.get(at)).cloned()
 }
 
-/// One attempt; none if nothing certain came of it.
+/// Submits a transaction once. None if the outcome is unknown.
 async fn ask(world: &Arc<World>, txn: &Txn) -> Option<Told> {
     let mut txn = txn.clone();
     if world.has(Plant::Nameless) {
@@ -137,10 +136,7 @@ async fn ask(world: &Arc<World>, txn: &Txn) -> Option<Told> {
     }
 }
 
-/// Asks again for everything that has no answer yet, until it has one.
-///
-/// # Errors
-/// When that takes too long.
+/// Retries every open request until its outcome is known. Fails after `SETTLED_WITHIN`.
 pub async fn settle(world: &Arc<World>, history: &History) -> Result<(), String> {
     let until = now() + SETTLED_WITHIN.as_nanos() as u64;
     for (id, txn) in history.open() {

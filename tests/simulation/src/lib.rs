@@ -1,16 +1,19 @@
-//! pkgctl's whole manager in virtual time, on one thread, under one seed.
+//! A deterministic simulation of a whole pkgctl cluster, in virtual time on one thread.
 //!
-//! Real: the engine, the lease machines, the planner, the supervisors, the keeper's core, the agent, consensus with its
-//! durable store, and openraft. Simulated: time, chance, network, disks, kernels, processes, resources, operators.
+//! It runs the production engine, lease state machines, planner, supervisors, keeper core, agent, log store and
+//! openraft. Time, randomness, the network, disks, kernels, processes, resources and operators are simulated.
 //!
-//! - [`rt`] and [`process`]: the runtime, and processes that stand still and die.
-//! - [`clock`], [`disk`] and [`table`], [`net`], [`kernel`]: what a machine has. [`machine`]: one of them.
-//! - [`keeper`], [`guard`], [`link`], [`wire`], [`agent`]: the shipped parts, driven.
-//! - [`world`], [`acts`], [`trace`]: what there is, what acts, what happened.
-//! - [`setup`], [`storm`], [`clients`], [`keys`], [`members`]: what is done to it. [`check`]: what must hold.
-//! - [`routine`]: planned operations without faults. [`replicated`]: a replicated database under faults.
+//! - [`rt`], [`process`]: the async runtime, and processes that can be frozen and killed.
+//! - [`machine`], [`clock`], [`disk`], [`table`], [`net`], [`kernel`]: a machine and its components.
+//! - [`keeper`], [`guard`], [`link`], [`wire`], [`agent`]: drivers for the production code.
+//! - [`world`], [`acts`], [`trace`]: shared state, resource activity and the event trace.
+//! - [`setup`], [`storm`], [`clients`], [`keys`], [`members`]: cluster creation, random faults and workloads.
+//! - [`check`]: the invariants.
+//! - [`routine`]: planned operations without faults.
+//! - [`replicated`]: a replicated database under faults.
 //! - [`tolerance`]: node failures during membership changes.
-//! - [`plant`]: bugs to be found. [`run`]: one seed from beginning to end.
+//! - [`plant`]: deliberate bugs that the checks must detect.
+//! - [`run`]: the run of one seed.
 
 pub mod acts;
 pub mod agent;

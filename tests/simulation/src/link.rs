@@ -1,4 +1,4 @@
-//! An agent's link to its keeper: made again whenever it breaks, as `host::keeper_link` does.
+//! An agent's connection to its keeper, which reconnects automatically like `host::keeper_link`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,7 +35,7 @@ fn may_talk(machine: &Machine, keeper: &Keeper) -> bool {
     keeper.listens.load(Ordering::Relaxed) && !machine.is_link_held()
 }
 
-/// A connection ends with the process at its other end, whatever that had not read yet.
+/// Completes when the keeper's process dies, which closes the connection even if frames are unread.
 async fn dead(keeper: &Keeper) {
     while !keeper.process.is_dead() {
         HostRt::sleep(RETRY).await;
@@ -54,7 +54,7 @@ async fn talk(
     if keeper.inbox.send(Inbox::Connect { to: to_agent, frames }).await.is_err() {
         return;
     }
-    // What was meant for the connection before is of no use in this one.
+    // Discard frames that were queued for the previous connection.
     while orders.try_recv().is_ok() {}
     loop {
         match HostRt::select2(from_keeper.recv(), orders.recv()).await {

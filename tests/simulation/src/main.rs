@@ -54,7 +54,7 @@ struct Args {
     jobs: Option<usize>,
 }
 
-/// What all seeds came to.
+/// The totals over all seeds.
 #[derive(Default)]
 struct Total {
     violations: u64,

@@ -1,4 +1,4 @@
-//! Machines that join and leave the cluster, as an operator has them do it.
+//! Operator actions: submitting commands, reading the state, and adding and removing members.
 
 use std::fs;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use crate::machine::Machine;
 use crate::setup::{NEVER, make_store};
 use crate::world::{World, now, sleep};
 
-/// How long one request of an operator is waited for.
+/// The timeout of an operator's request.
 pub const REQUEST: Duration = Duration::from_secs(12);
 
-/// Any agent that serves, drawn.
+/// A random agent that is serving requests.
 pub fn any_agent(world: &World) -> Option<AgentLife> {
     let serving = |machine: &Arc<Machine>| machine.agent().filter(|life| life.agent().is_some());
     let all: Vec<AgentLife> = world.machines().iter().filter_map(serving).collect();
     (!all.is_empty()).then(|| all[world.chance().index(all.len())].clone())
 }
 
-/// Puts a command through some agent.
+/// Submits a command through a random agent.
 pub async fn submit(world: &World, command: Command, by: &str) -> Option<Reply> {
     let life = any_agent(world)?;
     let (agent, by) = (life.agent()?, by.to_owned());
@@ -31,13 +31,13 @@ pub async fn submit(world: &World, command: Command, by: &str) -> Option<Reply> 
     done?.ok().map(|(_, reply)| reply)
 }
 
-/// What some agent has applied.
+/// Reads a random agent's applied state, which may be stale.
 pub fn look<T>(world: &World, look: impl FnOnce(&State) -> T) -> Option<T> {
     let agent: SimAgent = any_agent(world)?.agent()?;
     Some(agent.consensus.read(look))
 }
 
-/// What some agent has applied, after everything that was acknowledged before.
+/// Performs a linearizable read through a random agent.
 pub async fn look_now<T: Send + 'static>(world: &World, look: impl FnOnce(&State) -> T + Send + 'static) -> Option<T> {
     let life = any_agent(world)?;
     let agent: SimAgent = life.agent()?;
@@ -48,10 +48,7 @@ pub async fn look_now<T: Send + 'static>(world: &World, look: impl FnOnce(&State
     life.ask(REQUEST, looking).await?
 }
 
-/// Lets a machine join under a new id, and waits until its store is made.
-///
-/// # Errors
-/// When nobody let it in in time.
+/// Joins a machine under a new node id and creates its store. Fails if it is not admitted in time.
 pub async fn join(world: &Arc<World>, machine: &Arc<Machine>, within: Duration) -> Result<(), String> {
     let until = now() + within.as_nanos() as u64;
     let (digest, request) = {
@@ -62,7 +59,7 @@ pub async fn join(world: &Arc<World>, machine: &Arc<Machine>, within: Duration) 
     let node = NewNode { name: machine.name.clone(), address: machine.address, links: Vec::new(), witness: false };
     let add = Command::AddNode { node, token: digest, request };
     while now() < until {
-        // Both are repeated as a join is: by its token's digest and its request they are found again.
+        // As in a real join, the token's digest and the request nonce make both commands safe to retry.
         let _issued = submit(world, issue.clone(), "operator").await;
         match submit(world, add.clone(), "join").await {
             Some(Reply::Node(id)) => {
@@ -76,7 +73,7 @@ pub async fn join(world: &Arc<World>, machine: &Arc<Machine>, within: Duration) 
     Err(format!("n{} could not join", machine.index + 1))
 }
 
-/// Has a machine removed, with power or without, and waits until no member has its name.
+/// Removes a machine's node, even if it is powered off. Returns whether the removal completed in time.
 pub async fn remove(world: &Arc<World>, machine: &Arc<Machine>, within: Duration) -> bool {
     let until = now() + within.as_nanos() as u64;
     while now() < until {
@@ -90,7 +87,7 @@ pub async fn remove(world: &Arc<World>, machine: &Arc<Machine>, within: Duration
     false
 }
 
-/// Takes away what a machine without power has of the node it was.
+/// Erases the store and data of a machine that is powered off.
 pub fn wipe(machine: &Machine) -> std::io::Result<()> {
     machine.set_node(None);
     machine.wipe_data();

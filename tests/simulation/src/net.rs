@@ -1,5 +1,5 @@
-//! The network between machines: cuts in either direction, loss, delay, duplication. Datagrams are lost; streams are
-//! only late, until somebody gives up.
+//! The simulated network, with one-way cuts, loss, delay and duplication. Packet loss drops datagrams but only delays
+//! streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,32 +7,31 @@ use std::time::Duration;
 
 use test_support::Random;
 
-/// The first retransmission of a stream comes so late; each further one twice as late as the one before.
+/// The initial retransmission delay of a stream. It doubles with each loss.
 const RETRANSMIT: Duration = Duration::from_millis(200);
-/// Losses in a row after which a stream's segment is not followed further.
+/// The maximum number of consecutive losses of a stream segment.
 const LOSSES_MAX: u32 = 4;
 
-/// The network.
 pub struct Net(Mutex<Inner>);
 
 struct Inner {
     chance: Random,
-    /// (from, to): nothing passes that way.
+    /// Links, as (from, to), that drop all traffic.
     cut: BTreeSet<(usize, usize)>,
-    /// (from, to): no datagram passes that way; streams do.
+    /// Links that drop only datagrams.
     deaf: BTreeSet<(usize, usize)>,
-    /// (from, to): no stream passes that way; datagrams do.
+    /// Links that block only streams.
     hushed: BTreeSet<(usize, usize)>,
-    /// What these ask of others is on its way until they are let go; what others ask of them passes.
+    /// Machines whose outgoing requests are held back. Their incoming requests are unaffected.
     stalled: BTreeSet<usize>,
-    /// Of all that a machine sends or is sent, so many in a thousand are lost.
+    /// Each machine's packet loss in both directions, in permille.
     loss: BTreeMap<usize, u64>,
-    /// Whatever a machine is sent may take so much longer, in microseconds.
+    /// The maximum extra delay of each machine's inbound traffic, in microseconds.
     slow: BTreeMap<usize, u64>,
 }
 
 impl Net {
-    /// A network where nothing is wrong.
+    /// A network without faults.
     pub fn new(chance: Random) -> Self {
         Self(Mutex::new(Inner {
             chance,
@@ -49,62 +48,59 @@ impl Net {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nothing passes that way any more.
+    /// Drops all traffic in one direction.
     pub fn cut(&self, from: usize, to: usize) {
         self.lock().cut.insert((from, to));
     }
 
-    /// Something passes again.
+    /// Reverts `cut`.
     pub fn mend(&self, from: usize, to: usize) {
         self.lock().cut.remove(&(from, to));
     }
 
-    /// No datagram passes that way any more.
+    /// Drops datagrams in one direction.
     pub fn deafen(&self, from: usize, to: usize) {
         self.lock().deaf.insert((from, to));
     }
 
-    /// Datagrams pass again.
     pub fn undeafen(&self, from: usize, to: usize) {
         self.lock().deaf.remove(&(from, to));
     }
 
-    /// No stream passes that way any more.
+    /// Blocks streams between two machines.
     pub fn hush(&self, from: usize, to: usize) {
         self.lock().hushed.insert((from, to));
     }
 
-    /// No stream passes any more between a machine and any of so many.
+    /// Blocks streams between a machine and the first `count` machines.
     pub fn hush_all(&self, machine: usize, count: usize) {
         (0..count).for_each(|other| self.hush(machine, other));
     }
 
-    /// The connections that a machine has made pass nothing on for now.
+    /// Holds back a machine's outgoing requests until `unstall`.
     pub fn stall(&self, machine: usize) {
         self.lock().stalled.insert(machine);
     }
 
-    /// They do again.
     pub fn unstall(&self, machine: usize) {
         self.lock().stalled.remove(&machine);
     }
 
-    /// Whether they do not.
     pub fn is_stalled(&self, machine: usize) -> bool {
         self.lock().stalled.contains(&machine)
     }
 
-    /// A machine's cable is bad: so many in a thousand are lost.
+    /// Sets a machine's packet loss rate.
     pub fn lose(&self, machine: usize, permille: u64) {
         self.lock().loss.insert(machine, permille);
     }
 
-    /// What a machine is sent takes up to that much longer.
+    /// Sets the maximum extra delay of a machine's inbound traffic.
     pub fn slow(&self, machine: usize, by: Duration) {
         self.lock().slow.insert(machine, u64::try_from(by.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// Everything is well again.
+    /// Clears all network faults.
     pub fn heal(&self) {
         let mut inner = self.lock();
         inner.cut.clear();
@@ -115,12 +111,12 @@ impl Net {
         inner.slow.clear();
     }
 
-    /// Whether anything passes that way.
+    /// Whether the link is not cut in this direction.
     pub fn is_open(&self, from: usize, to: usize) -> bool {
         !self.lock().cut.contains(&(from, to))
     }
 
-    /// After what delays a datagram's copies arrive.
+    /// The delay of each delivered copy of a datagram.
     pub fn datagram(&self, from: usize, to: usize) -> Vec<Duration> {
         let mut inner = self.lock();
         let shut = inner.cut.contains(&(from, to)) || inner.deaf.contains(&(from, to));
@@ -131,10 +127,10 @@ impl Net {
         (0..copies).map(|_| inner.delay(to)).collect()
     }
 
-    /// After what delay a message on a stream arrives; none if nothing passes.
+    /// The delay of a stream message. None if the link is blocked.
     pub fn stream(&self, from: usize, to: usize) -> Option<Duration> {
         let mut inner = self.lock();
-        // What comes back is needed too: a stream is acknowledged.
+        // A stream also needs the reverse direction for its acknowledgements.
         let shut = |way| inner.cut.contains(&way) || inner.hushed.contains(&way);
         if shut((from, to)) || shut((to, from)) {
             return None;

@@ -1,5 +1,5 @@
-//! Bugs that can be planted, to show that the simulation finds them. Each is a switch of this test crate or of a value
-//! that only tests make; the shipped program has none of them.
+//! Deliberate bugs, which show that the simulation's checks work. Each is a switch in this crate or a value that only
+//! tests construct, so none can occur in production.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,37 +11,38 @@ use pkgctl::engine::lease::{Rule, Rules};
 pub enum Plant {
     /// A rule of docs/internals/leases.md is dropped everywhere.
     Rule(Rule),
-    /// The disk says that it has synced, and has not.
+    /// Syncs succeed without making data durable.
     LostFsync,
-    /// Leashes have no deadline of their own: a frozen keeper's programs live on.
+    /// Leashes have no deadline, so a frozen keeper's programs keep running.
     NoDeadline,
-    /// Lease elements of addresses never run out by themselves.
+    /// The lease elements of addresses never expire.
     NoExpiry,
-    /// Renewing an element begins with an add, which brings one back that has run out.
+    /// A renewal recreates an element that has already expired.
     BlindRenewal,
-    /// A keeper's death does not end its programs.
+    /// Programs survive the death of their keeper.
     Orphans,
-    /// A new keeper does not wait for programs that the one before has left.
+    /// A new keeper does not wait for its predecessor's programs to exit.
     Unawaited,
-    /// Both of them.
+    /// Both `Orphans` and `Unawaited`.
     OrphansUnawaited,
-    /// A new keeper does not wait until nothing of the one before is left, and takes no address away.
+    /// A new keeper neither waits for its predecessor's programs nor removes its addresses.
     UncleanStart,
-    /// The clocks run up to 5 % off, five times what is allowed for.
+    /// Clock rates are 5 % off, five times the allowed error.
     WildClocks,
-    /// Reads are answered from what is applied here, without asking the leader.
+    /// Reads use the local state without consulting the leader.
     StaleReads,
-    /// An agent that starts ends what runs, and starts it again.
+    /// Starting an agent kills and restarts the node's programs.
     RestartsAll,
-    /// Keepers seal with a new key of the datagrams as soon as they have it.
+    /// Keepers send with a new datagram key as soon as they receive it.
     SealsAtOnce,
-    /// Changes of keys lose their names: one that is repeated is carried out again.
+    /// Key/value transactions lose their request id, so a retry is executed again.
     Nameless,
-    /// Changes of keys lose their guard: whoever owned the package once may write.
+    /// Key/value transactions lose their guard, so a former owner can write.
     Unguarded,
     /// An operator's move skips the preflight. Only routine operations find it.
     NoPreflight,
-    /// A primary stops waiting for a silent replica before its `Drop` commits (R5). It needs a replicated resource.
+    /// A primary stops waiting for an unresponsive replica before its `Drop` commits (R5). It needs a replicated
+    /// resource.
     EarlyDrop,
     /// A promoted copy survives its anchor. It needs a replicated resource.
     Untied,
@@ -50,7 +51,6 @@ pub enum Plant {
 }
 
 impl Plant {
-    /// Every one.
     pub fn all() -> Vec<Self> {
         let others = [
             Self::LostFsync,
@@ -75,7 +75,7 @@ impl Plant {
         Rule::ALL.into_iter().map(Self::Rule).chain(others).collect()
     }
 
-    /// Whether planting this plants that one too.
+    /// Whether planting `self` also plants `other`.
     pub fn includes(self, other: Self) -> bool {
         self == other || (self == Self::OrphansUnawaited && matches!(other, Self::Orphans | Self::Unawaited))
     }

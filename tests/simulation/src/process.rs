@@ -1,9 +1,8 @@
-//! A simulated process: a set of tasks that run, stand still or end together.
+//! A simulated process: a set of tasks that are frozen, resumed and killed together.
 //!
-//! A task runs only while its process does. Stopped (SIGSTOP, swap, stolen CPUs), it is not polled, and finds every timer
-//! that ran out meanwhile when it goes on. Killed, it is dropped where it stands: what it held in memory is gone, and
-//! what it had given to the disk is the disk's. And every poll may come late by a little, so that seeds order what the
-//! executor would always run in one order.
+//! The tasks of a frozen process (SIGSTOP, swapping, CPU steal) are not polled, and their overdue timers fire when it
+//! resumes. Killing a process drops its tasks, which loses their memory but not their disk writes. Any poll can also be
+//! delayed slightly, so that different seeds interleave tasks differently.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -62,9 +61,8 @@ impl Drop for Entered {
     }
 }
 
-/// One process.
 pub struct Process {
-    /// How far its clock's rate is off, in millionths.
+    /// The clock's rate error, in parts per million.
     ppm: i64,
     inner: Mutex<Inner>,
     chance: Mutex<Random>,
@@ -88,14 +86,14 @@ struct Body<F>(Mutex<Option<Pin<Box<F>>>>);
 
 impl<F: Future + Send> Task for Body<F> {
     fn end(&self) {
-        // One that is being polled is dropped right after that.
+        // A task that is currently being polled is dropped after that poll.
         let body = self.0.try_lock().ok().and_then(|mut body| body.take());
         drop(body);
     }
 }
 
 impl Process {
-    /// A process on a machine whose clock's rate is that far off.
+    /// Creates a process whose timers have this rate error.
     pub fn new(ppm: i64, chance: Random) -> Arc<Self> {
         Arc::new(Self { ppm, inner: Mutex::default(), chance: Mutex::new(chance) })
     }
@@ -136,17 +134,15 @@ impl Process {
         HostRt::timeout(within, answer).await.ok()?.ok()
     }
 
-    /// Whether it has been killed.
     pub fn is_dead(&self) -> bool {
         self.lock().dead
     }
 
-    /// Lets nothing of it run until [`Self::go_on`].
+    /// Freezes all tasks until [`Self::go_on`].
     pub fn stop(&self) {
         self.lock().stopped = true;
     }
 
-    /// Lets it run again.
     pub fn go_on(&self) {
         let parked = {
             let mut inner = self.lock();
@@ -156,7 +152,7 @@ impl Process {
         parked.into_iter().for_each(Waker::wake);
     }
 
-    /// Ends it where it stands.
+    /// Drops all tasks immediately.
     pub fn kill(self: &Arc<Self>) {
         let (tasks, parked) = {
             let mut inner = self.lock();
@@ -168,14 +164,14 @@ impl Process {
         drop(parked);
     }
 
-    /// True time in which this process's clock shows that much.
+    /// Converts a duration on this process's clock to true time.
     pub fn stretch(&self, shown: Duration) -> Duration {
-        // Rounded up: a pause that is not over yet must not take no time at all.
+        // Round up, so that a nonzero sleep always advances the time.
         let nanos = (shown.as_nanos() * 1_000_000).div_ceil(u128::try_from(1_000_000 + self.ppm).unwrap_or(1_000_000));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX / 4))
     }
 
-    /// How late the next poll comes.
+    /// A random delay for the next poll, if any.
     fn lateness(&self) -> Option<Duration> {
         let mut chance = self.chance.lock().unwrap_or_else(PoisonError::into_inner);
         match chance.below(4000) {
@@ -191,7 +187,7 @@ struct Gate<F> {
     id: u64,
     body: Arc<Body<F>>,
     hold: Option<Pin<Box<SimSleep>>>,
-    /// Whether the next poll may come late.
+    /// Whether the next poll may be delayed.
     late: bool,
 }
 

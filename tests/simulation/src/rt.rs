@@ -1,5 +1,4 @@
-//! Openraft's runtime in virtual time, in which every task belongs to a simulated process and every pause is counted by
-//! that process's clock.
+//! An openraft runtime in virtual time. Each task belongs to a simulated process, whose clock measures its sleeps.
 
 use std::future::Future;
 use std::io;
@@ -10,7 +9,7 @@ use openraft_rt_sim::{SimInstant, SimRuntime};
 
 use crate::process;
 
-/// The runtime. Tasks started outside any process are the world's own.
+/// The runtime. Tasks that are spawned outside a process are never frozen or killed.
 #[derive(Debug)]
 pub struct HostRt(SimRuntime);
 

@@ -1,5 +1,5 @@
-//! One seed from beginning to end: a cluster is made, storms pass, after each everything runs again, what must not disturb
-//! does not, and in the end all power is lost at once and nothing that was acknowledged is.
+//! Runs one seed. It creates a cluster and injects storms of faults. After each storm it checks recovery and that
+//! harmless operations interrupt nothing. Finally it cuts all power and checks that no acknowledged change is lost.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,14 +28,12 @@ use crate::trace::Trace;
 use crate::world::{Weather, World, now, sleep, spawn};
 use test_support::Random;
 
-/// How a run is made.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// The bug planted.
     pub plant: Option<Plant>,
-    /// The plot to be played, whatever the seed would draw.
+    /// Overrides the plot that the seed would choose.
     pub plot: Option<Plot>,
-    /// Whether operators give the cluster another lease time again and again.
+    /// Whether operators repeatedly change the timing profile.
     pub tunes: bool,
     /// Whether [`crate::routine`] operations replace the storms.
     pub routine: bool,
@@ -48,9 +46,9 @@ pub struct Options {
 }
 
 impl Options {
-    /// What is typed to run that seed again, with everything that happens in it.
+    /// The command that replays a seed with these options and a full log.
     pub fn again(self, seed: u64) -> String {
-        // Named one by one, so that a new option cannot be left out.
+        // Destructure every field, so that a new option cannot be forgotten.
         let Self { plant, plot, tunes, routine, replicated, tolerance, log: _ } = self;
         let mut words = format!("cargo run --release -p pkgctl-sim -- --seeds 1 --first {seed}");
         words.extend(plant.map(|plant| format!(" --plant {plant}")));
@@ -63,31 +61,31 @@ impl Options {
     }
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// The first thing that did not hold.
+    /// The first violation.
     pub failure: Option<String>,
-    /// The log as one number.
+    /// The hash of the trace.
     pub hash: u64,
     /// Virtual time that passed.
     pub lasted: Duration,
-    /// Faults that happened.
+    /// The number of injected faults.
     pub faults: usize,
-    /// Acts for packages.
+    /// The number of resource activations.
     pub acts: u64,
-    /// Requests of operators with a certain answer.
+    /// The number of client requests with a known outcome.
     pub answered: usize,
     /// The longest time from the end of a storm until everything ran.
     pub healed_within: Duration,
 }
 
 thread_local! {
-    /// What panicked in the run on this thread; none when there is no run.
+    /// The panic messages of this thread's run. None outside a run.
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// A panic in a task is caught by the runtime and would pass unseen. One outside of a run is told as always.
+/// Records panics in tasks, which the runtime would otherwise swallow. Panics outside a run go to the previous hook.
 fn note_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -120,22 +118,20 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     outcome
 }
 
-/// What a seed's cluster is like, and what it is put through.
+/// The cluster configuration and schedule that a seed selects.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Members from the beginning.
+    /// The initial number of members.
     pub members: usize,
-    /// Whether there is a machine that may become another one.
+    /// Whether there is an extra machine that can join later.
     pub spare: bool,
-    /// Packages that run.
+    /// The number of running packages.
     pub packages: usize,
-    /// Storms.
+    /// The number of storms.
     pub rounds: usize,
-    /// The cluster's intervals.
     pub profile: Profile,
-    /// How its clocks are drawn.
     pub clocks: Clocks,
-    /// What is played before each storm.
+    /// The scripted fault that runs before each storm.
     pub plot: Option<Plot>,
 }
 
@@ -218,7 +214,7 @@ async fn whole(seed: u64, options: Options) -> Outcome {
     outcome
 }
 
-/// Where the stores lie: in memory, where there is such a place.
+/// The parent directory of the stores, on tmpfs if possible.
 fn scratch_root() -> std::path::PathBuf {
     let memory = std::path::PathBuf::from("/dev/shm");
     if memory.is_dir() { memory } else { std::env::temp_dir() }
@@ -226,7 +222,7 @@ fn scratch_root() -> std::path::PathBuf {
 
 fn machine(world: &World, shape: &Shape, scratch: &std::path::Path, index: usize, chance: &mut Random) -> Arc<Machine> {
     let clock = if world.has(Plant::WildClocks) {
-        // Five times what is allowed for.
+        // Five times the allowed rate error.
         let ppm = if index.is_multiple_of(2) { -50_000 } else { 50_000 };
         Clock::running(ppm, ppm, chance)
     } else {
@@ -243,7 +239,7 @@ fn machine(world: &World, shape: &Shape, scratch: &std::path::Path, index: usize
     machine
 }
 
-/// Ends when something does not hold.
+/// Completes at the first violation or panic.
 async fn failing(world: &World) -> String {
     loop {
         sleep(Duration::from_millis(200)).await;
@@ -253,7 +249,7 @@ async fn failing(world: &World) -> String {
     }
 }
 
-/// What happens in a run.
+/// The default sequence of a run.
 struct Story {
     world: Arc<World>,
     shape: Shape,
@@ -279,7 +275,7 @@ impl Story {
         self.keys().await
     }
 
-    /// I4, and how long it took.
+    /// Waits for recovery (I4) and records the time taken.
     async fn comes_to_life(&mut self) -> Result<(), String> {
         let took = live::wait(&self.world).await?;
         self.world.log(format_args!("everything runs after {took:?}"));
@@ -287,7 +283,7 @@ impl Story {
         Ok(())
     }
 
-    /// An arranged fault, with nothing else wrong.
+    /// Runs the scripted fault on a healthy cluster.
     async fn plot(&mut self) -> Result<(), String> {
         let Some(plot) = self.shape.plot else { return Ok(()) };
         self.world.log(format_args!("plot: {plot}"));
@@ -317,13 +313,13 @@ impl Story {
         self.heals().await
     }
 
-    /// Nothing of what is done here may disturb what runs (I5).
+    /// Performs operations that must not interrupt running resources (I5).
     async fn quiet(&mut self) -> Result<(), String> {
         self.settles().await?;
         if self.tunes {
             let idle = Idle::now(&self.world);
             clients::another_profile(&self.world).await;
-            // Longer than the longest lease that was held, and what it takes to say so.
+            // Long enough for the longest earlier lease to expire and for the new ttl to be committed.
             sleep(Duration::from_secs(6)).await;
             idle.check(&self.world, "another lease time was taken up")?;
             clients::has_one_lease_time(&self.world)?;
@@ -338,7 +334,7 @@ impl Story {
         Ok(())
     }
 
-    /// Waits until what runs has not changed for a while.
+    /// Waits until no resource has stopped for two seconds.
     async fn settles(&self) -> Result<(), String> {
         for _ in 0..40 {
             let idle = Idle::now(&self.world);
@@ -384,7 +380,7 @@ impl Story {
         }
     }
 
-    /// A machine that was never a member joins, or leaves.
+    /// Adds the spare machine to the cluster, or removes it if it is a member.
     async fn another_member(&self) -> &'static str {
         let Some(spare) = self.world.machines().get(self.shape.members) else { return "nothing was done" };
         if spare.node().is_none() {
@@ -392,7 +388,7 @@ impl Story {
             let _joined = crate::members::join(&self.world, spare, Duration::from_secs(20)).await;
             return "a member was added";
         }
-        // It is up, and its session lives.
+        // The node is removed while it is up and has a live session.
         if crate::members::remove(&self.world, spare, Duration::from_secs(30)).await {
             spare.power_off(&self.world);
             let _wiped = crate::members::wipe(spare);
@@ -410,7 +406,7 @@ impl Story {
         self.comes_to_life().await
     }
 
-    /// Everything acknowledged is there, in the order that operators were told.
+    /// Checks that the history of the definitions is linearizable and that no acknowledged update was lost.
     async fn last_judgement(&self) -> Result<(), String> {
         let last = loop {
             let found = crate::members::look_now(&self.world, |state| {
@@ -432,8 +428,8 @@ impl Story {
         self.history.check(&last, now()).map_err(|what| format!("I3 or linearizability does not hold: {what}"))
     }
 
-    /// Keys change while one more storm passes, and while nothing is wrong; all power is lost once more; then everything
-    /// that was asked for is answered, and all answers fit.
+    /// Runs the key/value workload during and after another storm, cuts all power, resolves the open requests, and
+    /// checks the history.
     async fn keys(&mut self) -> Result<(), String> {
         let until = now() + Duration::from_millis(self.world.draw(4_000, 12_000)).as_nanos() as u64;
         self.world.log(format_args!("a storm over keys begins"));
@@ -441,7 +437,7 @@ impl Story {
         for _ in 0..3 {
             spawn(keys::work(self.world.clone(), self.keys.clone(), self.shape.packages, until));
         }
-        // So that tokens come to be over.
+        // Move packages frequently, so that tokens become outdated.
         let pace = Pace { pause_ms: (200, 900), verbs: 1000 };
         spawn(clients::work(self.world.clone(), self.history.clone(), self.shape.packages, pace, until));
         self.storm.rage(&self.world, self.shape.members, until).await;

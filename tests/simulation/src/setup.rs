@@ -1,4 +1,4 @@
-//! A cluster from nothing: the founder, the others joining one by one, the packages.
+//! Creates the initial cluster: starts the founder, joins the other nodes and defines the packages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,21 +20,19 @@ use crate::members;
 use crate::table::SimTable;
 use crate::world::{World, sleep};
 
-/// The cluster of every run.
+/// The cluster id of every run.
 pub const CLUSTER: ClusterId = ClusterId(0x51b);
 /// Long enough for any single step of the setup.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What the cluster is to be like.
+/// The size of the initial cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Members from the beginning.
     pub members: usize,
-    /// Packages that run.
     pub packages: usize,
 }
 
-/// Makes an empty store for a machine that is to be that node.
+/// Creates an empty store with this node id on a machine.
 pub fn make_store(world: &World, machine: &Machine, node: NodeId) -> Result<(), String> {
     let identity = Identity { cluster: CLUSTER, node, profile: world.profile };
     create_store_on::<SimTable>(&machine.dir, identity, machine.disk.clone()).map_err(|e| e.to_string())?;
@@ -91,7 +89,7 @@ async fn found(world: &Arc<World>) -> Result<(), String> {
     founded.ok_or("the founder died")?.map(drop).map_err(|e| e.to_string())
 }
 
-/// Waits until that many machines vote and promise leases.
+/// Waits until there is a single lease set with this many members, and as many sessions.
 pub(crate) async fn all_vote(world: &World, members: usize) -> Result<(), String> {
     let begun = crate::world::now();
     loop {
@@ -111,7 +109,7 @@ pub(crate) async fn all_vote(world: &World, members: usize) -> Result<(), String
     }
 }
 
-/// Submits a command through any member, again and again until it is taken.
+/// Submits a command through any member, retrying until it is committed.
 pub(crate) async fn submit(world: &World, command: Command) -> Result<(), String> {
     for _ in 0..20 {
         if let Some(life) = members::any_agent(world)
@@ -140,7 +138,7 @@ fn resource(name: &str, kind: Kind) -> Resource {
     }
 }
 
-/// A package with an address and a program, on some of the members; the first one on all of them.
+/// A package with an address and a program on a random subset of the members. The first package lists all members.
 fn package(world: &World, number: usize, members: usize) -> Package {
     let mut nodes: Vec<NodeName> = world.machines()[..members].iter().map(|machine| machine.name.clone()).collect();
     let mut chance = world.chance();
@@ -162,7 +160,7 @@ fn package(world: &World, number: usize, members: usize) -> Package {
         restart_window: Millis::from_secs(60),
     };
     let mut resources = vec![resource("ip", Kind::Ip(ip)), resource("program", Kind::Program(program.clone()))];
-    // The second one has a service beside it on every node, and the third one's program is asked how it is.
+    // The second package also has an every-node service, and the third has a health check on its program.
     let check = || {
         let question = Question::Tcp((address, 80).into());
         Some(Check { question, every: Millis(200), timeout: Millis(100), failures: 2 })
@@ -176,7 +174,7 @@ fn package(world: &World, number: usize, members: usize) -> Package {
     Package { name, description: String::new(), nodes, wishes: Constraints::default(), resources }
 }
 
-/// Definitions that are only written and read, to judge by: packages that never run.
+/// The number of packages that never run, and whose definitions serve as registers for the linearizability check.
 pub const REGISTERS: usize = 2;
 
 /// The definition of a register with that value.
@@ -191,5 +189,5 @@ pub fn register(number: usize, value: u64) -> Package {
     }
 }
 
-/// A time that never comes.
+/// An expiry time that is never reached.
 pub const NEVER: WallMillis = WallMillis(u64::MAX);

@@ -1,5 +1,5 @@
-//! A storage engine on the simulated disk: every commit is one record appended to one file. Power loss leaves the records
-//! up to the last sync, and some that came after it, the last perhaps torn.
+//! A storage engine on the simulated disk, which appends one record per commit to a single file. A power loss keeps all
+//! synced records and possibly later ones, of which the last may be torn.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,10 +11,9 @@ use pkgctl::raft::store::disk::{Disk, Part, sync_directory};
 use pkgctl::raft::store::{Table, Write};
 
 const FILE: &str = "table";
-/// Length and checksum of a record.
+/// The size of a record's length and checksum.
 const HEAD_BYTES: usize = 8;
 
-/// The engine.
 pub struct SimTable {
     file: File,
     disk: Arc<dyn Disk>,
@@ -51,7 +50,7 @@ impl Table for SimTable {
             Self::apply(&mut rows, &writes);
             rest = after;
         }
-        // A torn end was never acknowledged.
+        // Truncate a torn record, which was never acknowledged.
         file.set_len((bytes.len() - rest.len()) as u64)?;
         disk.sync(Part::Log, &file)?;
         Ok(Self { file, disk, rows })

@@ -22,7 +22,7 @@ pub const MACHINES: usize = 4;
 const FOUNDERS: usize = 2;
 const POLL: Duration = Duration::from_millis(20);
 
-/// Plays every membership change once.
+/// Performs every membership change once.
 ///
 /// # Errors
 /// The cluster did not recover, or three or more nodes never reported any tolerance.
@@ -78,7 +78,7 @@ async fn fail_during_change(world: &Arc<World>, size: usize) -> Result<(), Strin
     Ok(())
 }
 
-/// Asks a random node.
+/// Whether a random node's status reports that a failure is tolerated. None if it is unavailable or stale.
 async fn reports_tolerance(world: &World) -> Option<bool> {
     let life = members::any_agent(world)?;
     let agent = life.agent()?;

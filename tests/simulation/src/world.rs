@@ -1,4 +1,4 @@
-//! The world of one run: its seed, its network, its machines, what acts in it, and what was found not to hold.
+//! The shared state of one run: random numbers, network, machines, resource activity and the first violation.
 
 use std::future::Future;
 use std::path::Path;
@@ -19,53 +19,49 @@ use crate::trace::Trace;
 use crate::wire::Recording;
 use test_support::Random;
 
-/// How often resources misbehave, in a thousand.
+/// The rates of resource faults, in permille.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Weather {
     /// Starts that fail.
     pub fails: u64,
-    /// Starts and stops that never answer.
+    /// Starts and stops that hang.
     pub hangs: u64,
-    /// Starts that come late.
+    /// Starts that are slow.
     pub late: u64,
-    /// Programs that end by themselves within seconds.
+    /// Programs that exit within seconds.
     pub ends: u64,
-    /// Transactions of the address guard that another one holds up.
+    /// Transactions of the address guard that are blocked by another transaction.
     pub held_up: u64,
-    /// Moments in which a machine's services do not answer.
+    /// Intervals in which a machine's health checks fail.
     pub ill: u64,
 }
 
 impl Weather {
-    /// Nothing misbehaves.
     pub const CALM: Self = Self { fails: 0, hangs: 0, late: 0, ends: 0, held_up: 0, ill: 0 };
-    /// As usual in a storm.
+    /// The baseline during a storm.
     pub const STORMY: Self = Self { held_up: 2, ill: 50, ..Self::CALM };
-    /// Everything misbehaves.
+    /// High rates of every fault.
     pub const FOUL: Self = Self { fails: 100, hangs: 100, late: 200, ends: 300, held_up: 5, ill: 200 };
 }
 
-/// Everything there is.
+/// The state that all tasks of a run share.
 pub struct World {
-    /// Chance for whatever has no generator of its own.
+    /// The generator for components that do not have their own.
     chance: Mutex<Random>,
     trace: Mutex<Trace>,
-    /// The network.
     pub net: Net,
-    /// What was heard on it.
+    /// Recorded renewals.
     pub recording: Recording,
-    /// What acts.
     pub acts: Acts,
-    /// What the replicated database has acknowledged.
+    /// The writes that the replicated database has acknowledged.
     pub writes: Writes,
-    /// The bug planted, if any.
     pub plant: Option<Plant>,
-    /// The cluster's intervals.
+    /// The initial timing profile.
     pub profile: Profile,
     weather: Mutex<Weather>,
     machines: OnceLock<Vec<Arc<Machine>>>,
     broken: Mutex<Option<String>>,
-    /// Where the machines' files really lie; its name is chance and nothing of the run.
+    /// The directory of the machines' files. Its name is random, so it is removed from the trace.
     scratch: String,
 }
 
@@ -85,13 +81,13 @@ pub async fn sleep_until(at: u64) {
     SimRuntime::sleep(Duration::from_nanos(at.saturating_sub(now()))).await;
 }
 
-/// Starts a task of the world's own: it belongs to no process and never stands still.
+/// Spawns a task that belongs to no process, and so is never frozen or killed.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     drop(SimRuntime::spawn(task));
 }
 
 impl World {
-    /// A world without machines, whose files lie below a directory.
+    /// Creates a world without machines, whose files will be below `scratch`.
     pub fn new(chance: &mut Random, trace: Trace, plant: Option<Plant>, profile: Profile, scratch: &Path) -> Self {
         Self {
             net: Net::new(Random::new(chance.next())),
@@ -109,42 +105,41 @@ impl World {
         }
     }
 
-    /// Puts the machines into it, once.
+    /// Sets the machines. Later calls have no effect.
     pub fn settle(&self, machines: Vec<Arc<Machine>>) {
         let _once = self.machines.set(machines);
     }
 
-    /// The machines.
     pub fn machines(&self) -> &[Arc<Machine>] {
         self.machines.get().map_or(&[], Vec::as_slice)
     }
 
-    /// The machine that is that node.
+    /// The machine with this node id.
     pub fn machine_of(&self, node: NodeId) -> Option<&Arc<Machine>> {
         self.machines().iter().find(|machine| machine.node() == Some(node))
     }
 
-    /// The world's own chance.
+    /// The shared random number generator.
     pub fn chance(&self) -> MutexGuard<'_, Random> {
         self.chance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A generator of its own for something new.
+    /// Derives an independent generator.
     pub fn new_chance(&self) -> Random {
         Random::new(self.chance().next())
     }
 
-    /// A draw from the world's chance.
+    /// A random number from `low` to `high` inclusive.
     pub fn draw(&self, low: u64, high: u64) -> u64 {
         self.chance().between(low, high)
     }
 
-    /// A pause drawn between two bounds, in microseconds.
+    /// A random duration between two bounds.
     pub fn pause(&self, low_us: u64, high_us: u64) -> Duration {
         Duration::from_micros(self.draw(low_us, high_us))
     }
 
-    /// How late the kernel is, in nanoseconds: most often as late as it is allowed to be.
+    /// A random kernel timer latency in nanoseconds, usually the maximum.
     pub fn lateness(&self, max_us: u64) -> u64 {
         let mut chance = self.chance();
         1_000 * if chance.chance(700) { max_us } else { chance.below(max_us + 1) }
@@ -160,40 +155,38 @@ impl World {
         self.plant.is_some_and(|planted| planted.includes(plant))
     }
 
-    /// How resources behave.
     pub fn weather(&self) -> Weather {
         *self.weather.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// They behave so from now on.
     pub fn set_weather(&self, weather: Weather) {
         *self.weather.lock().unwrap_or_else(PoisonError::into_inner) = weather;
     }
 
-    /// A line of the log.
+    /// Adds a line to the trace.
     pub fn log(&self, text: std::fmt::Arguments) {
         let text = text.to_string().replace(&self.scratch, "");
         self.trace.lock().unwrap_or_else(PoisonError::into_inner).line(now(), format_args!("{text}"));
     }
 
-    /// What happened, as one number.
+    /// The hash of the trace.
     pub fn hash(&self) -> u64 {
         self.trace.lock().unwrap_or_else(PoisonError::into_inner).hash()
     }
 
-    /// Mixes numbers into it.
+    /// Adds numbers to the hash of the trace.
     pub fn mix(&self, numbers: &[u64]) {
         self.trace.lock().unwrap_or_else(PoisonError::into_inner).mix(numbers);
     }
 
-    /// Something does not hold. The first counts.
+    /// Logs a violation. Only the first is kept as the result.
     pub fn broken(&self, what: String) {
         self.log(format_args!("VIOLATION: {what}"));
         let mut broken = self.broken.lock().unwrap_or_else(PoisonError::into_inner);
         broken.get_or_insert_with(|| format!("at {:.3} ms: {what}", now() as f64 / 1e6));
     }
 
-    /// What did not hold.
+    /// The first violation, including those of I1 and I2.
     pub fn failure(&self) -> Option<String> {
         if self.broken.lock().unwrap_or_else(PoisonError::into_inner).is_none()
             && let Err(what) = self.acts.check(now())

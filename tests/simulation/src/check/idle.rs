@@ -1,24 +1,20 @@
-//! I5: restarting or upgrading an agent, losing the leader, adding or removing a member, changing another package: none
-//! of them stops or restarts what runs.
+//! I5: running resources are not interrupted by an agent restart or upgrade, the loss of the leader, a membership
+//! change, or a change to another package.
 
 use std::collections::BTreeMap;
 
 use crate::acts::{Act, ActId};
 use crate::world::{World, now};
 
-/// What runs, before something that must not disturb it.
+/// A snapshot of the running resources, taken before an operation that must not interrupt them.
 pub struct Idle(BTreeMap<ActId, Act>);
 
 impl Idle {
-    /// Remembers what runs.
     pub fn now(world: &World) -> Self {
         Self(world.acts.now(now()))
     }
 
-    /// All of it runs still, without a break.
-    ///
-    /// # Errors
-    /// What was disturbed.
+    /// Fails if any resource in the snapshot has stopped or restarted since.
     pub fn check(&self, world: &World, what: &str) -> Result<(), String> {
         let now = world.acts.now(now());
         match self.0.iter().find(|(id, _)| !now.contains_key(id)) {

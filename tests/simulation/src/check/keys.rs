@@ -1,9 +1,9 @@
-//! What was answered about keys is linearizable, each named request was carried out once, nothing acknowledged is lost, and
-//! nothing was written under the token of an ownership that was over (I2).
+//! Checks the key/value store: responses are linearizable, each request id is executed once, no acknowledged write is
+//! lost, and no write succeeds under an outdated token (I2).
 //!
-//! In the end every request has been asked for until its outcome is certain. Each outcome names its entry and the one that had
-//! written the key before, so the writes of a key must be one chain that leads to what the key holds, without a gap: an entry
-//! that nobody was told of was carried out twice or out of nothing, and one that nothing follows was lost.
+//! At the end of a run, each request is retried until its outcome is known. An outcome gives the write's revision and
+//! the revision that it replaced, so the writes of a key must form one unbroken chain to its final value. An unreported
+//! revision reveals a duplicate or spurious write, and a write without a successor was lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,15 +15,15 @@ use pkgctl::package::PackageName;
 use super::linear::{Answer, Request, check_one};
 use crate::keys::{KEYS, key};
 
-/// Tokens under which anything acted.
+/// The tokens under which each package has been active.
 pub type Tokens = BTreeMap<PackageName, BTreeSet<Token>>;
 
-/// What a request was told for certain.
+/// A definite response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// It was carried out.
+    /// The transaction was evaluated.
     CarriedOut(Outcome),
-    /// Its token is not the owner's.
+    /// The transaction's token is not the current owner's.
     Refused,
 }
 
@@ -43,7 +43,7 @@ struct Inner {
     broken: Option<String>,
 }
 
-/// Every request about keys of a run.
+/// All key/value requests of a run.
 #[derive(Default)]
 pub struct History(Mutex<Inner>);
 
@@ -59,7 +59,7 @@ impl History {
         inner.values
     }
 
-    /// A change is asked for, with the newest value.
+    /// Records the start of a transaction and returns its id.
     pub fn begin(&self, txn: Txn, at: u64) -> usize {
         let mut inner = self.lock();
         let value = put_by(&txn).unwrap_or_default();
@@ -67,7 +67,7 @@ impl History {
         inner.asked.len() - 1
     }
 
-    /// It was answered, for the first time or again.
+    /// Records a response. A retry must get the same response as the first attempt.
     pub fn answer(&self, id: usize, told: Told, at: u64) {
         let mut inner = self.lock();
         let asked = &mut inner.asked[id];
@@ -81,7 +81,7 @@ impl History {
         }
     }
 
-    /// A key was read: revision and value.
+    /// Records the result of a read.
     pub fn seen(&self, number: usize, (revision, value): (u64, u64), invoked: u64, at: u64) {
         let answered = Some((at, Answer::Seen { revision, value }));
         self.lock().reads.push(Request { register: number, write: None, invoked, answered });
@@ -94,16 +94,14 @@ impl History {
         open.map(|(id, asked)| (id, asked.txn.clone())).collect()
     }
 
-    /// Requests with a certain answer.
+    /// The number of requests with a definite response.
     pub fn answered(&self) -> usize {
         let inner = self.lock();
         inner.reads.len() + inner.asked.iter().filter(|asked| asked.told.is_some()).count()
     }
 
-    /// Checks everything once nothing is open: `last` is what each key holds, `tokens` what packages were acted for under.
-    ///
-    /// # Errors
-    /// The first thing that does not hold.
+    /// Checks the history once every outcome is known, and returns the first violation. `last` has each key's final
+    /// revision and value.
     pub fn check(&self, last: &[(u64, u64)], tokens: &Tokens, now: u64) -> Result<(), String> {
         let inner = self.lock();
         if let Some(broken) = &inner.broken {
@@ -121,8 +119,8 @@ impl History {
     }
 }
 
-/// Whether its condition did not hold. Such a request is not remembered, since there is nothing that could be done twice; and a
-/// revision that was passed once never comes back, so it can never be carried out either.
+/// Whether the transaction's condition failed. The store does not deduplicate such requests, because they changed
+/// nothing. Revisions never recur, so a retry cannot succeed either.
 fn changed_nothing(told: &Told) -> bool {
     matches!(told, Told::CarriedOut(Outcome { unmet: Some(_), .. }))
 }
@@ -134,7 +132,7 @@ fn put_by(txn: &Txn) -> Option<u64> {
     })
 }
 
-/// What was asked about one key, as requests of a register.
+/// Converts the requests for one key into register operations.
 fn requests(inner: &Inner, number: usize) -> Vec<Request> {
     let mut all: Vec<Request> = inner.reads.iter().filter(|read| read.register == number).cloned().collect();
     for asked in &inner.asked {
@@ -162,7 +160,8 @@ fn requests(inner: &Inner, number: usize) -> Vec<Request> {
     all
 }
 
-/// Every write follows the one before it, the last one is what the key holds, and nobody saw any other.
+/// Checks that each write replaces the previous one, that the last one is the final value, and that no other revision
+/// was observed.
 fn one_chain(requests: &[Request], last: u64) -> Result<(), String> {
     let mut writes = BTreeMap::new();
     for request in requests {
@@ -196,7 +195,8 @@ fn one_chain(requests: &[Request], last: u64) -> Result<(), String> {
     }
 }
 
-/// Nobody had acted under a later token by the entry of a guarded write: a token is the index of the entry that gave it.
+/// Checks that no newer token was issued before a guarded write. Tokens are log indexes, so they are comparable with
+/// revisions.
 fn under_its_token(asked: &Asked, tokens: &Tokens) -> Result<(), String> {
     let (Some(Guard { package, token }), Some((_, Told::CarriedOut(outcome)))) = (&asked.txn.guard, &asked.told) else {
         return Ok(());

@@ -1,37 +1,32 @@
-//! What operators were told about definitions is linearizable, and nothing acknowledged is lost (I3).
+//! Checks that reads and updates of package definitions are linearizable, and that no acknowledged update is lost (I3).
 //!
-//! A definition is a register with compare-and-set whose revisions are places in the log. Every answer names the revision
-//! it took effect at or saw, so the order in which everything took effect is known, and it is enough to check that this
-//! order respects real time and that each read fits what was written there; no search is needed.
+//! A definition is a compare-and-set register whose revisions are log indexes. Every response includes the revision
+//! that it wrote or observed, so the linearization order is known without a search. It is enough to check that this
+//! order respects real time and that each read matches the write at its revision.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What a request was told.
+/// The response to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// A read: that value at that revision.
+    /// A successful read.
     Seen {
-        /// The revision.
         revision: u64,
-        /// The value.
         value: u64,
     },
-    /// A write: done, at that revision.
+    /// A successful write.
     Written {
-        /// The revision.
         revision: u64,
     },
-    /// A write: refused, because the register is at that revision already.
+    /// A write that was rejected because the register has another revision.
     Moved {
-        /// The revision.
         current: u64,
     },
-    /// Nothing, or that the outcome is not known.
+    /// There was no response, or the outcome is unknown.
     Unknown,
 }
 
-/// A request.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) register: usize,
@@ -55,27 +50,25 @@ impl History {
         self.lock().len() as u64 + 1
     }
 
-    /// A request begins.
+    /// Records the start of a request and returns its id.
     pub fn invoke(&self, register: usize, write: Option<(u64, u64)>, at: u64) -> usize {
         let mut all = self.lock();
         all.push(Request { register, write, invoked: at, answered: None });
         all.len() - 1
     }
 
-    /// It was answered.
+    /// Records a response.
     pub fn answer(&self, id: usize, answer: Answer, at: u64) {
         self.lock()[id].answered = Some((at, answer));
     }
 
-    /// Requests answered with a certain outcome.
+    /// The number of requests with a known outcome.
     pub fn answered(&self) -> usize {
         self.lock().iter().filter(|r| r.answered.is_some_and(|(_, answer)| answer != Answer::Unknown)).count()
     }
 
-    /// Checks everything; `last` is what each register holds in the end: revision and value.
-    ///
-    /// # Errors
-    /// The first answer that fits no order.
+    /// Returns an error for the first response that is not linearizable. `last` has each register's final revision and
+    /// value.
     pub fn check(&self, last: &BTreeMap<usize, (u64, u64)>, now: u64) -> Result<(), String> {
         for (register, (revision, value)) in last {
             let mut mine: Vec<Request> = self.lock().iter().filter(|r| r.register == *register).cloned().collect();
@@ -87,7 +80,7 @@ impl History {
     }
 }
 
-/// The revision that an answer proves to have been there.
+/// The revision whose existence a response proves.
 fn proved(answer: Answer) -> Option<u64> {
     match answer {
         Answer::Seen { revision, .. } | Answer::Written { revision } | Answer::Moved { current: revision } => {
@@ -104,7 +97,7 @@ pub(super) fn check_one(requests: &[Request]) -> Result<(), String> {
     replaces_its_predecessor(requests)
 }
 
-/// Nothing that began after an answer is older than what that answer proved.
+/// Checks that a request never sees a revision older than one that was acknowledged before the request began.
 fn in_real_time(requests: &[Request]) -> Result<(), String> {
     let mut answers: Vec<(u64, u64)> =
         requests.iter().filter_map(|r| r.answered.and_then(|(at, answer)| Some((at, proved(answer)?)))).collect();
@@ -127,7 +120,7 @@ fn in_real_time(requests: &[Request]) -> Result<(), String> {
     Ok(())
 }
 
-/// A revision holds one value, and one that somebody had begun to write by then.
+/// Checks that each revision has one value, and that a value is never read before its write began.
 fn values_fit(requests: &[Request]) -> Result<(), String> {
     let mut values: BTreeMap<u64, u64> = BTreeMap::new();
     let begun: BTreeMap<u64, u64> = requests.iter().filter_map(|r| Some((r.write?.0, r.invoked))).collect();
@@ -149,7 +142,7 @@ fn values_fit(requests: &[Request]) -> Result<(), String> {
     Ok(())
 }
 
-/// A write that took effect replaced the very revision before it.
+/// Checks that each successful write replaced the immediately preceding revision.
 fn replaces_its_predecessor(requests: &[Request]) -> Result<(), String> {
     let mut known: Vec<u64> = requests.iter().filter_map(|r| proved(r.answered?.1)).collect();
     known.sort_unstable();

@@ -1,4 +1,5 @@
-//! I4: when no fault is left, everything that should run and may run somewhere runs within a bound, and changes are taken.
+//! I4: within a bounded time after the last fault, the cluster accepts changes and runs every enabled package that has
+//! an eligible node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +13,11 @@ use pkgctl::package::On;
 
 use crate::world::{World, now, sleep};
 
-/// The bound, in virtual time: detection, an election or two, restarts with their pauses, resources that take their time
-/// to die, and a store that is read again.
+/// The bound in virtual time. It covers failure detection, one or two elections, restart delays, slow kills and
+/// reloading a store.
 pub const WITHIN: Duration = Duration::from_secs(45);
 
-/// Waits until everything runs; answers how long that took.
-///
-/// # Errors
-/// What does not run when the bound is over.
+/// Waits until the cluster has recovered, and returns the time taken. After `WITHIN`, fails with the unmet condition.
 pub async fn wait(world: &Arc<World>) -> Result<Duration, String> {
     let begun = now();
     loop {
@@ -36,7 +34,7 @@ pub async fn wait(world: &Arc<World>) -> Result<Duration, String> {
     }
 }
 
-/// Puts into the log how every node sees the cluster.
+/// Logs each node's view of the cluster.
 pub fn describe(world: &World) {
     for machine in world.machines() {
         let Some(agent) = machine.agent().and_then(|life| life.agent()) else { continue };
@@ -79,7 +77,7 @@ fn missing(world: &World) -> Option<String> {
     newest.packages.values().find_map(|entry| not_running(world, newest, entry))
 }
 
-/// Every voter's keeper promises leases, and no change of members or of the datagrams' key is under way.
+/// Describes any membership change or key rotation in progress, or a voter whose keeper is not granting leases.
 fn not_at_rest(state: &State) -> Option<String> {
     let promising: Vec<_> = state.lease_sets.values().collect();
     if promising != [&state.raft_voters] || !state.leaving.is_empty() {
@@ -108,7 +106,8 @@ pub(crate) fn not_running(world: &World, state: &State, entry: &PackageEntry) ->
         return None;
     }
     let Some(owner) = &entry.owner else { return Some(format!("'{name}' has no owner: {:?}", entry.unowned)) };
-    // It runs as it should only where it is to stay; a program that will not end may hold a move up for seconds.
+    // A package has not settled while it is moving. A program that ignores its stop signal can delay a move for
+    // seconds.
     if let Some(switch) = &owner.moving_to {
         return Some(format!("'{name}' is moving to {}", state.name_of(switch.to)));
     }
@@ -125,7 +124,7 @@ pub(crate) fn not_running(world: &World, state: &State, entry: &PackageEntry) ->
     })
 }
 
-/// What runs on every node of its list is up there, and the log says so.
+/// Describes a listed node on which the every-node resources are not all up and reported healthy.
 fn not_everywhere(world: &World, entry: &PackageEntry) -> Option<String> {
     let wanted = entry.definition.on(On::EveryNode).count();
     let listed = world.machines().iter().filter(|machine| {

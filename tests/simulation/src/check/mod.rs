@@ -1,10 +1,10 @@
-//! What must hold, one file each. I1 and I2 are also judged at every act (`acts`).
+//! The invariant checkers. `acts` also checks I1 and I2 whenever a resource becomes active.
 //!
-//! - [`states`]: I2 and I6, and what any state must be like, over everything that any node ever applied.
-//! - [`keys`]: what was answered about keys is linearizable, each request carried out once, under its token.
-//! - [`linear`]: what operators were told is linearizable, and I3: nothing acknowledged is lost.
-//! - [`live`]: I4: within a bound after the last fault, everything that should run runs.
-//! - [`idle`]: I5: what touches no package disturbs none.
+//! - [`states`]: I2, I6 and internal consistency of the nodes' states.
+//! - [`keys`]: key/value requests are linearizable, executed once, and guarded by their token.
+//! - [`linear`]: I3: package definitions are linearizable, and no acknowledged update is lost.
+//! - [`live`]: I4: enabled packages run within a bounded time after the last fault.
+//! - [`idle`]: I5: unrelated operations do not interrupt a package.
 //! - [`writes`]: I7: a promoted copy has every acknowledged write.
 
 pub mod idle;

@@ -1,4 +1,4 @@
-//! I2 and I6: tokens rise from state to state, equal prefixes of the log are equal states, and any state is consistent.
+//! I2 and I6: tokens never decrease, equal log prefixes produce equal states, and every state is consistent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use pkgctl::engine::check::{consistent, equal_states, tokens_rise};
 use crate::world::{World, sleep};
 
 const EVERY: Duration = Duration::from_millis(100);
-/// States remembered to compare others with.
+/// The number of recent states kept for comparison.
 const KEPT: usize = 256;
 
-/// Looks at every node's state again and again, for as long as the world lasts.
+/// Periodically samples and checks every node's state until the run ends.
 pub async fn watch(world: Arc<World>) {
     let mut seen = Seen::default();
     loop {
@@ -29,7 +29,7 @@ pub async fn watch(world: Arc<World>) {
 
 #[derive(Default)]
 struct Seen {
-    /// The first state seen of each length of the log.
+    /// The first state observed at each log index.
     by_index: BTreeMap<u64, Arc<State>>,
     last: BTreeMap<usize, u64>,
 }

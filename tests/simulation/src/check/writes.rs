@@ -29,7 +29,7 @@ impl Writes {
 /// Checks a copy at the moment before it accepts writes.
 ///
 /// # Errors
-/// It lacks a write, or another copy is still a primary.
+/// Fails if the copy lacks a write, or if another copy is still a primary.
 pub fn check_promotion(world: &World, machine: &Machine) -> Result<(), String> {
     let (name, data) = (&machine.name, machine.data());
     let lost = world.writes.lock().iter().filter(|(at, record)| data.log.get(at - 1) != Some(record)).count();

@@ -1,5 +1,5 @@
-//! Lease elements in the kernel: while one is there its address answers. What the renewing thread asks for is committed
-//! here, compare-and-set, at one instant.
+//! Simulated nftables lease elements. An address is reachable while its element exists. Each request of the renewal
+//! thread is an atomic compare-and-set.
 
 use std::time::Duration;
 
@@ -10,22 +10,21 @@ use crate::machine::Machine;
 use crate::plant::Plant;
 use crate::world::{World, now};
 
-/// Elements are dropped up to that much late (leases.md, `j`).
+/// The maximum delay in the expiry of an element (`j` in docs/internals/leases.md).
 const LATENESS_MAX_US: u64 = 24_900;
 const FOR_EVER: u64 = u64::MAX / 4;
 
-/// An element.
 #[derive(Clone, Copy, Debug)]
 pub struct Element {
     expiry: u64,
     act: ActId,
 }
 
-/// What the kernel answers when the element is not there, or is.
+/// The transaction's precondition failed: an entry was missing or already present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Absent;
 
-/// The true time at which a timeout of that length, begun now, has run out.
+/// The true time at which a timeout that starts now expires.
 fn after(world: &World, machine: &Machine, length: Duration) -> u64 {
     if world.has(Plant::NoExpiry) {
         return FOR_EVER;
@@ -37,16 +36,13 @@ fn act_until(world: &World, expiry: u64) -> u64 {
     expiry + world.lateness(LATENESS_MAX_US)
 }
 
-/// Adds a permit, which opens nothing.
+/// Adds a permit, which allows a later grant but passes no traffic.
 pub fn permit(world: &World, machine: &Machine, place: &Place, length: Duration) {
     let until = after(world, machine, length);
     machine.kernel().permits.insert(place.clone(), until);
 }
 
-/// Deletes the permit and adds the element, if the one is there and the other is not.
-///
-/// # Errors
-/// Otherwise; nothing was changed.
+/// Replaces the permit with an element. Fails without changes if the permit is missing or the element exists.
 pub fn grant(world: &World, machine: &Machine, place: &Place, length: Duration) -> Result<(), Absent> {
     let permitted = machine.kernel().permits.get(place).is_some_and(|until| *until > now());
     let there = machine.kernel().elements.get(place).is_some_and(|element| element.expiry > now());
@@ -79,10 +75,7 @@ fn open(world: &World, machine: &Machine, place: &Place, length: Duration) {
     machine.kernel().elements.insert(place.clone(), Element { expiry, act });
 }
 
-/// Deletes the element and adds it anew, if it is there.
-///
-/// # Errors
-/// Otherwise; nothing was changed.
+/// Resets the element's timeout. Fails without changes if the element is missing or has expired.
 pub fn renew(world: &World, machine: &Machine, place: &Place, length: Duration) -> Result<(), Absent> {
     let element = machine.kernel().elements.get(place).copied();
     let Some(element) = element.filter(|element| element.expiry > now()) else {
@@ -98,7 +91,7 @@ pub fn renew(world: &World, machine: &Machine, place: &Place, length: Duration) 
     Ok(())
 }
 
-/// Deletes permit and element, whether they are there or not.
+/// Deletes the permit and the element if they exist.
 pub fn close(world: &World, machine: &Machine, place: &Place) {
     let element = {
         let mut kernel = machine.kernel();
@@ -110,7 +103,7 @@ pub fn close(world: &World, machine: &Machine, place: &Place) {
     }
 }
 
-/// Deletes all of them.
+/// Deletes all permits and elements of a machine.
 pub fn close_all(world: &World, machine: &Machine) {
     let places: Vec<Place> = {
         let kernel = machine.kernel();

@@ -1,4 +1,4 @@
-//! One program under its leash: it runs from its start until somebody ends it or its deadline comes, whichever is first.
+//! A simulated program under its leash. It runs until it exits, is killed or reaches its deadline.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::plant::Plant;
 use crate::replicated::program::Program;
 use crate::world::{World, now, sleep, sleep_until};
 
-/// A leash is armed before T by rule 22's margin; the kernel is late by less than that.
+/// The maximum delay of a kill, just below the margin of rule 22.
 const LATENESS_MAX_US: u64 = 39_900;
 /// Main processes are numbered from here.
 const FIRST_PID: u64 = 2;
-/// Later than any run; clocks of any rate can still count to it.
+/// A time after the end of any run that overflows no clock.
 pub const FOR_EVER: u64 = u64::MAX / 4;
 
-/// A leash's orders.
+/// A handle for controlling one program.
 pub struct Leash {
     orders: Mutex<Orders>,
     bell: (async_channel::Sender<()>, async_channel::Receiver<()>),
@@ -35,12 +35,12 @@ struct Orders {
     /// The status with which its [`Program`] has exited.
     exit: Option<i32>,
     act: Option<ActId>,
-    /// Its program runs.
+    /// The program is running.
     up: bool,
 }
 
 impl Leash {
-    /// Armed from its first moment.
+    /// Creates a leash that is already armed.
     pub fn new(deadline: HolderTime) -> Arc<Self> {
         let orders = Orders { deadline, asked: false, killed: false, exit: None, act: None, up: false };
         Arc::new(Self { orders: Mutex::new(orders), bell: async_channel::bounded(1) })
@@ -51,7 +51,7 @@ impl Leash {
     }
 
     fn ring(&self) {
-        // A bell that rings already is heard.
+        // If the channel is full, a wake-up is already pending.
         let _ = self.bell.0.try_send(());
     }
 
@@ -61,13 +61,13 @@ impl Leash {
         self.ring();
     }
 
-    /// Asks the program to end.
+    /// Sends the stop signal.
     pub fn ask(&self) {
         self.orders().asked = true;
         self.ring();
     }
 
-    /// Whether the program has been asked to end.
+    /// Whether the stop signal has been sent.
     pub fn is_asked(&self) -> bool {
         self.orders().asked
     }
@@ -78,19 +78,17 @@ impl Leash {
         self.ring();
     }
 
-    /// Whether its program runs.
     pub fn is_up(&self) -> bool {
         self.orders().up
     }
 
-    /// Kills it.
     pub fn kill(&self) {
         self.orders().killed = true;
         self.ring();
     }
 }
 
-/// How a program is going to behave.
+/// The randomly chosen behaviour of a program.
 struct Character {
     starts_after: Duration,
     fails: bool,
@@ -120,14 +118,15 @@ fn character(world: &World) -> Character {
     }
 }
 
-/// What ends a program.
+/// The cause of a program's termination.
 enum End {
     Deadline,
     Killed,
     Itself(Exit),
 }
 
-/// Runs a program until nothing of it is left. A task of the world's own. `command` is none if it cannot be executed.
+/// Runs a program until all its processes are gone. The task is independent of the keeper's process. `command` is None
+/// if the program cannot be executed.
 pub async fn run(
     world: Arc<World>,
     machine: Arc<Machine>,
@@ -139,7 +138,7 @@ pub async fn run(
     let character = character(&world);
     let tell = |event| {
         let input = Input::Program { place: place.clone(), event };
-        // A keeper that is gone hears nothing.
+        // The keeper may have exited.
         let _ = to.try_send(Inbox::Input(input));
     };
     let late = world.lateness(LATENESS_MAX_US);
@@ -173,7 +172,8 @@ pub async fn run(
     tell(ProgramEvent::Gone { by_deadline: matches!(end, End::Deadline) });
 }
 
-/// What runs on every node acts for nobody alone.
+/// Marks the program as running and records its activity. Every-node resources are not exclusive, so they are not
+/// recorded.
 fn begin(world: &World, machine: &Machine, place: &Place, leash: &Leash, late: u64) -> Option<ActId> {
     leash.orders().up = true;
     if !place.is_leased() {
@@ -194,12 +194,12 @@ fn begin(world: &World, machine: &Machine, place: &Place, leash: &Leash, late: u
     Some(act)
 }
 
-/// The true time at which a leash with that deadline has killed.
+/// The true time by which a leash with this deadline has killed its program.
 fn ends_by(world: &World, machine: &Machine, deadline: HolderTime, late: u64) -> u64 {
     if world.has(Plant::NoDeadline) { FOR_EVER } else { machine.clock.holder_instant(deadline) + late }
 }
 
-/// Waits until the program ends, or `at` comes; none means that it came.
+/// Waits until the program terminates. Returns None if the time `at` is reached first.
 async fn wait(
     world: &World,
     machine: &Machine,
@@ -237,7 +237,7 @@ async fn wait(
             if !leash.is_up() || world.weather().ends > 0 {
                 return None;
             }
-            // The weather has changed: it goes on.
+            // Random exits have been disabled since the start, so the program keeps running.
             at = None;
         }
         let next = [Some(dies_at), obeys_at, at].into_iter().flatten().min().unwrap_or(FOR_EVER);

@@ -1,8 +1,8 @@
-//! A machine's kernel, as far as leases go: leashes with their own timers, and lease elements that run out. It needs
-//! nobody of ours to run, and a power loss ends it.
+//! The kernel mechanisms that enforce leases: leash timers and expiring elements. They keep working while the keeper is
+//! frozen or dead, until the machine loses power.
 //!
 //! - [`leash`]: one program under its deadline.
-//! - [`element`]: the lease elements that let an address answer.
+//! - [`element`]: the lease elements that keep an address reachable.
 
 pub mod element;
 pub mod leash;
@@ -17,12 +17,12 @@ use self::element::Element;
 use self::leash::Leash;
 use crate::replicated::controller::Controller;
 
-/// What is up on a machine.
+/// A machine's kernel state.
 #[derive(Default)]
 pub struct Kernel {
     /// Programs, each with its leash.
     pub leashes: BTreeMap<Place, Arc<Leash>>,
-    /// Permits, each with the true time at which it runs out.
+    /// Permits, each with its expiry in true time.
     pub permits: BTreeMap<Place, u64>,
     /// Lease elements of addresses.
     pub elements: BTreeMap<Place, Element>,

@@ -1,4 +1,4 @@
-//! What systemd does: keeps keeper and agent up while the machine has power.
+//! The simulated service manager, which restarts the keeper and the agent while the machine has power.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use crate::world::{World, sleep};
 
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Runs until the power goes.
+/// Runs until the machine loses power.
 pub async fn run(world: Arc<World>, machine: Arc<Machine>, boot: u64) {
     let mine = || {
         let running = machine.running();
@@ -70,7 +70,8 @@ async fn keep_agent(world: &Arc<World>, machine: &Arc<Machine>) {
     }
 }
 
-/// An agent whose disk failed is not started again by itself; what the kernel could not write is dropped by then.
+/// Handles an agent's exit. After a disk failure, unsynced data is lost and the agent is not restarted until the disk
+/// is repaired.
 fn after_end(world: &World, machine: &Machine, ended: Ended) {
     match ended {
         Ended::Refused(why) => {
@@ -80,7 +81,7 @@ fn after_end(world: &World, machine: &Machine, ended: Ended) {
         Ended::NoDisk(_) => {}
         Ended::Retired { disk, .. } => {
             if disk {
-                // Unless an operator has been here already.
+                // The disk may already have been repaired.
                 machine.running().out_of_order = machine.disk.trouble() != Trouble::None;
                 let mut chance = world.new_chance();
                 if let Err(error) = machine.disk.lose(&machine.dir, &mut chance) {

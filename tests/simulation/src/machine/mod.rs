@@ -1,6 +1,7 @@
-//! One machine: clock, disk, kernel, and the processes that its init keeps up.
+//! A simulated machine with its clocks, disk, kernel and processes.
 //!
-//! - [`power`]: on and off; `init`: what systemd does.
+//! - [`power`]: power control, and killing and freezing processes.
+//! - [`init`]: the service manager.
 
 pub mod init;
 pub mod power;
@@ -25,19 +26,14 @@ use crate::kernel::Kernel;
 use crate::replicated::server::Data;
 use crate::world::now;
 
-/// A machine.
 pub struct Machine {
-    /// Its place among the machines.
+    /// The index in `World::machines`.
     pub index: usize,
-    /// Its name.
     pub name: NodeName,
-    /// Where it answers.
     pub address: SocketAddr,
-    /// Its clocks.
     pub clock: Clock,
-    /// Its disk.
     pub disk: Arc<SimDisk>,
-    /// Its state directory.
+    /// The state directory.
     pub dir: PathBuf,
     data: Mutex<Data>,
     kernel: Mutex<Kernel>,
@@ -45,22 +41,22 @@ pub struct Machine {
     breaks: (async_channel::Sender<()>, async_channel::Receiver<()>),
 }
 
-/// What runs on it.
+/// A machine's mutable runtime state.
 #[derive(Default)]
 struct Running {
     power: bool,
-    /// Counts power-ons, so that what belonged to an earlier one ends.
+    /// Counts boots, so that the init task of an earlier boot can exit.
     boot: u64,
     frozen: bool,
     keeper: Option<Keeper>,
     agent: Option<AgentLife>,
-    /// Which node it is; none before it has joined.
+    /// None until the machine has joined the cluster.
     node: Option<NodeId>,
-    /// Which node its keeper has been told it is, and the datagram keys.
+    /// The keeper's configuration, with its node id and datagram keys.
     configured: Option<Box<Configuration>>,
-    /// An operator has not yet looked after its failed disk.
+    /// The agent stays down until the disk is repaired.
     out_of_order: bool,
-    /// The link between its agent and its keeper is not made again.
+    /// The agent cannot reconnect to its keeper.
     link_held: bool,
     disk_takes: Duration,
     wall_offset_ms: i64,
@@ -72,7 +68,7 @@ struct Running {
 const WALL_ORIGIN_MS: i64 = 1_800_000_000_000;
 
 impl Machine {
-    /// A machine without power.
+    /// Creates a machine that is powered off.
     pub fn new(index: usize, clock: Clock, dir: PathBuf) -> Self {
         let name = NodeName::new(format!("n{}", index + 1)).expect("a name");
         let address = SocketAddr::from(([10, 0, 0, index as u8 + 1], 7420));
@@ -97,7 +93,6 @@ impl Machine {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Its kernel.
     pub fn kernel(&self) -> MutexGuard<'_, Kernel> {
         self.kernel.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -118,29 +113,28 @@ impl Machine {
         self.running().wiped.contains(&id)
     }
 
-    /// Its clocks, read now.
+    /// The current readings of the holder and voter clocks.
     pub fn times(&self) -> Now {
         Now { holder: self.clock.holder(now()), voter: self.clock.voter(now()) }
     }
 
-    /// Its wall clock.
     pub fn wall(&self) -> WallMillis {
         let ms = WALL_ORIGIN_MS + (now() / 1_000_000) as i64 + self.running().wall_offset_ms;
         WallMillis(ms.max(0) as u64)
     }
 
-    /// Somebody sets its wall clock.
+    /// Steps the wall clock forwards or backwards.
     pub fn step_wall(&self, by_ms: i64) {
         self.running().wall_offset_ms += by_ms;
     }
 
-    /// How far its timers' rate is off, in millionths.
+    /// The rate error of the machine's timers, in parts per million.
     pub fn ppm(&self) -> i64 {
         let span = 1_000_000_000_000;
         self.clock.voter(span).0.wrapping_sub(self.clock.voter(0).0) as i64 / 1_000_000 - 1_000_000
     }
 
-    /// By which part its slower clock lags behind the faster one.
+    /// The fraction by which the slower clock lags behind the faster one.
     pub fn slowness(&self) -> f64 {
         let span = 1_000_000_000_000;
         let fast = self.clock.holder(span).since(self.clock.holder(0)).as_secs_f64();
@@ -148,17 +142,17 @@ impl Machine {
         1.0 - slow / fast
     }
 
-    /// The true time of a reading of its holder's clock.
+    /// Converts a reading of the holder's clock to true time.
     pub fn instant(&self, reading: HolderTime) -> u64 {
         self.clock.holder_instant(reading)
     }
 
-    /// Breaks the link between its agent and its keeper; it is made again.
+    /// Closes the connection between the agent and the keeper. The agent then reconnects.
     pub fn break_link(&self) {
         let _ = self.breaks.0.try_send(());
     }
 
-    /// Breaks it and keeps it broken, or lets it be made again.
+    /// Disconnects the agent from the keeper until this is called again with `false`.
     pub fn hold_link(&self, held: bool) {
         self.running().link_held = held;
         if held {
@@ -166,72 +160,66 @@ impl Machine {
         }
     }
 
-    /// Whether it is kept broken.
     pub fn is_link_held(&self) -> bool {
         self.running().link_held
     }
 
-    /// Waits until somebody breaks it.
+    /// Waits for a call of `break_link`.
     pub async fn link_broken(&self) {
         let _ = self.breaks.1.recv().await;
     }
 
-    /// Its keeper, if one runs.
     pub fn keeper(&self) -> Option<Keeper> {
         self.running().keeper.clone()
     }
 
-    /// Its agent, if one runs.
     pub fn agent(&self) -> Option<AgentLife> {
         self.running().agent.clone()
     }
 
-    /// Whether it has power.
     pub fn has_power(&self) -> bool {
         self.running().power
     }
 
-    /// Which node it is.
     pub fn node(&self) -> Option<NodeId> {
         self.running().node
     }
 
-    /// It has become that node, or none.
     pub fn set_node(&self, node: Option<NodeId>) {
         self.running().node = node;
     }
 
-    /// Its keeper has been told which node it is.
+    /// Stores the configuration that the keeper has received.
     pub fn configured(&self, configuration: Box<Configuration>) {
         self.running().configured = Some(configuration);
     }
 
-    /// Which node its keeper knows it is.
+    /// The node id in the keeper's configuration.
     pub fn configured_as(&self) -> Option<NodeId> {
         self.running().configured.as_ref().map(|as_told| as_told.node)
     }
 
-    /// The key that its keeper seals with.
+    /// The id of the key with which the keeper authenticates its datagrams.
     pub fn sealing_key(&self) -> Option<u32> {
         self.running().configured.as_ref().and_then(|as_told| as_told.sealing_key)
     }
 
-    /// The newest key that its keeper has.
+    /// The id of the keeper's newest datagram key.
     pub fn newest_key(&self) -> Option<u32> {
         self.running().configured.as_ref()?.keys.last_key_value().map(|(id, _)| *id)
     }
 
-    /// Whether its keeper accepts what is sealed with that key.
+    /// Whether the keeper accepts datagrams that use this key.
     pub fn accepts_key(&self, key: u32) -> bool {
         self.running().configured.as_ref().is_some_and(|as_told| as_told.keys.contains_key(&key))
     }
 
-    /// Whether it has a store, so that an agent can be a member here.
+    /// Whether the machine has a log store, which an agent needs in order to start.
     pub fn has_store(&self) -> bool {
         self.dir.join(IDENTITY_FILE).exists()
     }
 
-    /// Its disk answers after so long from the agent's next start on.
+    /// Sets the disk latency, which takes effect when the agent next starts.
     pub fn set_disk_takes(&self, takes: Duration) {
         self.running().disk_takes = takes;
     }

@@ -1,4 +1,4 @@
-//! Power on and off, and what kills, stops and thaws processes.
+//! Powers machines on and off, and kills, freezes and thaws their processes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,14 +10,11 @@ use crate::plant::Plant;
 use crate::process::Process;
 use crate::world::World;
 
-/// Which of a machine's processes.
+/// Selects a machine's daemons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The agent.
     Agent,
-    /// The keeper.
     Keeper,
-    /// Both.
     Both,
 }
 
@@ -32,7 +29,7 @@ impl Part {
 }
 
 impl Machine {
-    /// The power comes, and init begins.
+    /// Powers the machine on and starts its init task.
     pub fn power_on(self: &Arc<Self>, world: &Arc<World>) {
         let boot = {
             let mut running = self.running();
@@ -47,7 +44,7 @@ impl Machine {
         crate::world::spawn(super::init::run(world.clone(), self.clone(), boot));
     }
 
-    /// The power goes: nothing runs any more, and what was not synced is lost, all or some.
+    /// Cuts the power. All processes die, and some or all unsynced data is lost.
     pub fn power_off(self: &Arc<Self>, world: &World) {
         if !std::mem::take(&mut self.running().power) {
             return;
@@ -68,7 +65,7 @@ impl Machine {
         self.kernel().leashes.values().cloned().collect()
     }
 
-    /// Nothing on it acts any more, at this very instant.
+    /// Immediately ends all resource activity on this machine.
     fn end_acts(&self, world: &World) {
         element::close_all(world, self);
         self.kernel().leashes.clear();
@@ -80,7 +77,7 @@ impl Machine {
         }
     }
 
-    /// Processes die. With the keeper dies what it runs.
+    /// Kills daemons. Killing the keeper also kills its programs.
     pub fn kill(&self, world: &World, part: Part) {
         let (agent, keeper) = {
             let mut running = self.running();
@@ -111,7 +108,7 @@ impl Machine {
         agent.into_iter().chain(keeper).chain(controller).collect()
     }
 
-    /// Processes stand still.
+    /// Suspends daemons, like SIGSTOP.
     pub fn freeze(&self, part: Part) {
         if part == Part::Both {
             self.running().frozen = true;
@@ -119,19 +116,19 @@ impl Machine {
         self.processes(part).iter().for_each(|process| process.stop());
     }
 
-    /// Whatever stood still goes on.
+    /// Resumes the frozen daemons.
     pub fn thaw(&self) {
         self.running().frozen = false;
         self.processes(Part::Both).iter().for_each(|process| process.go_on());
     }
 
-    /// An operator has looked after whatever was wrong with its disk.
+    /// Clears the disk fault and allows the agent to restart.
     pub fn repair(&self) {
         self.disk.set_trouble(crate::disk::Trouble::None);
         self.running().out_of_order = false;
     }
 
-    /// Asks the keeper to end in good order, as `systemctl stop` does.
+    /// Stops the keeper gracefully, as `systemctl stop` does.
     pub fn terminate_keeper(&self) {
         if let Some(keeper) = self.keeper().filter(|keeper| keeper.listens.load(Ordering::Relaxed)) {
             let _ = keeper.inbox.try_send(crate::keeper::Inbox::Input(pkgctl::keeper::core::Input::Terminate));

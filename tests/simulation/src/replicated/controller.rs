@@ -1,4 +1,5 @@
-//! The controller's loop and socket, after `pkgctl::replica::{controller, server}`. It polls where those are woken.
+//! The controller's loop and socket, modelled on `pkgctl::replica::{controller, server}`. It polls instead of using
+//! wake-ups.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,9 +21,7 @@ pub(super) const POLL: Duration = Duration::from_millis(5);
 
 /// The main process of a copy's leash.
 pub struct Controller {
-    /// Its process.
     pub process: Arc<Process>,
-    /// Its leash.
     pub leash: Arc<Leash>,
     pub(super) world: Arc<World>,
     pub(super) machine: Arc<Machine>,
@@ -30,7 +29,7 @@ pub struct Controller {
     shared: Mutex<Shared>,
 }
 
-/// What the loop shares with the socket.
+/// State shared between the loop and the socket.
 #[derive(Default)]
 pub(super) struct Shared {
     orders: Option<Orders>,
@@ -47,7 +46,7 @@ pub(super) struct Anchor {
     pub is_tied: bool,
 }
 
-/// The agent's side of an exchange, after `pkgctl::host::replica::exchange`.
+/// The agent's side of an exchange, modelled on `pkgctl::host::replica::exchange`.
 ///
 /// # Errors
 /// The controller is gone or frozen.
@@ -74,7 +73,7 @@ impl Controller {
         controller
     }
 
-    /// Its leash has ended, and with it the server. The anchor sees its connection close.
+    /// Called when the controller's leash ends. Kills the server and closes the anchor's connection.
     pub(super) fn end(&self) {
         self.log("has exited");
         self.process.kill();

@@ -1,4 +1,4 @@
-//! The controller's operations on the server and its data, after `pkgctl::replica::postgresql`.
+//! The controller's operations on the server and its data, modelled on `pkgctl::replica::postgresql`.
 //!
 //! An operation returns none when a server does not answer.
 
@@ -55,7 +55,7 @@ impl Controller {
         Some(())
     }
 
-    /// Like a rewind, it ruins the data before it has the new one, so an untimely rebuild loses writes (R11).
+    /// Like a rewind, this destroys the old data before installing the new, so an untimely rebuild loses writes (R11).
     async fn rebuild(&self, orders: &Orders, rebuild: Rebuild) -> Option<()> {
         self.observe(|seen| (seen.needs_rebuild, seen.following) = (false, None));
         let upstream = orders.upstream.as_ref()?;

@@ -1,4 +1,4 @@
-//! Faults and operations that a storm does not draw, because that would change the runs of the other modes.
+//! Faults and operations for the replicated mode. Adding them to `storm` would change the other modes' runs.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::world::{World, now, sleep};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
-    /// It lasts until the storm is healed.
+    /// The node stays drained until the storm has ended.
     Drain,
     KillCopy,
     FreezeController,
@@ -20,7 +20,7 @@ enum Fault {
     Wipe,
 }
 
-/// Injects one fault after another until then, with at most one wipe.
+/// Injects faults sequentially until the given time, with at most one wipe.
 pub async fn inject(world: &World, members: usize, until: u64) {
     let mut faults = vec![Fault::Drain, Fault::KillCopy, Fault::FreezeController, Fault::FreezeServer, Fault::Wipe];
     loop {

@@ -1,8 +1,10 @@
-//! One package with a synchronously replicated database goes through storms.
+//! Runs random faults against one package with a synchronously replicated database.
 //!
-//! The agent's side is shipped code. The processes of `pkgctl::replica` and the database are simulated:
+//! The agent runs production code. The processes of `pkgctl::replica` and the database are simulated:
 //!
-//! - [`program`]: what the leashes run, and the anchor. [`controller`] and `driver`: the controller. [`server`]: the database.
+//! - [`program`]: the programs in the leashes, including the anchor.
+//! - [`controller`], `driver`: the controller.
+//! - [`server`]: the database.
 //! - `fault`: additional faults.
 
 pub mod controller;
@@ -33,7 +35,7 @@ const IN_SYNC_WITHIN: Duration = live::WITHIN.saturating_add(Duration::from_secs
 /// Creates a cluster of that size, and checks that it recovers from each storm and from a total power loss.
 ///
 /// # Errors
-/// It does not recover. A violation of I7 goes to [`World::broken`].
+/// Fails if the cluster does not recover. A violation of I7 goes to [`World::broken`].
 pub async fn play(world: &Arc<World>, storm: &Arc<Storm>, members: usize) -> Result<(), String> {
     setup::set_up(world, Plan { members, packages: 0 }).await?;
     while members::look(world, |state| state.level < Level::PROGRAM) != Some(false) {

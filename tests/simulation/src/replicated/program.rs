@@ -1,4 +1,4 @@
-//! What runs in the two leashes of a replicated resource, and the tie that kills a copy with its anchor.
+//! The controller and anchor programs of a replicated resource. The anchor's death kills the copy.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub enum Program {
 }
 
 impl Program {
-    /// Starts a command; none if it is neither of the two.
+    /// Starts a command. None if it is neither a controller nor an anchor.
     pub fn start(
         world: &Arc<World>,
         machine: &Arc<Machine>,
@@ -38,7 +38,7 @@ impl Program {
         }
     }
 
-    /// Its leash has ended.
+    /// Called when the program's leash ends.
     pub fn end(self) {
         match self {
             Self::Controller(controller) => controller.end(),
@@ -53,7 +53,7 @@ impl Program {
     }
 }
 
-/// The anchor connects to the controller, which later has it exit.
+/// Connects the anchor to the controller, which decides when the anchor exits.
 async fn bind(machine: Arc<Machine>, leash: Arc<Leash>, token: Token) {
     while leash.is_up() && !leash.is_asked() {
         let controller = machine.kernel().controller.clone();

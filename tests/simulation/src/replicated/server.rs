@@ -22,7 +22,7 @@ pub type Record = u64;
 /// A data directory. Every change is durable at once.
 #[derive(Clone, Debug)]
 pub struct Data {
-    /// What an inspection finds.
+    /// The result of inspecting the directory.
     pub content: Content,
     /// The last rebuild that was carried out.
     pub rebuilt: LogIndex,
@@ -37,17 +37,15 @@ impl Data {
 
 /// A running server. It is a process of its own, so it continues while its controller is frozen.
 pub struct Server {
-    /// Its process.
     pub process: Arc<Process>,
     world: Arc<World>,
     machine: Arc<Machine>,
     memory: Mutex<Memory>,
 }
 
-/// What a server loses when it stops.
+/// A server's volatile state.
 #[derive(Default)]
 pub struct Memory {
-    /// It accepts writes.
     pub is_primary: bool,
     /// Commits wait for all of these.
     pub wait_for: Vec<CopyId>,
@@ -57,7 +55,7 @@ pub struct Memory {
     pub upstream: Option<Upstream>,
     /// The claim whose primary has answered the last request, and whether this copy's log is a prefix of its log.
     pub stream: Option<(LogIndex, bool)>,
-    /// What each replica has flushed, and when it last said so.
+    /// Each replica's flushed position, and the time of its last report.
     flushed: BTreeMap<CopyId, (usize, u64)>,
 }
 
@@ -91,7 +89,6 @@ impl Server {
         server
     }
 
-    /// Its memory.
     pub fn lock(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -154,7 +151,7 @@ impl Server {
             && memory.wait_for.iter().all(|id| has_flushed(id) || is_skipped(id))
     }
 
-    /// Confirms what this copy has, and fetches what follows.
+    /// Confirms this copy's position to the upstream, and fetches newer records.
     async fn stream(&self) {
         let Some(upstream) = self.lock().upstream.clone() else { return };
         let (id, position, last) = {

@@ -1,4 +1,4 @@
-//! The faults.
+//! The random faults and their injection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,71 +9,67 @@ use crate::machine::power::Part;
 use crate::members;
 use crate::world::{Weather, World, now, sleep};
 
-/// Which way a machine is cut off.
+/// The direction in which a machine is isolated.
 #[derive(Clone, Copy, Debug)]
 pub enum Way {
-    /// It neither hears nor is heard.
     Both,
-    /// It hears nothing.
+    /// Inbound traffic is dropped.
     In,
-    /// It is not heard.
+    /// Outbound traffic is dropped.
     Out,
 }
 
-/// Something that goes wrong, for a while.
+/// A temporary fault. A `usize` argument is a machine's index.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// A process dies.
     Crash(usize, Part),
-    /// Processes stand still.
     Freeze(usize, Part),
-    /// Every process of ours stands still, on several machines.
+    /// All pkgctl processes freeze on several machines.
     FreezeAll(Vec<usize>),
-    /// The power goes.
+    /// These machines lose power.
     Power(Vec<usize>),
     /// A machine is cut off from all others.
     Cut(usize, Way),
     /// Two machines do not reach each other, one way or both.
     Between(usize, usize, Way),
-    /// A machine's link comes and goes.
+    /// A machine's link repeatedly goes down and up.
     Flap(usize),
-    /// A bad cable: so many in a thousand are lost.
+    /// Packet loss, in permille.
     Loss(usize, u64),
-    /// Whatever comes to a machine comes late.
+    /// A machine's inbound traffic is delayed.
     Slow(usize),
     /// Leadership is handed over.
     Transfer,
-    /// A machine is given up, and comes back as another node with an empty disk.
+    /// A node is removed, and its machine rejoins as a new node with an empty disk.
     Replace(usize),
     /// A disk is full.
     Full(usize),
     /// A disk's syncs fail.
     SyncFails(usize),
-    /// A disk is slow.
     SlowDisk(usize),
-    /// An agent is restarted in good order, as for an upgrade.
+    /// An agent is restarted gracefully, as for an upgrade.
     Upgrade(usize),
-    /// A keeper is stopped in good order.
+    /// A keeper is stopped gracefully.
     StopKeeper(usize),
-    /// A wall clock is set wrong.
+    /// A wall clock is stepped.
     WallStep(usize),
     /// The link between an agent and its keeper breaks.
     Link(usize),
-    /// Answers come late to a machine; then it is cut off.
+    /// A machine's inbound traffic is delayed, and then the machine is cut off.
     LateThenCut(usize),
-    /// An owner's datagrams reach its voters in turns, and its leader never; its agent learns of nothing.
+    /// An owner's datagrams are dropped for each voter in turn and always for the leader, while its agent is frozen.
     Dance,
-    /// A machine is cut off, and every other one's keeper dies and comes back at once.
+    /// A machine is cut off, and all other keepers crash and restart.
     CutAndRestart(usize),
-    /// Resources fail, hang, come late and end by themselves.
+    /// Resources fail, hang, start slowly and exit unexpectedly.
     Weather,
 }
 
-/// Draws one.
+/// Chooses a random fault.
 pub fn drawn(world: &World, members: usize) -> Fault {
     let mut chance = world.chance();
     let drawn = chance.index(members);
-    // The first machine may have the slowest clocks.
+    // Favour the first machine, which may have the slowest clocks.
     let at = if chance.chance(250) { 0 } else { drawn };
     let other = (at + 1 + chance.index(members.max(2) - 1)) % members;
     let part = [Part::Agent, Part::Keeper, Part::Both][chance.index(3)];
@@ -104,7 +100,7 @@ pub fn drawn(world: &World, members: usize) -> Fault {
 }
 
 impl Fault {
-    /// Lets it happen, and makes it undone. Nothing new begins after `until`.
+    /// Injects the fault and later reverts it. `until` is the end of the storm.
     pub async fn happen(&self, world: &Arc<World>, lasts: Duration, until: u64) {
         let machine = |at: &usize| &world.machines()[*at];
         match self {
@@ -196,7 +192,7 @@ pub fn isolate(world: &World, at: usize, way: Way) {
     others(world, at).for_each(|other| cut(world, at, other, way));
 }
 
-/// It reaches them again.
+/// Reverts `isolate`.
 pub fn reconnect(world: &World, at: usize) {
     others(world, at).for_each(|other| mend(world, at, other));
 }
@@ -215,8 +211,8 @@ async fn late_then_cut(world: &Arc<World>, at: usize) {
     reconnect(world, at);
 }
 
-/// While one voter after the other misses renewals, agrees to the session's end and hears them again, the owner has a
-/// majority all the time.
+/// Each voter in turn misses renewals, agrees to the expiry and receives renewals again, while the owner keeps a
+/// majority throughout.
 async fn dance(world: &Arc<World>) {
     let owner =
         members::look(world, |state| state.packages.values().find_map(|entry| Some(entry.owner.as_ref()?.node)));
@@ -238,7 +234,7 @@ async fn dance(world: &Arc<World>) {
         world.net.deafen(owner.index, at);
         sleep(world.pause(ttl_us, ttl_us * 3 / 2)).await;
         world.net.undeafen(owner.index, at);
-        // Before or after the voter's fence is healed (rule 11).
+        // Continue either before or after the voter's fence is cleared (rule 11).
         let healed = world.chance().chance(500);
         sleep(if healed { world.pause(ttl_us, ttl_us * 3) } else { world.pause(0, ttl_us / 8) }).await;
     }
@@ -276,7 +272,7 @@ async fn trouble(machine: &Machine, trouble: Trouble, lasts: Duration) {
     machine.repair();
 }
 
-/// Hands leadership over, if somebody leads and another can.
+/// Asks the current leader, if any, to hand over leadership.
 pub async fn transfer(world: &Arc<World>) {
     for machine in world.machines() {
         let Some((life, agent)) = machine.agent().and_then(|life| Some((life.clone(), life.agent()?))) else {
@@ -289,7 +285,7 @@ pub async fn transfer(world: &Arc<World>) {
     }
 }
 
-/// Restarts an agent in good order: leadership is handed over, the store closed.
+/// Restarts an agent gracefully: it first hands over leadership and closes its store.
 pub async fn upgrade(world: &Arc<World>, machine: &Arc<Machine>) {
     let Some((life, agent)) = machine.agent().and_then(|life| Some((life.clone(), life.agent()?))) else { return };
     let orderly = async move {
@@ -302,12 +298,12 @@ pub async fn upgrade(world: &Arc<World>, machine: &Arc<Machine>) {
     machine.kill(world, Part::Agent);
 }
 
-/// Gives a machine up and lets it come back as another node.
+/// Removes a machine's node and rejoins the machine as a new node.
 async fn replace(world: &Arc<World>, machine: &Arc<Machine>, until: u64) {
     machine.power_off(world);
     let left = Duration::from_nanos(until.saturating_sub(now())) + Duration::from_secs(5);
     if members::remove(world, machine, left).await {
-        // No power since it was given up; somebody may have switched it on.
+        // Another fault may have powered the machine on during the removal.
         machine.power_off(world);
         if let Err(error) = members::wipe(machine) {
             world.broken(format!("a simulated disk could not be wiped: {error}"));

@@ -1,4 +1,4 @@
-//! The end of a storm: every fault undone, every machine switched on, and those that were removed back as new nodes.
+//! Ends a storm: reverts every fault, powers all machines on, and rejoins removed machines as new nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +10,10 @@ use crate::machine::Machine;
 use crate::members;
 use crate::world::{Weather, World, now, sleep};
 
-/// Until a machine that was removed has joined again.
+/// The timeout for a removed machine to rejoin.
 const REJOIN: Duration = Duration::from_secs(90);
 
-/// Undoes everything.
-///
-/// # Errors
-/// When a machine could not come back.
+/// Restores the full cluster. Fails if a fault does not end or a machine cannot rejoin in time.
 pub async fn heal(world: &Arc<World>, storm: &Storm, members: usize) -> Result<(), String> {
     world.log(format_args!("everything is healed"));
     undo(world, members);
@@ -48,7 +45,7 @@ fn undo(world: &Arc<World>, members: usize) {
     }
 }
 
-/// A machine whose node was removed, or which has not joined, joins.
+/// Joins the machine if it is not a member.
 async fn bring_back(world: &Arc<World>, machine: &Arc<Machine>) -> Result<(), String> {
     let begun = now();
     loop {
@@ -62,7 +59,7 @@ async fn bring_back(world: &Arc<World>, machine: &Arc<Machine>) -> Result<(), St
         match member {
             Some((true, false)) => return Ok(()),
             Some((false, _)) => rejoin(world, machine).await?,
-            // It is needed until it is let go.
+            // A leaving node is still needed until its removal has completed.
             Some((true, true)) | None => sleep(Duration::from_millis(200)).await,
         }
         if now() - begun > REJOIN.as_nanos() as u64 {

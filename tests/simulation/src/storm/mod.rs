@@ -1,6 +1,8 @@
-//! A storm: faults drawn from the seed, several at a time, each with its own length, until it is over.
+//! A storm is a period of random, overlapping faults, each with its own duration.
 //!
-//! - [`fault`]: the faults. [`plot`]: arranged ones. [`heal`]: what makes everything whole again.
+//! - [`fault`]: the random faults.
+//! - [`plot`]: scripted faults.
+//! - [`heal`]: recovery after a storm.
 
 pub mod fault;
 pub mod heal;
@@ -12,7 +14,7 @@ use std::time::Duration;
 
 use crate::world::{World, now, sleep, spawn};
 
-/// What is going on.
+/// Counters of injected and active faults.
 #[derive(Default)]
 pub struct Storm {
     under_way: AtomicUsize,
@@ -20,16 +22,15 @@ pub struct Storm {
     begun: AtomicUsize,
 }
 
-/// Faults at one time.
+/// The maximum number of concurrent faults.
 const AT_ONCE_MAX: usize = 3;
 
 impl Storm {
-    /// Faults begun so far.
+    /// The number of faults injected so far.
     pub fn begun(&self) -> usize {
         self.begun.load(Ordering::Relaxed)
     }
 
-    /// Whether any fault is going on.
     pub fn is_raging(&self) -> bool {
         self.under_way.load(Ordering::Relaxed) > 0
     }
@@ -39,7 +40,7 @@ impl Storm {
         self.replacing.load(Ordering::Relaxed) > 0
     }
 
-    /// Lets faults happen until then.
+    /// Injects random faults until the given time.
     pub async fn rage(self: &Arc<Self>, world: &Arc<World>, members: usize, until: u64) {
         while now() < until {
             sleep(world.pause(100_000, 2_500_000)).await;
@@ -70,7 +71,7 @@ impl Storm {
         });
     }
 
-    /// Short, about a lease long, or long; never beyond the storm's end.
+    /// A random fault duration: short, about one lease, or long, but never beyond the end of the storm.
     fn length(&self, world: &World, until: u64) -> Duration {
         let ttl_ms = world.profile.ttl().0;
         let ms = match world.draw(0, 5) {

@@ -1,5 +1,5 @@
-//! Whole runs of the simulation, and what its checks find. One program, because each has all of the manager's generic code in it
-//! once more; so the library has no tests of its own.
+//! Complete simulation runs, and tests of the checkers. They share one executable, and the library has no unit tests,
+//! because each executable compiles all of pkgctl's generic code again.
 
 mod bites;
 mod plants;

@@ -82,8 +82,9 @@ fn a_primary_that_stops_waiting_early_or_outlives_its_anchor_is_found() {
     }
 }
 
-/// Rules that no storm finds soon, each with the plot that was arranged for it and the first of its eight seeds. Two more show in tests/lease_model/seeded.rs alone: where
-/// they are missing here, an agent that gives back what it cannot start stands in for them.
+/// Rules whose absence random faults rarely reveal, each with its plot and the first of eight seeds. Two more rules are
+/// tested only in tests/lease_model/seeded.rs, because here the agent masks them by releasing a package that it cannot
+/// start.
 const ARRANGED: [(&str, Plot, u64); 10] = [
     ("TwoClocksErr", Plot::Drift, 0),
     ("PromiseLapsed", Plot::Drift, 0),

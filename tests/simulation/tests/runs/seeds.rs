@@ -1,6 +1,6 @@
-//! A fixed set of seeds, each plot once, and that the same seed gives the same run.
+//! Runs a fixed set of seeds and each plot once, and checks that runs are deterministic.
 //!
-//! `cargo run --release -p pkgctl-sim -- --seeds N` runs more; docs/internals/testing.md.
+//! `cargo run --release -p pkgctl-sim -- --seeds N` runs more; see docs/internals/testing.md.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +8,7 @@ use simulation::plant::Plant;
 use simulation::run::{Options, run};
 use simulation::storm::plot::Plot;
 
-/// Of every run of the tests.
+/// The seeds that every test run covers.
 const SEEDS: std::ops::Range<u64> = 0..2;
 
 /// Runs seeds, each with its plot if one is named, on as many threads as there are cores.

@@ -2,7 +2,7 @@
 
 use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
-/// Makes `fn name() { … }` a test whose body is handed over.
+/// Turns a function into a test that passes its body to `crate::machine::running` as a closure.
 #[proc_macro_attribute]
 pub fn lab(arguments: TokenStream, function: TokenStream) -> TokenStream {
     let mut tokens: Vec<TokenTree> = function.into_iter().collect();

@@ -1,13 +1,13 @@
-//! `cargo quick`: format, lints, and the tests that need nothing but a compiler. The gate begins with `cargo quick lints`: its
-//! second stage runs all tests.
+//! `cargo quick`: runs the format check, the lints, and the tests that need only a compiler. CI uses `cargo quick
+//! lints` and runs all tests separately.
 
 use std::process::{Command, ExitCode};
 
-/// Test programs of this stage, beside the library's own tests.
+/// The test programs that `cargo quick` runs in addition to the unit tests.
 const QUICK: &[&str] = &["lease_model", "planner", "repo"];
 
-/// Those of the gate's second stage: they start processes, build namespaces, or search for long. A new test program is named
-/// in one of the two.
+/// The remaining test programs, which start processes, create namespaces or run long searches. Every test program must
+/// be in one of the two lists.
 const LATER: &[&str] = &["cluster", "guests", "hostile", "keeper", "kv_memory", "nemesis", "net", "raft"];
 
 fn main() -> ExitCode {

@@ -1,4 +1,4 @@
-//! Who plays what in a plot: an owner of the star package, the leader, and the other members; and what plots wait for.
+//! Assigns the roles in a plot (owner, leader and other members), and provides steps that plots share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,37 +12,35 @@ use crate::members::REQUEST;
 use crate::storm::fault;
 use crate::world::{World, now, sleep};
 
-/// What a plot needs did not come about.
+/// A precondition of a plot was not met.
 #[derive(Debug)]
 pub struct Absent(pub &'static str);
 
-/// Who is to own the star.
+/// The machine that must own the package under test.
 #[derive(Clone, Copy, Debug)]
 pub enum Wanted {
-    /// Anybody.
     Anybody,
-    /// The first node of its list.
+    /// The first node in the package's list.
     Preferred,
-    /// That machine.
+    /// The machine with this index.
     Machine(usize),
 }
 
-/// Who plays what.
+/// The machines of a plot, by role.
 pub struct Cast {
-    /// The package that it is about; every member may own it.
+    /// The package under test, which every member can run.
     pub star: PackageName,
-    /// Its owner, who does not lead.
+    /// The package's owner, which is not the leader.
     pub owner: Arc<Machine>,
-    /// The leader.
     pub leader: Arc<Machine>,
-    /// The other members, in an order that the seed draws.
+    /// The other members, in a seed-dependent order.
     pub others: Vec<Arc<Machine>>,
 }
 
 const ATTEMPTS_MAX: u32 = 12;
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Finds them; the star is moved and leadership handed over where that is needed.
+/// Assigns the roles, moving the package and transferring leadership if necessary.
 pub async fn assemble(world: &Arc<World>, wanted: Wanted) -> Result<Cast, Absent> {
     let star = PackageName::new("p1").map_err(|_| Absent("a name"))?;
     for _ in 0..ATTEMPTS_MAX {
@@ -93,7 +91,7 @@ pub async fn move_to(world: &Arc<World>, leader: &Machine, package: &PackageName
     }
 }
 
-/// Puts a command through that machine's agent.
+/// Submits a command through this machine's agent.
 pub async fn ask(world: &World, at: &Machine, command: Command) {
     let Some((life, agent)) = at.agent().and_then(|life| Some((life.clone(), life.agent()?))) else { return };
     world.log(format_args!("operator at n{}: {command:?}", at.index + 1));
@@ -102,7 +100,6 @@ pub async fn ask(world: &World, at: &Machine, command: Command) {
     world.log(format_args!("operator is told {reply:?}"));
 }
 
-/// The machine that leads.
 pub fn leader(world: &World) -> Option<Arc<Machine>> {
     let leads = |machine: &&Arc<Machine>| {
         machine.agent().and_then(|life| life.agent()).is_some_and(|agent| agent.consensus.status().is_leader())
@@ -110,12 +107,12 @@ pub fn leader(world: &World) -> Option<Arc<Machine>> {
     world.machines().iter().find(leads).cloned()
 }
 
-/// What is applied on a machine.
+/// A machine's applied state.
 pub fn state_at(machine: &Machine) -> Option<Arc<State>> {
     Some(machine.agent()?.agent()?.consensus.state())
 }
 
-/// Whether both resources of the package act on one such machine.
+/// Whether both resources of the package are active on a machine that satisfies the predicate.
 pub fn acts_on(world: &World, package: &PackageName, such: impl Fn(usize) -> bool) -> bool {
     let acts = world.acts.now(now());
     acts.values().filter(|act| act.package == *package && such(act.machine)).count() >= 2
@@ -126,7 +123,7 @@ pub fn session_of(state: &State, node: Option<NodeId>) -> Option<SessionId> {
     state.sessions.iter().rev().find(|(_, session)| Some(session.node) == node).map(|(id, _)| *id)
 }
 
-/// Waits until something is so at a machine.
+/// Waits until a machine's applied state satisfies a condition.
 pub async fn until(
     what: &'static str,
     within: Duration,
@@ -136,7 +133,7 @@ pub async fn until(
     until_so(what, within, || state_at(at).is_some_and(|state| so(&state))).await
 }
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub async fn until_so(what: &'static str, within: Duration, so: impl Fn() -> bool) -> Result<(), Absent> {
     let end = now() + u64::try_from(within.as_nanos()).unwrap_or(u64::MAX);
     while !so() {
@@ -148,18 +145,18 @@ pub async fn until_so(what: &'static str, within: Duration, so: impl Fn() -> boo
     Ok(())
 }
 
-/// Part of a lease time, in thousandths.
+/// A multiple of the ttl, in permille.
 pub fn lease(world: &World, permille: u64) -> Duration {
     Duration::from_micros(world.profile.ttl().0 * permille)
 }
 
-/// No datagram passes between the two.
+/// Drops datagrams between two machines in both directions.
 pub fn deafen(world: &World, one: &Machine, other: &Machine) {
     world.net.deafen(one.index, other.index);
     world.net.deafen(other.index, one.index);
 }
 
-/// No stream passes between that machine and any other.
+/// Blocks streams between a machine and all others.
 pub fn hush(world: &World, machine: &Machine) {
     world.net.hush_all(machine.index, world.machines().len());
 }

@@ -1,5 +1,6 @@
-//! Rules 9, 10 and 12: the lease's majority moves from one voter to another while each of them agrees to its end, and the
-//! owner holds its lease all the time. The fence, the new incarnation and the wait for it each stand against that.
+//! Rules 9, 10 and 12: the lease's majority moves from one voter to another while each in turn agrees to the expiry, so
+//! that the owner would keep its lease. The fence, the incarnation check and the wait for `VoterUp` each prevent one
+//! variant.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,30 +11,30 @@ use super::cast::{Absent, Wanted, assemble, hush, lease, until, until_so};
 use crate::machine::power::Part;
 use crate::world::{World, sleep};
 
-/// What happens to the first voter between its agreement and the next renewal that it hears.
+/// The event on the first voter between its agreement and its next renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Between {
     Nothing,
     /// Its keeper restarts.
     Restart,
-    /// The same, and its agent reaches nobody.
+    /// Its keeper restarts while its agent is cut off.
     MuteRestart,
 }
 
-/// A keeper's restart, and its `VoterUp`.
+/// The timeout for a keeper to restart and commit its `VoterUp`.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(4);
-/// What an agent tells its keeper on attach is there.
+/// Enough time for an agent to send its state to a new keeper.
 const TOLD: Duration = Duration::from_millis(150);
 
 pub async fn play(world: &Arc<World>, between: Between) -> Result<(), Trouble> {
     let cast = assemble(world, Wanted::Anybody).await?;
     let [first, second, witness] = &cast.others[..] else { return Err(Absent("three other voters").into()) };
     let (owner, leader) = (&cast.owner, &cast.leader);
-    // The worst owner: it never learns that it lost the package.
+    // In the worst case, the owner never learns that it lost the package.
     owner.freeze(Part::Agent);
     world.net.deafen(owner.index, leader.index);
     world.net.deafen(owner.index, first.index);
-    // Leader and first voter agree; the other two and the owner itself carry the lease.
+    // The leader and the first voter agree to the expiry. The owner and the other two voters keep renewing the lease.
     sleep(lease(world, 1_200)).await;
     let before = super::cast::state_at(leader).ok_or(Absent("the leader"))?;
     match between {
@@ -62,7 +63,7 @@ pub async fn play(world: &Arc<World>, between: Between) -> Result<(), Trouble> {
         sleep(lease(world, 300)).await;
         world.net.deafen(owner.index, second.index);
     }
-    // Those who carry the lease now hear of its end late.
+    // The voters that now renew the lease learn of the expiry late.
     [first, witness].into_iter().for_each(|voter| voter.hold_link(true));
     sleep(lease(world, 1_500)).await;
     owner.thaw();

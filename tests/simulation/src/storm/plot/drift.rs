@@ -1,5 +1,5 @@
-//! Rule 1: the owner's clocks are as slow as is allowed, everybody else's as fast, and the owner is cut off and stands
-//! still, so that only its kernel ends what it runs. Its lease must be shorter than its voters' promises by both errors.
+//! Rule 1: the owner's clocks are as slow as allowed and all others as fast as allowed. The owner is cut off and
+//! frozen, so only its kernel stops its resources. Its lease must be shorter than the promises by both clocks' errors.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::machine::power::Part;
 use crate::storm::fault::{self, Way};
 use crate::world::{World, sleep};
 
-/// So often, because much must fit into the few milliseconds that one clock's error makes.
+/// Repeated, because a violation needs the whole takeover to fit within the few milliseconds of one clock's error.
 const TIMES: u32 = 3;
 
 pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {

@@ -1,7 +1,8 @@
-//! Arranged faults, which chance would bring about too seldom: several events, each in its moment, that only one rule of
-//! docs/internals/leases.md stands against. A seed draws one plot or none, and it is played before each of its storms.
+//! Plots are scripted fault sequences that random faults would rarely produce. Each is safe only because of a
+//! particular rule, most of them in docs/internals/leases.md. A seed selects at most one plot, which runs before each
+//! storm.
 //!
-//! - [`cast`]: who plays what. [`drift`], [`dance`], [`stale`], [`shrink`], [`replay`], [`released`], [`rekeyed`]: the plots.
+//! [`cast`] assigns the machines' roles. The other modules implement the plots.
 
 mod cast;
 mod dance;
@@ -25,38 +26,38 @@ use test_support::Random;
 
 use self::cast::Absent;
 
-/// An arranged fault.
+/// A scripted fault sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plot {
     /// The owner has the slowest clocks that are allowed, all others the fastest, and it is cut off.
     Drift,
-    /// A voter misses renewals, agrees, and hears them again; then another one misses them.
+    /// One voter misses renewals, agrees to the expiry, and receives renewals again. Then another voter misses them.
     Dance,
-    /// The same; in between, the first one's keeper restarts.
+    /// Like `Dance`, but the first voter's keeper restarts in between.
     RestartDance,
-    /// The same; and the restarted keeper's `VoterUp` does not reach the log.
+    /// Like `RestartDance`, but the restarted keeper's `VoterUp` does not reach the log.
     MuteDance,
-    /// A host does not learn that its session, never renewed yet, has expired; then the voters restart and hear it.
+    /// A host does not learn that its never-renewed session has expired. Then the voters restart and receive its
+    /// renewals.
     StaleHost,
-    /// Two members are removed at once, and of the new lease set the owner, and those that are removed, learn nothing.
+    /// Two members are removed together. Neither they nor the owner learn of the new lease set.
     Shrink,
-    /// The owner is cut off, and what it had sent is sent again, over and over.
+    /// The owner is cut off, and its earlier renewals are replayed continuously.
     Replays,
-    /// The same; and every other keeper restarts at once.
+    /// Like `Replays`, but all other keepers also restart.
     RestartReplays,
-    /// The owner hears nobody's keeper and is heard by all.
+    /// The owner can send datagrams but not receive them.
     Deaf,
     /// A package fails to start; before its release is in the log, the agent restarts.
     Released,
-    /// The key of the datagrams is replaced while two keepers hear nothing of it, and leadership moves.
+    /// The datagram key is rotated while up to two keepers are cut off from their agents, and leadership may move.
     Rekeyed,
 }
 
-/// Of this many seeds one has each plot, on average, and what is left over none.
+/// Each plot is chosen by one in this many seeds. The remaining seeds have no plot.
 const SEEDS_PER_PLOT: u64 = 12;
 
 impl Plot {
-    /// Every one.
     pub const ALL: [Self; 11] = [
         Self::Drift,
         Self::Dance,
@@ -71,18 +72,18 @@ impl Plot {
         Self::Rekeyed,
     ];
 
-    /// Draws one, or none.
+    /// Chooses a random plot, or none.
     pub fn drawn(chance: &mut Random) -> Option<Self> {
         Self::ALL.get(chance.index(SEEDS_PER_PLOT as usize)).copied()
     }
 
-    /// Makes the cluster such that it can be played there.
+    /// Adjusts the cluster to the plot's requirements.
     pub fn shape(self, shape: &mut Shape) {
         match self {
             Self::Drift => {
                 shape.members = 3;
                 shape.clocks = Clocks::FirstSlow;
-                // The error that both clocks may have is longer than a takeover only with a lease as long as this.
+                // With a shorter lease, the combined clock error would be less than the time of a takeover.
                 shape.profile = Profile::Default;
             }
             Self::Dance | Self::RestartDance | Self::MuteDance | Self::Shrink => {
@@ -95,10 +96,10 @@ impl Plot {
         }
     }
 
-    /// Plays it. What it has left behind is to be healed.
+    /// Runs the plot. The caller must revert the faults that remain.
     ///
     /// # Errors
-    /// When it shows that nobody takes over (I4), or that what must disturb nothing does (I5). What acts is judged as ever (I1, I2).
+    /// Fails if no standby takes over (I4) or a harmless operation interrupts a resource (I5). `acts` checks I1 and I2.
     pub async fn play(self, world: &Arc<World>) -> Result<(), String> {
         let played = match self {
             Self::Drift => drift::play(world).await,
@@ -124,11 +125,11 @@ impl Plot {
     }
 }
 
-/// Why a plot ended before its end.
+/// The reason why a plot ended early.
 enum Trouble {
-    /// What it needs did not come about.
+    /// A precondition was not met.
     Absent(Absent),
-    /// Something does not hold.
+    /// An invariant was violated.
     Violation(String),
 }
 

@@ -1,5 +1,6 @@
-//! The key of the datagrams is replaced while the owner's keeper, and in larger clusters a voter's, hears nothing of its
-//! agent, and leadership moves midway. Nobody may seal with what these cannot open, so nothing is disturbed (docs/reference/security.md).
+//! Rotates the datagram key while the owner's keeper, and in larger clusters a voter's, is cut off from its agent.
+//! Leadership may move midway. No keeper may send with a key that those keepers lack, so no resource is interrupted
+//! (docs/reference/security.md).
 
 use std::sync::Arc;
 
@@ -11,13 +12,12 @@ use crate::check::idle::Idle;
 use crate::storm::fault;
 use crate::world::{World, sleep};
 
-/// How long it lasts, in thousandths of a lease time: several times what a lease lives, less than what keepers bear
-/// without an agent.
+/// The range of the fault's duration in permille of the ttl: several leases, but less than `agent_grace`.
 const LASTS: (u64, u64) = (3_000, 6_000);
 
 pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {
     let cast = assemble(world, Wanted::Anybody).await?;
-    // All the others together are a majority, without which the owner has no lease.
+    // The remaining members must form a majority, so that the owner's lease depends on them.
     let voter = cast.others.first().filter(|_| cast.others.len() > 2);
     let cut_off = || std::iter::once(&cast.owner).chain(voter);
     let idle = Idle::now(world);
@@ -30,7 +30,7 @@ pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {
     }
     sleep(lease(world, lasts / 2)).await;
     idle.check(world, "the key of the datagrams was to be replaced").map_err(Trouble::Violation)?;
-    // By and by they learn of it.
+    // Reconnect the keepers one at a time.
     for machine in cut_off() {
         machine.hold_link(false);
         sleep(lease(world, 1_000)).await;

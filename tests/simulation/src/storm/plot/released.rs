@@ -1,5 +1,5 @@
-//! Rule 20: a package does not start, its node gives it up, and before that is in the log the agent restarts, reads that
-//! it is to run the package, and finds a keeper that must remember.
+//! Rule 20: a node releases a package after a failed start, and its agent restarts before the release is committed. The
+//! new agent still sees the ownership, so the keeper must refuse the released token.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use super::cast::{Absent, Wanted, assemble, move_to, until_so};
 use crate::machine::power::Part;
 use crate::world::{Weather, World, sleep};
 
-/// Until the package has failed.
+/// The timeout for the start to fail.
 const FAILS_WITHIN: Duration = Duration::from_secs(8);
-/// A restart of the agent, and what it does then.
+/// Enough time for the agent to restart and attempt the start.
 const RESTARTED: Duration = Duration::from_secs(3);
 
 pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {
     let cast = assemble(world, Wanted::Anybody).await?;
     let taker = cast.others.first().ok_or(Absent("a third member"))?;
     let before = world.acts.largest_released(taker.index, &cast.star);
-    // Nothing that it asks for reaches the log.
+    // Keep the node's proposals from reaching the log.
     world.net.stall(taker.index);
     world.set_weather(Weather { fails: 1_000, ..Weather::CALM });
     move_to(world, &cast.leader, &cast.star, taker).await;

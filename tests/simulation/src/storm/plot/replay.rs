@@ -1,4 +1,5 @@
-//! Rules 6a and 8a: a dead owner, or one that hears nobody, must not be promised leases for ever, or nobody takes over.
+//! Rules 6a and 8a: voters must stop renewing for an owner that is dead or cannot receive, or no standby could take
+//! over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +11,10 @@ use crate::storm::fault::{self, Way};
 use crate::wire;
 use crate::world::{World, now, sleep};
 
-/// I4 while the fault lasts: beyond ten lease times, what it takes keepers to restart and programs to start.
+/// Added to ten ttls as the bound for a takeover (I4), to allow for keeper restarts and program starts.
 const BEYOND: Duration = Duration::from_secs(4);
 
-/// The owner is cut off, and all that is heard of it is what it had sent before.
+/// Cuts the owner off and replays its earlier renewals.
 pub async fn replays(world: &Arc<World>, voters_restart: bool) -> Result<(), Trouble> {
     let cast = assemble(world, Wanted::Anybody).await?;
     let owner = cast.owner.index;
@@ -33,9 +34,9 @@ pub async fn replays(world: &Arc<World>, voters_restart: bool) -> Result<(), Tro
     taken_over(world, &cast, again).await
 }
 
-/// The owner's keeper hears no other one and is heard by all.
+/// The owner's keeper can send datagrams but not receive them.
 pub async fn deaf(world: &Arc<World>) -> Result<(), Trouble> {
-    // It is given to its preferred node again and again, as long as that seems to be well.
+    // The preferred node is assigned the package repeatedly for as long as it appears healthy.
     let cast = assemble(world, Wanted::Preferred).await?;
     let owner = cast.owner.index;
     let others = world.machines().iter().filter(|other| other.index != owner);
@@ -43,7 +44,7 @@ pub async fn deaf(world: &Arc<World>) -> Result<(), Trouble> {
     taken_over(world, &cast, |_| {}).await
 }
 
-/// Waits until somebody else acts; twice in a lease time something is done against it.
+/// Waits until another machine runs the package, and calls `against` twice per ttl meanwhile.
 async fn taken_over(world: &World, cast: &Cast, against: impl Fn(usize)) -> Result<(), Trouble> {
     let (begun, within) = (now(), lease(world, 10_000) + BEYOND);
     for nth in 0.. {

@@ -1,5 +1,5 @@
-//! Rules 12 and 17: two members are removed at once, so that the new lease set has a majority that the old one's majority
-//! has nobody in. The owner and those that are removed do not learn of it and go on as a majority of the old one.
+//! Rules 12 and 17: two members are removed together, so the old and new lease sets have disjoint majorities. The owner
+//! and the removed members do not learn of the change, and continue as a majority of the old set.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use super::cast::{Absent, Wanted, ask, assemble, deafen, lease, session_of, unti
 use crate::machine::power::Part;
 use crate::world::{World, sleep};
 
-/// Hosts say whom they reach; a keeper waits a second for one that does not answer.
+/// Enough time for the reachability query, in which a keeper waits one second for an unresponsive peer.
 const ASKED: Duration = Duration::from_millis(1_300);
-/// The change of the lease set.
+/// The timeout for the new lease set to be committed.
 const CHANGES_WITHIN: Duration = Duration::from_secs(4);
 
 pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {
     let cast = assemble(world, Wanted::Anybody).await?;
     let [one, two, stays] = &cast.others[..] else { return Err(Absent("three other voters").into()) };
     let (owner, leader) = (&cast.owner, &cast.leader);
-    // Two whose agents hang, and whose keepers nobody but the owner's hears: their sessions expire, their votes do not.
+    // Freeze two agents, and let their keepers reach only the owner's. Their sessions expire, but they remain voters.
     for leaver in [one, two] {
         leaver.freeze(Part::Agent);
         [leader, stays].into_iter().for_each(|other| deafen(world, leaver, other));
@@ -30,7 +30,7 @@ pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {
     let gone = |s: &State| [one, two].into_iter().all(|leaver| session_of(s, leaver.node()).is_none());
     until("the end of two sessions", lease(world, 6_000), leader, gone).await?;
 
-    // Nobody is asked twice: when the last answer comes, the owner's keeper hears nothing of its agent any more.
+    // Each host is queried only once. Delay the last response until the owner's keeper is cut off from its agent.
     stays.hold_link(true);
     for leaver in [one, two] {
         ask(world, leader, Command::RemoveNode { node: leaver.name.clone() }).await;

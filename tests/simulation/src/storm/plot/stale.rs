@@ -1,5 +1,5 @@
-//! Rule 6: a host whose session has expired in the log, before any voter but its own ever heard it renew, learns nothing
-//! of that. The voters that agreed restart, remember nothing of it but the log, and then hear it.
+//! Rule 6: a host's session expires before any other voter has received a renewal for it, and the host does not learn
+//! of the expiry. The voters that agreed restart, so only the log tells them to refuse its renewals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::cast::{Absent, Wanted, ask, assemble, deafen, hush, lease, session_of
 use crate::machine::power::Part;
 use crate::world::{World, sleep};
 
-/// Any one step of it.
+/// The timeout of each step.
 const STEP: Duration = Duration::from_secs(4);
 
 pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {

@@ -1,4 +1,4 @@
-//! The check of keys finds what it is for.
+//! Tests that the key/value checker detects violations.
 
 use pkgctl::engine::kv::{Change, Changed, Guard, Outcome, Txn};
 use pkgctl::engine::{LogIndex, Token};

@@ -1,4 +1,4 @@
-//! The check of definitions finds what it is for.
+//! Tests that the linearizability checker for definitions detects violations.
 
 use std::collections::BTreeMap;
 

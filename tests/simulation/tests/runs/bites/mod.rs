@@ -1,4 +1,4 @@
-//! What each check finds in histories that are written here.
+//! Tests of the checkers with constructed histories.
 
 mod keys;
 mod linear;
