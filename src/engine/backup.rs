@@ -52,7 +52,7 @@ pub(crate) struct RestorePlan {
     pub different: Vec<String>,
     /// Every token issued after the commands is larger.
     pub tokens_above: Token,
-    /// What is left out because nodes are missing.
+    /// Items that are skipped because nodes are missing.
     pub warnings: Vec<String>,
 }
 

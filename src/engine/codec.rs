@@ -1,35 +1,29 @@
-//! Values as bytes: MessagePack with named fields, so that fields can be added, and a checked envelope for disk.
+//! Serialization: MessagePack with named fields, so that fields can be added, and a checksummed envelope for disk.
 //!
-//! MessagePack is written in its human-readable mode because serde's buffered forms (flattened and tagged enums) forget
-//! which mode they were written in, and addresses would not come back.
+//! The human-readable mode is used because serde loses the mode when it buffers flattened fields and tagged enums. IP
+//! addresses in the compact mode would then fail to decode.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::message_pack;
 
-/// Version of the envelope and of the values in it. A reader accepts this one and refuses newer ones by name.
+/// Version of the envelope and its contents. Readers reject any other version.
 pub const VERSION: u8 = 1;
 
 /// Bytes the envelope adds: version, CRC-32 of the rest.
 pub const ENVELOPE_BYTES: usize = 5;
 
-/// What was wrong with bytes that should have been a value.
+/// Why a record could not be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Shorter than an envelope.
     #[error("record is truncated: {bytes} bytes")]
-    Short {
-        /// How many bytes there were.
-        bytes: usize,
-    },
-    /// Written by a newer program.
+    Short { bytes: usize },
+    /// Written by a newer release.
     #[error("record has version {version}, but this release supports only up to {VERSION}; reinstall the newer pkgctl")]
-    Version {
-        /// The version found.
-        version: u8,
-    },
-    /// The bytes are not those that were written.
+    Version { version: u8 },
+    /// The record is corrupt.
     #[error("the record is damaged: checksum is {found:08x}, expected {expected:08x}")]
     Checksum {
         /// As stored.
@@ -37,7 +31,7 @@ pub enum DecodeError {
         /// As computed.
         found: u32,
     },
-    /// The bytes are whole but are not the expected value.
+    /// The bytes do not decode as the expected type.
     #[error("cannot decode record: {0}")]
     Form(String),
 }
@@ -51,7 +45,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     out
 }
 
-/// Decodes what [`encode`] made.
+/// Decodes the output of [`encode`].
 ///
 /// # Errors
 /// [`DecodeError::Form`] when the bytes are not such a value.
@@ -69,10 +63,10 @@ pub fn seal<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     out
 }
 
-/// Decodes what [`seal`] made, refusing damage.
+/// Verifies and decodes the output of [`seal`].
 ///
 /// # Errors
-/// Every way in which the bytes are not a whole record of a known version.
+/// The record is truncated, corrupt, of an unknown version, or of another type.
 pub fn open<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let Some((head, body)) = bytes.split_at_checked(ENVELOPE_BYTES) else {
         return Err(DecodeError::Short { bytes: bytes.len() });

@@ -1,7 +1,7 @@
 //! The only ways to change the replicated state.
 //!
-//! Each command checks its own preconditions when it is applied, at its own position in the log, and never before it:
-//! compare-and-set lives inside the entry. A refusal is an answer ([`Rejected`]), not an error.
+//! Each command checks its preconditions when it is applied, so every entry is a compare-and-set. A refusal is a normal
+//! reply ([`Rejected`]), not an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,66 +23,64 @@ use super::state::{Cluster, DatagramKey, Phase, ResourceReport, Watchdog};
 use super::{Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName};
 
-/// Unused join tokens kept; expired ones make room.
+/// Maximum number of unused, unexpired join tokens.
 pub const JOIN_TOKENS_MAX: usize = 64;
-/// Tokens that are made for whoever proves the shared secret are refused where so many are unused: the rest is for those
-/// that operators make.
+/// A node that authenticates with the shared secret gets no join token once this many are unused. The remainder is
+/// reserved for operators.
 pub const INTRODUCED_TOKENS_MAX: usize = JOIN_TOKENS_MAX / 2;
-/// Members of a lease set at most: every member is asked by every holder, several times a second.
+/// Maximum size of a lease set. Every holder contacts every member several times a second.
 pub const LEASE_SET_MAX: usize = 15;
-/// Packages of a cluster at most.
+/// Maximum number of packages in a cluster.
 pub const PACKAGES_MAX: usize = 1000;
-/// Resources of an owner's report that are kept.
+/// Maximum number of resources stored from one report.
 pub const RESOURCES_MAX: usize = 100;
 /// Shortest lease time that can be registered.
 pub const TTL_MIN: Millis = Millis(50);
 /// Longest lease time that can be registered.
 pub const TTL_MAX: Millis = Millis(60_000);
 
-/// A log entry: a command, with what its proposer stamped on it. `apply` copies stamps and never reads a clock.
+/// A log entry: a command with its timestamp and author. `apply` uses this timestamp and never reads a clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The proposer's wall clock.
     pub wall: WallMillis,
-    /// Who asked, for the event ledger: `root@n1`, `planner@n2`.
+    /// The author, for the event ledger: `root@n1`, `planner@n2`.
     pub by: String,
-    /// What to do.
     pub command: Command,
 }
 
-/// What a planner moves to a new owner together with a session's expiry (rule 12).
+/// The reassignment of a package as part of a session's expiry (rule 12).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Takeover {
-    /// Which package.
     pub package: PackageName,
     /// The token of the ownership that ends; must be current and held by the expired session.
     pub token: Token,
     /// The new owner's session; must be live.
     pub to: SessionId,
-    /// Why there.
+    /// Why the new owner was chosen.
     pub why: Reason,
 }
 
 /// A node that joins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewNode {
-    /// Its name, unique in the cluster.
+    /// Unique in the cluster.
     pub name: NodeName,
-    /// Where its agent (tcp) and keeper (udp) answer.
+    /// The address of the agent (TCP) and the keeper (UDP).
     pub address: SocketAddr,
     /// Further addresses for datagrams, one per extra heartbeat link.
     #[serde(default)]
     pub links: Vec<SocketAddr>,
-    /// It votes and is given no packages.
+    /// A witness votes but runs no packages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
 }
 
-/// Whom a stop is about.
+/// Where a package is stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopScope {
-    /// The active node, whoever that is; it stays out until `run`.
+    /// The current owner, which stays ineligible until `run`.
     Owner,
     /// This node, active or not.
     Node(NodeName),
@@ -94,11 +92,12 @@ pub enum StopScope {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReleaseOutcome {
-    /// Everything was stopped in order, as planned.
+    /// All resources were stopped as planned.
     Stopped,
-    /// It could not be started or kept up here; the node is left alone for a while, or until `run` or `clear`.
+    /// The package could not be started or kept running. The node is ineligible until a backoff ends, or until `run` or
+    /// `clear`.
     Failed {
-        /// What failed, for people.
+        /// A message for the operator.
         reason: String,
     },
 }
@@ -109,7 +108,7 @@ pub enum ReleaseOutcome {
 pub enum Command {
     /// First entry of a cluster's log: the cluster and its first node.
     CreateCluster {
-        /// Identity, profile, authority and datagram keys.
+        /// Identity, profile, CA and datagram keys.
         cluster: Cluster,
         /// The founding node.
         node: NewNode,
@@ -121,77 +120,60 @@ pub enum Command {
         /// After this time of the proposer's wall clock it is refused.
         expires: WallMillis,
     },
-    /// Takes a node in and uses up its token; the entry's index becomes its id.
+    /// Adds a member and consumes its join token. The entry's index becomes its id.
     AddNode {
-        /// Who joins.
         node: NewNode,
-        /// Digest of the token shown.
+        /// Digest of the presented token.
         token: String,
-        /// Names this attempt, so that a repeated request finds the id it was given.
+        /// Identifies the request, so that a repeat returns the same id.
         request: Nonce,
     },
-    /// An operator takes a node out, up or down: what it owns moves away, then what it has of votes goes step by step.
-    RemoveNode {
-        /// Its name.
-        node: NodeName,
-    },
-    /// An operator has a node stay whose removal has not ended; what it has lost of votes by then comes back as for a node
-    /// that has joined.
-    KeepNode {
-        /// Its name.
-        node: NodeName,
-    },
-    /// A node that is being removed has no vote any more and is forgotten.
-    ForgetNode {
-        /// Which one.
-        node: NodeId,
-    },
-    /// A voter's keeper began a new life, or forgets its fences (rules 9 and 11).
+    /// Starts removing a node, whether it is up or down. Its packages move first, and then it loses its votes.
+    RemoveNode { node: NodeName },
+    /// Cancels an unfinished removal. The node regains any lost votes in the same way as a new member.
+    KeepNode { node: NodeName },
+    /// Completes the removal of a node that has no votes left.
+    ForgetNode { node: NodeId },
+    /// Starts a new incarnation, because a voter's keeper has restarted or needs to clear its fences (rules 9 and 11).
     VoterUp {
-        /// Whose keeper.
         voter: NodeId,
-        /// That life's nonce.
+        /// Identifies the keeper process.
         nonce: Nonce,
     },
-    /// A keeper asks for a session (rule 4); idempotent by nonce while that session lives.
+    /// Creates a session (rule 4). The nonce makes it idempotent while that session is live.
     Register {
-        /// Whose keeper.
         node: NodeId,
-        /// That life's nonce.
+        /// Identifies the keeper process.
         nonce: Nonce,
-        /// Lease time, fixed for the session's life.
+        /// The lease duration, until [`Command::Retime`] changes it.
         ttl: Millis,
-        /// The node's earlier session, of which the keeper has made sure that nothing is left (rule 5).
+        /// The node's previous session, whose resources the keeper has verified to be gone (rule 5).
         supersedes: Option<SessionId>,
     },
-    /// Ends a silent session and moves what it owned (rule 12).
+    /// Expires an unresponsive session and reassigns its packages (rule 12).
     ExpireSession {
-        /// Which session.
         session: SessionId,
-        /// Who agreed, each in which incarnation.
+        /// The voters that agreed, each with its incarnation at the time.
         agreed: Vec<(NodeId, Incarnation)>,
-        /// What moves where.
         moves: Vec<Takeover>,
-        /// When what was noticed, for the ledger.
+        /// Failover timings for the ledger.
         timeline: Timeline,
     },
-    /// A new lease set (rules 14 and 15).
+    /// Adds a lease set (rules 14 and 15).
     AddLeaseSet {
-        /// The set's voters.
         members: BTreeSet<NodeId>,
         /// The newest set that the proposer knew.
         after: Option<SetId>,
     },
-    /// Retires an old lease set (rule 17; the wait is the proposer's).
+    /// Retires an old lease set. The proposer is responsible for the wait of rule 17.
     RetireLeaseSet {
-        /// Which one; never the newest.
+        /// Must not be the newest set.
         set: SetId,
     },
     /// Stores or replaces a definition; a new package is halted.
     DefinePackage {
-        /// The whole definition.
         definition: Package,
-        /// Revision it replaces; none when it must be new.
+        /// The revision to replace; `None` if the package must not exist yet.
         replaces: Option<LogIndex>,
     },
     /// Stops and starts a package's resources where they run.
@@ -201,121 +183,102 @@ pub enum Command {
     },
     /// A node has ended its stage of an update or restart.
     AdvanceRollout {
-        /// The package.
         package: PackageName,
         /// The entry that began the stage; must be current.
         stage: LogIndex,
         /// Why the resources did not start.
         failure: Option<String>,
     },
-    /// Forgets a halted package.
+    /// Deletes a halted package.
     DeletePackage {
-        /// Which one.
         package: PackageName,
-        /// Its revision.
+        /// Must be the current revision.
         revision: LogIndex,
     },
     /// Desired becomes running, failures are cleared, and nodes become eligible.
     RunPackage {
-        /// Which one.
         package: PackageName,
         /// Only this node, or every node of its list.
         node: Option<NodeName>,
     },
-    /// Stops it on a node or everywhere.
-    StopPackage {
-        /// Which one.
-        package: PackageName,
-        /// Where.
-        scope: StopScope,
-    },
-    /// A planned switchover: the owner stops, and its release hands the package over. One act, never a ban.
+    /// Stops a package on one node or everywhere.
+    StopPackage { package: PackageName, scope: StopScope },
+    /// A planned switchover: the owner stops, and its release hands the package over. The old owner stays eligible.
     MovePackage {
-        /// Which one.
         package: PackageName,
         /// The ownership that ends; must be current.
         token: Token,
         /// The new owner.
         to: NodeId,
-        /// Why there.
+        /// Why the new owner was chosen.
         why: Reason,
     },
     /// Gives an unowned package to a live session; the entry's index becomes its token.
     Assign {
-        /// Which one.
         package: PackageName,
-        /// The last token it ever had.
+        /// Must be the package's most recent token.
         last: Token,
         /// The new owner's session; must be live.
         session: SessionId,
-        /// Why there.
+        /// Why the new owner was chosen.
         why: Reason,
     },
-    /// The holder ends its ownership with everything down (rules 20 and 21).
+    /// The holder ends its ownership after stopping all resources (rules 20 and 21).
     Release {
-        /// Which one.
         package: PackageName,
         /// The ownership that ends; must be current and of this session.
         token: Token,
         /// The holder's session.
         session: SessionId,
-        /// How it ended.
         outcome: ReleaseOutcome,
-        /// What has gone down for it.
+        /// The resources that were stopped for the release.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         steps: Vec<ResourceStep>,
     },
-    /// The holder says how far it is; data for `status` and the ledger, never authority.
+    /// The owner reports its progress, for `status` and the ledger. A report never affects ownership.
     Report {
-        /// Which one.
         package: PackageName,
         /// The current ownership.
         token: Token,
-        /// How far.
         phase: Phase,
         /// Each resource, in start order.
         resources: Vec<ResourceReport>,
-        /// Milliseconds from the holder's learning of its ownership to this phase.
+        /// Time from when the holder learned of its ownership until this phase.
         after: Millis,
-        /// What changed, for people.
+        /// A description of the change for the operator.
         note: String,
-        /// What has come up or gone down since the word before.
+        /// The resources that started or stopped since the previous report.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         steps: Vec<ResourceStep>,
     },
-    /// A node's agent says how its machine's watchdog is now; data for `status` and the ledger, never authority.
+    /// Reports the state of a node's watchdog, for `status` and the ledger only.
     SayWatchdog {
-        /// Whose.
         node: NodeId,
-        /// How it is; none when none is configured.
+        /// `None` if no watchdog is configured.
         watchdog: Option<Watchdog>,
     },
-    /// A node's agent says where it answers plain HTTP; for redirects of clients, never authority.
+    /// Reports a node's plain HTTP address, which is used only to redirect clients.
     SayHttp {
-        /// Whose.
         node: NodeId,
-        /// Where; none when it is off.
+        /// `None` if plain HTTP is disabled.
         address: Option<SocketAddr>,
     },
-    /// A node's agent says which of its interfaces carry nothing, and which of its addresses others claim.
+    /// Reports a node's dead interfaces and address conflicts.
     SayInterfaces {
-        /// Whose.
         node: NodeId,
-        /// Those, each with the reason; empty when all work.
+        /// Empty if all interfaces work.
         dead: DeadInterfaces,
-        /// Addresses that are up there and that other machines claim.
+        /// The node's active addresses that other machines also claim.
         #[serde(default, skip_serializing_if = "ContestedAddresses::is_empty")]
         contested: ContestedAddresses,
     },
-    /// A node's agent says how a package's resources that run on every node are there.
+    /// Reports the health of a package's every-node resources on one node.
     SayCondition {
-        /// Which package.
         package: PackageName,
-        /// Whose.
         node: NodeId,
-        /// How they are; none when nothing of them is there.
+        /// `None` if none of them runs there.
         report: Option<LocalReport>,
-        /// What they have been through since the node's word before.
+        /// The resources that started or stopped since the previous report.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         steps: Vec<ResourceStep>,
     },
@@ -339,39 +302,32 @@ pub enum Command {
     },
     /// Changes the in-sync set of a package's replicated resource.
     ChangeReplication {
-        /// The package.
         package: PackageName,
         /// The revision of its replication on which the change was decided.
         revision: LogIndex,
-        /// The change.
         change: super::replication::Change,
     },
-    /// A node is about to end, or stays after all. What it has moves away, and it is given nothing.
+    /// Announces or cancels a node's shutdown. During a shutdown its packages move away and it receives none.
     SayEnding {
-        /// Its session; the mark ends with it.
+        /// The announcement lasts at most as long as this session.
         session: SessionId,
-        /// Whether it is about to end.
+        /// `false` cancels the shutdown.
         ends: bool,
-        /// Whether it goes down now, and stops what nobody else can take.
+        /// The node is going down now, and also stops the packages that no other node can take.
         stops: bool,
     },
-    /// An operator empties a node: what it has moves away, and it is given nothing.
+    /// Drains a node: its packages move away and it receives none.
     DrainNode {
-        /// Which node.
         node: NodeName,
-        /// Until when, by the leader's wall clock.
+        /// When the drain ends, by the leader's wall clock.
         until: Option<WallMillis>,
     },
-    /// It is given packages again.
-    UndrainNode {
-        /// Which node.
-        node: NodeName,
-    },
-    /// An operator works on something: nothing of it is started, stopped or moved.
+    /// Ends a drain.
+    UndrainNode { node: NodeName },
+    /// Starts maintenance: no package in the scope is started, stopped or moved.
     BeginMaintenance {
-        /// On what.
         scope: Scope,
-        /// Until when, by the leader's wall clock.
+        /// When maintenance ends, by the leader's wall clock.
         until: WallMillis,
     },
     /// Starts maintenance of every package, during which owners keep their packages running without quorum.
@@ -380,32 +336,23 @@ pub enum Command {
         until: WallMillis,
     },
     /// An owner reports its progress into or out of that mode.
-    ReportKeepRunning {
-        /// The report.
-        report: super::lease::coverage::Report,
-    },
-    /// It is looked after again.
-    EndMaintenance {
-        /// What.
-        scope: Scope,
-    },
-    /// What a node has for the `needs` of packages.
+    ReportKeepRunning { report: super::lease::coverage::Report },
+    /// Ends maintenance.
+    EndMaintenance { scope: Scope },
+    /// Sets the capacities that a node offers to packages' `needs`.
     SetCapacities {
-        /// Which node.
         node: NodeName,
-        /// By name; none takes a limit away. What is not named stays as it is.
+        /// `None` removes a limit. Capacities that are not listed stay unchanged.
         capacities: BTreeMap<String, Option<u32>>,
     },
-    /// The holder has to stop a package for a more important one, and nobody is to take it yet.
+    /// Makes the owner stop a package in favour of a more important one, without choosing a new owner yet.
     GiveWay {
-        /// Which one.
         package: PackageName,
         /// The ownership that ends; must be current.
         token: Token,
-        /// For what.
         why: Reason,
     },
-    /// Every member can read what has this level.
+    /// Raises the cluster level once every member supports it.
     RaiseLevel {
         /// Higher than the cluster's.
         to: Level,
@@ -415,13 +362,8 @@ pub enum Command {
         /// The largest token that the old cluster can have issued.
         above: Token,
     },
-    /// Stores or replaces the device by which a node is switched off from outside.
-    SetFence {
-        /// Which node.
-        node: NodeName,
-        /// How.
-        device: FenceDevice,
-    },
+    /// Stores or replaces a node's first fence device.
+    SetFence { node: NodeName, device: FenceDevice },
     /// Adds a further outlet or a fallback device to a node that has a fence device.
     AddFence {
         /// The node to be fenced.
@@ -429,59 +371,47 @@ pub enum Command {
         /// The device and its level.
         added: LeveledDevice,
     },
-    /// Forgets a node's fence devices.
-    DeleteFence {
-        /// Which node.
-        node: NodeName,
-    },
+    /// Deletes a node's fence devices.
+    DeleteFence { node: NodeName },
     /// An operator orders a node to be fenced, once.
     OrderFence {
-        /// Which node.
         node: NodeName,
-        /// How.
         action: FenceAction,
-        /// Even if it lives.
+        /// Fence the node even if it has a live session.
         force: bool,
     },
-    /// An attempt to fence a node begins; nobody runs its agent before this is in the log.
+    /// Starts a fencing attempt. The fence agent runs only after this entry is committed.
     BeginFence {
-        /// Which node.
         node: NodeId,
-        /// The entry that began the attempt before; 0 when there was none.
+        /// The index that started the previous attempt, or 0.
         after: LogIndex,
-        /// The sentence the operator reads.
+        /// A message for the operator.
         why: String,
     },
     /// An attempt to fence a node has ended.
     EndFence {
-        /// Which node.
         node: NodeId,
-        /// The entry that began it.
+        /// The index that started the attempt.
         begun: LogIndex,
-        /// How it ended.
         outcome: FenceOutcome,
     },
-    /// An operator has made sure that a node is off, and answers for it.
-    ConfirmFence {
-        /// Which node.
-        node: NodeName,
-    },
-    /// An operator has made sure that no machine beyond the former members known here acts for the cluster that this one went
-    /// on from, and answers for it.
+    /// An operator confirms that a node is off.
+    ConfirmFence { node: NodeName },
+    /// After force-standalone, an operator confirms that no unlisted node of the old cluster is active.
     ConfirmUnlisted,
-    /// An operator says that the old cluster will not come back: nothing is left to be said about it.
+    /// An operator declares that the old cluster will not return, which ends standalone mode.
     SayWhole,
-    /// Lets an operator in who proves this name by a certificate.
+    /// Admits a remote user.
     AdmitOperator {
-        /// The name that the certificate says.
+        /// The name in the user's certificate.
         name: ClientName,
-        /// What it may do; none leaves that as it is, which for a new one is everything.
+        /// The user's permissions. `None` keeps those of an existing user, and gives a new user full access.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         grant: Option<Grant>,
     },
-    /// Lets an operator in no more, whatever certificate it shows; for good.
+    /// Permanently revokes all certificates of a remote user.
     RevokeOperator {
-        /// The name that its certificates say.
+        /// The name in the user's certificates.
         name: ClientName,
     },
     /// Changes the record of a stop that a node owes.
@@ -510,76 +440,59 @@ pub enum Command {
         /// What the leader has detected.
         changes: Vec<super::outage::OutageChange>,
     },
-    /// Somebody was told of what happened.
+    /// Records the delivery of notifications to a target.
     SayTold {
         /// The target's name in the configuration.
         target: String,
-        /// Everything up to this entry.
+        /// The last log index that was handled.
         up_to: LogIndex,
-        /// Why the last notice did not arrive, if it did not.
+        /// The error, if the last notification was not delivered.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost: Option<String>,
     },
-    /// Another profile: sessions take its lease time, one after the other.
-    SetProfile {
-        /// Which.
-        profile: Profile,
-    },
-    /// Another lease time for a session that goes on (rule 4a).
+    /// Changes the profile. Each session then adopts its lease duration.
+    SetProfile { profile: Profile },
+    /// Changes the lease duration of a live session (rule 4a).
     Retime {
-        /// Which session.
         session: SessionId,
-        /// No longer lease is asked for from this entry on.
+        /// The longest ttl that the holder may request from this entry on.
         ttl: Millis,
-        /// The entry that gave it its present one; another one in between voids this.
+        /// The index that set the current ttl. The command is rejected if the ttl was set again since.
         after: LogIndex,
     },
-    /// An operator wants another key for the datagrams.
+    /// Requests a rotation of the datagram key.
     RotateKey,
-    /// A new key of the datagrams, for everybody to accept.
+    /// Adds a datagram key that keepers accept but do not yet send with.
     AddKey {
         /// The next id.
         id: u32,
-        /// The key, random.
+        /// Randomly generated.
         key: DatagramKey,
     },
-    /// A node's keeper goes by the datagram keys as of an entry.
+    /// Confirms that a node's keeper has the current datagram keys.
     HaveKeys {
-        /// Whose keeper.
         node: NodeId,
-        /// That life's nonce.
+        /// Identifies the keeper process.
         nonce: Nonce,
-        /// The entry that changed them.
+        /// The index at which the keys last changed.
         at: LogIndex,
     },
-    /// Everybody seals with the new key from here on.
-    UseKey {
-        /// Its id.
-        id: u32,
-    },
-    /// Nobody accepts another key from here on.
-    DropKeys {
-        /// The id of the one that stays.
-        keep: u32,
-    },
-    /// Conditions and changes of the key/value tree, all at once.
+    /// Makes keepers send with the new key.
+    UseKey { id: u32 },
+    /// Deletes all datagram keys except one.
+    DropKeys { keep: u32 },
+    /// An atomic transaction on the key/value tree.
     Kv(kv::Txn),
-    /// A failed node may be tried again.
-    ClearFailure {
-        /// Which package.
-        package: PackageName,
-        /// Which node.
-        node: NodeName,
-    },
+    /// Makes a node on which the package failed eligible again.
+    ClearFailure { package: PackageName, node: NodeName },
 }
 
-/// What an applied command answers.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
-    /// It was done.
     Done,
-    /// Nothing needed doing: the state was already so.
+    /// The state was already as requested.
     Already,
     /// The joined node's id.
     Node(NodeId),
@@ -587,20 +500,20 @@ pub enum Reply {
     Session(SessionId),
     /// The voter's incarnation.
     Incarnation(Incarnation),
-    /// The lease set made.
+    /// The added lease set.
     Set(SetId),
-    /// The ownership given.
+    /// The token of the new ownership.
     Token(Token),
     /// The definition's revision.
     Revision(LogIndex),
-    /// What came of a transaction on the key/value tree.
+    /// The outcome of a key/value transaction.
     Kv(kv::Outcome),
     /// A precondition did not hold; nothing changed.
     Rejected(Rejected),
 }
 
 impl Reply {
-    /// What it says unless it is a rejection.
+    /// Turns a rejection into an error.
     ///
     /// # Errors
     /// The rejection.

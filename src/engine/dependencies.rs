@@ -1,4 +1,5 @@
-//! Packages that need others to run (`after`, `with`): what one lacks, who stops first, and who goes where all can run.
+//! Dependencies between packages (`after`, `with`): unmet dependencies, stop order and colocation. A *base* is a
+//! package that another one depends on.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use super::supervisor::{reason_to_leave, reason_to_stop};
 use super::{NodeId, SessionId};
 use crate::package::PackageName;
 
-/// What a package needs, and what that needs, each once, the nearest first.
+/// The package's direct and indirect dependencies, nearest first and without duplicates.
 pub fn bases<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
     reach(state, entry, |entry| entry.definition.wishes.bases().collect())
 }
@@ -19,7 +20,7 @@ pub(crate) fn colocated_bases<'s>(state: &'s State, entry: &'s PackageEntry) -> 
     reach(state, entry, |entry| entry.definition.wishes.with.iter().collect())
 }
 
-/// What needs a package, and what needs that, each once, the nearest first.
+/// The package's direct and indirect dependents, nearest first and without duplicates.
 pub(crate) fn dependents<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
     reach(state, entry, |entry| entry.needed_by.iter().collect())
 }
@@ -29,7 +30,7 @@ fn reach<'s>(
     entry: &'s PackageEntry,
     next: impl Fn(&'s PackageEntry) -> Vec<&'s PackageName>,
 ) -> Vec<&'s PackageEntry> {
-    // This is asked of every package at every entry, and most stand alone.
+    // Fast path: this runs for every package at every entry, and most have no dependencies.
     if next(entry).is_empty() {
         return Vec::new();
     }
@@ -46,7 +47,7 @@ fn reach<'s>(
     }
 }
 
-/// Why a package cannot run now for want of one that it needs.
+/// Describes the unmet dependency that prevents the package from running, if any.
 pub fn lack(state: &State, entry: &PackageEntry) -> Option<String> {
     let needed = bases(state, entry);
     let of = |base: &&PackageEntry| {
@@ -56,8 +57,8 @@ pub fn lack(state: &State, entry: &PackageEntry) -> Option<String> {
     needed.iter().find_map(of).or_else(|| anew().map(|base| format!("it depends on '{base}', which has restarted")))
 }
 
-/// What a package needs and was given away after it: that was lost, and the package has to start again too, however quickly the
-/// other was back. What came to be needed later by its definition was there already.
+/// A dependency that was reassigned after this package, which must then restart too, however brief the outage was.
+/// Assignments before the current revision are ignored, because the dependency may not have been declared then.
 fn started_anew<'s>(state: &State, entry: &'s PackageEntry) -> Option<&'s PackageName> {
     let owner = entry.owner.as_ref().filter(|_| state.maintenance.of(&entry.definition.name).is_none())?;
     let since = owner.token.max(state.token_at(entry.revision));
@@ -68,13 +69,13 @@ fn started_anew<'s>(state: &State, entry: &'s PackageEntry) -> Option<&'s Packag
     entry.definition.wishes.bases().find(is_newer)
 }
 
-/// Whether what it lacks runs nowhere by an operator's word, so that nobody waits for it.
+/// Whether one of the package's dependencies is halted, so that the package is not expected to start.
 pub fn is_halted_with(state: &State, entry: &PackageEntry) -> bool {
     bases(state, entry).into_iter().any(|base| base.desired == Desired::Halted)
 }
 
 fn trouble(state: &State, base: &PackageEntry) -> Option<String> {
-    // What somebody works on is taken for what it was.
+    // An owned dependency in maintenance counts as available.
     if base.owner.is_some() && state.maintenance.of(&base.definition.name).is_some() {
         return None;
     }
@@ -94,13 +95,13 @@ fn trouble(state: &State, base: &PackageEntry) -> Option<String> {
     (!runs).then(|| "is not running yet".to_owned())
 }
 
-/// Whether it can go on when a session ends: nothing that it needs is lost with that.
+/// Whether the package's dependencies are met and remain so when `session` expires.
 pub fn survives(state: &State, entry: &PackageEntry, session: SessionId) -> bool {
     let is_lost = |base: &&PackageEntry| base.owner.as_ref().is_some_and(|owner| owner.session == session);
     lack(state, entry).is_none() && !bases(state, entry).iter().any(is_lost)
 }
 
-/// A package that needs this one and is still there: it stops first. One that somebody works on is waited for by nobody.
+/// A dependent that still has an owner and must stop first. Dependents in maintenance are not waited for.
 pub fn stops_first<'s>(state: &'s State, entry: &'s PackageEntry) -> Option<&'s PackageName> {
     let is_there = |name: &&PackageName| {
         let owned = state.packages.get(*name).is_some_and(|dependent| dependent.owner.is_some());
@@ -109,14 +110,14 @@ pub fn stops_first<'s>(state: &'s State, entry: &'s PackageEntry) -> Option<&'s 
     entry.needed_by.iter().find(is_there)
 }
 
-/// Whether its owner has to stop it and can, and nobody knows yet who is given it then.
+/// Whether the owner must and can stop the package, and no next owner has been chosen.
 pub fn is_leaving(state: &State, entry: &PackageEntry) -> bool {
     let is_held = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Held);
     let Some(owner) = entry.owner.as_ref().filter(|owner| owner.moving_to.is_none() && !is_held) else { return false };
     state.maintenance.of(&entry.definition.name).is_none() && reason_to_stop(state, owner.node, entry).is_some()
 }
 
-/// The package of its `with` that is not on that node.
+/// A `with` dependency that `node` does not own.
 pub fn parted<'s>(state: &State, entry: &'s PackageEntry, node: NodeId) -> Option<&'s PackageName> {
     let is_there = |name: &PackageName| {
         let owner = state.packages.get(name).and_then(|base| base.owner.as_ref());
@@ -125,13 +126,13 @@ pub fn parted<'s>(state: &State, entry: &'s PackageEntry, node: NodeId) -> Optio
     entry.definition.wishes.with.iter().find(|name| !is_there(name))
 }
 
-/// A package is as important as whatever needs it.
+/// The effective priority: the highest among the package and its dependents.
 pub fn priority(state: &State, entry: &PackageEntry) -> i32 {
     let of = |entry: &PackageEntry| entry.definition.wishes.priority;
     dependents(state, entry).into_iter().map(of).chain([of(entry)]).max().unwrap_or_default()
 }
 
-/// Packages that run on its node or not at all, and are to run.
+/// The packages that should run and must be on this package's node, directly or indirectly.
 pub fn companions<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
     let with = |entry: &'s PackageEntry| {
         let own = &entry.definition.name;
@@ -144,7 +145,7 @@ pub fn companions<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s Pack
     reach(state, entry, with)
 }
 
-/// How many of its companions could not run on a node, or would give clients no answer there.
+/// The number of [`companions`] that could not run on `node`, or would be unreachable for clients there.
 pub fn stranded<'s>(state: &'s State, entry: &'s PackageEntry, occupancy: &Occupancy<'s>, node: NodeId) -> usize {
     let companions = companions(state, entry);
     let (Some(member), false) = (state.nodes.get(&node), companions.is_empty()) else { return 0 };

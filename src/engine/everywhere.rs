@@ -1,5 +1,5 @@
-//! What runs on every node of a package's list, whoever owns it: how it is on each, as that node's agent says. The package
-//! goes where it is well.
+//! The health of every-node resources, which run on all of a package's nodes regardless of its owner. Each node reports
+//! its own, and placement prefers the healthy nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,28 +10,27 @@ use super::state::{PackageEntry, ResourceReport, ResourceState};
 use super::{NodeId, WallMillis};
 use crate::package::{Millis, On};
 
-/// How that is on one node.
+/// The health of a package's every-node resources on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LocalHealth {
-    /// It is starting for the first time: in a moment more is known.
+    /// Starting for the first time, so the health is not known yet.
     Coming,
-    /// All of it is up and stays.
+    /// Healthy: all resources are up and stable.
     Well,
-    /// Something of it is not.
+    /// Unhealthy: at least one resource is down or not yet stable.
     Ill,
 }
 
-/// A node's word about it.
+/// A node's report on its every-node resources.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalReport {
-    /// How it is.
     pub condition: LocalHealth,
-    /// Since when.
+    /// When the condition last changed.
     pub since: WallMillis,
     /// Each resource, in start order.
     pub resources: Vec<ResourceReport>,
-    /// What changed last.
+    /// A description of the latest change.
     pub note: String,
 }
 
@@ -42,8 +41,8 @@ impl LocalReport {
         Self { note: cause.map_or(self.note, |before| before.note.clone()), ..self }
     }
 
-    /// What a node says now, after what it said before. What has been well or ill is not coming for the first time, and a
-    /// text that is too long is cut.
+    /// Merges a new report with the previous one and truncates its strings. Only the first start is `Coming`; a later
+    /// one counts as `Ill`.
     pub fn after(before: Option<&Self>, said: &Self) -> Self {
         let condition = match (before.map(|report| report.condition), said.condition) {
             (None | Some(LocalHealth::Coming), condition) => condition,
@@ -59,19 +58,19 @@ impl LocalReport {
         }
     }
 
-    /// Whether it says the same, whenever it was said.
+    /// Whether the reports are equal apart from their timestamps.
     pub fn is_like(&self, other: &Self) -> bool {
         (self.condition, &self.resources, &self.note) == (other.condition, &other.resources, &other.note)
     }
 }
 
-/// How what runs on every node is on that one; none where the package has nothing of the kind.
+/// The health of the package's every-node resources on `node`; `None` if it has none.
 pub fn condition(entry: &PackageEntry, node: NodeId) -> Option<LocalHealth> {
     entry.definition.on(On::EveryNode).next()?;
     Some(entry.every_node.get(&node).map_or(LocalHealth::Coming, |report| report.condition))
 }
 
-/// Why clients get no answer on that node although the package is there, if so: `haproxy ended with exit code 1`.
+/// Why the every-node resources cannot serve clients on `node`, such as `haproxy ended with exit code 1`.
 pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
     match condition(entry, node)? {
         LocalHealth::Well => None,
@@ -88,7 +87,7 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
     }
 }
 
-/// How long the first start of it may take: for so long nobody is given the package where nothing is well yet.
+/// The total start timeout of the every-node resources. Placement waits at most this long for a healthy node.
 pub fn first_start(entry: &PackageEntry) -> Millis {
     Millis(entry.definition.on(On::EveryNode).map(|resource| resource.start_timeout.0).sum())
 }

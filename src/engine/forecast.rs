@@ -1,5 +1,5 @@
-//! What would happen: a change carried out on a copy of the state, by the planner that the leader has, until it comes to rest.
-//! What would go wrong on the way, such as a program that does not start, nobody can foresee.
+//! Previews a change by applying it to a copy of the state and running the planner until the state converges. Runtime
+//! failures, such as a program that does not start, cannot be predicted.
 
 use std::collections::BTreeSet;
 
@@ -17,48 +17,45 @@ use super::view::package_view;
 use super::{Command, LogIndex, NodeId, Rejected, Reply, State};
 use crate::package::{Millis, NodeName, PackageName};
 
-/// Steps after which a state that never comes to rest is looked at as it is, and as many more for each package.
+/// Limit on the rounds for a state that does not converge. Each package adds four more.
 const ROUNDS_MAX: usize = 64;
 /// Longer than the leader waits for a node that may come back.
 const MOMENT: Millis = Millis(10_000);
 
-/// What is asked about.
+/// The change to preview.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "one is made for each question")]
+#[expect(clippy::large_enum_variant, reason = "only one value exists per forecast")]
 pub enum Supposition {
-    /// A node is lost: its power fails, say.
+    /// A node fails, for example by losing power.
     NodeLost(NodeName),
-    /// An operator says this.
+    /// An operator submits a command.
     Said(Command),
 }
 
-/// What would come of it.
+/// The predicted result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forecast {
-    /// Whether a majority of voters would be left: without one everything stops, and nothing can be changed.
+    /// Whether quorum would remain. Without it, all packages stop and nothing can be changed.
     pub majority: bool,
-    /// How many voters could be lost at once after that.
+    /// How many further simultaneous voter failures the cluster would tolerate.
     pub survives: usize,
-    /// Packages that would not stay as they are.
+    /// The packages that would change.
     pub packages: Vec<PackageForecast>,
 }
 
-/// What would become of one package.
+/// The predicted change of one package.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackageForecast {
-    /// Its name.
     pub package: PackageName,
-    /// Who has it now.
+    /// The current owner.
     pub from: Option<NodeName>,
-    /// Who would have it.
+    /// The predicted owner.
     pub to: Option<NodeName>,
-    /// Why there, or why nowhere.
+    /// The reason for the predicted owner, or for having none.
     pub why: String,
 }
 
-/// Supposes it.
-///
-/// `by` is who would say it.
+/// Previews a change. `by` is the author of the simulated commands.
 ///
 /// # Errors
 /// The cluster would refuse the command, or there is no such node.
@@ -91,7 +88,7 @@ pub(crate) fn pending(state: &State, seen: &Observations) -> State {
     future.state
 }
 
-/// The state as it would be, and what its leader would see.
+/// The simulated state and the simulated leader's observations.
 struct Future {
     state: State,
     seen: Observations,
@@ -101,7 +98,7 @@ struct Future {
 }
 
 impl Future {
-    /// Its session falls silent, and whoever else votes lets it end.
+    /// Marks the node's session as unresponsive, with all other voters agreeing to expire it.
     fn lose(&mut self, name: &NodeName) -> Result<(), Rejected> {
         let node = self.state.node_named(name).ok_or_else(|| Rejected::NoSuchNode { node: name.to_string() })?;
         let Some(session) = self.state.session_of(node) else { return Ok(()) };
@@ -113,7 +110,7 @@ impl Future {
         Ok(())
     }
 
-    /// Voters that would be there.
+    /// The voters that would be up.
     fn voters(&self) -> BTreeSet<NodeId> {
         self.state.present(&self.seen.silent).intersection(&self.state.raft_voters).copied().collect()
     }
@@ -127,10 +124,10 @@ impl Future {
         }
     }
 
-    /// Lets leader and owners do what they would do, until nothing is left to do; answers whether that came.
+    /// Simulates the leader and the owners until nothing changes. Returns whether the state converged.
     fn settle(&mut self) -> bool {
         let rests = self.come_to_rest();
-        // Some wait a moment for a node that may come back.
+        // Some decisions wait briefly for a node that may return.
         self.seen.wall.0 += MOMENT.0;
         rests && self.come_to_rest()
     }
@@ -142,7 +139,7 @@ impl Future {
         })
     }
 
-    /// Whether the leader changed anything about a package.
+    /// Applies one round of the planner's decisions. Returns whether any took effect.
     fn lead(&mut self) -> bool {
         let mut any = false;
         let plan = planner::plan(&self.state, &self.seen);
@@ -176,7 +173,7 @@ impl Future {
         any
     }
 
-    /// Whether a package has come up for which others wait.
+    /// Reports packages as running if a dependent or a switchover waits for them. Returns whether there were any.
     fn start(&mut self) -> bool {
         let up = |(name, entry): (&PackageName, &PackageEntry)| {
             let owner =
@@ -201,8 +198,8 @@ impl Future {
         any
     }
 
-    /// Whether an owner has let a package go that must leave it. What moves goes where it was told to; of the others one goes after
-    /// the other, so that the leader sees each place become free.
+    /// Releases the packages that must leave their owners, and returns whether there were any. Of those without a
+    /// switchover target, only one is released per round, so that the leader sees each place become free.
     fn release(&mut self) -> bool {
         let yields = |(name, entry): (&PackageName, &PackageEntry)| {
             let owner = entry.owner.as_ref()?;
@@ -224,7 +221,7 @@ impl Future {
     }
 }
 
-/// What has become of a package, if it has another owner, or none any more.
+/// The forecast for a package whose ownership or desired state has changed.
 fn changed(
     Future { state, notes, .. }: &Future,
     name: &PackageName,
@@ -246,7 +243,7 @@ fn changed(
     Some(PackageForecast { package: name.clone(), from: node(now), to: node(then), why })
 }
 
-/// A package that runs now, when no majority is left.
+/// The forecast for a running package when quorum is lost.
 fn stopped(state: &State, name: &PackageName) -> Option<PackageForecast> {
     let from = package_view(state, name)?.owner?;
     let why = "the cluster loses quorum: all packages stop".to_owned();
@@ -269,7 +266,7 @@ mod tests {
     };
     use crate::package::{Constraints, Failback, Package, Preference, parse};
 
-    /// A cluster of some nodes, each with room for so much.
+    /// A cluster with one node for each given capacity.
     fn cluster(rooms: &[u32]) -> State {
         let cluster = Cluster {
             id: ClusterId(1),
@@ -320,7 +317,7 @@ mod tests {
         })
     }
 
-    /// A package that is to run first, and on the same node.
+    /// One random dependency: in `with` if the argument is 1, otherwise in `after`.
     fn others(with: usize) -> impl Strategy<Value = (Vec<PackageName>, Vec<PackageName>)> {
         (0usize..8).prop_map(move |other| {
             let name = vec![PackageName::new(format!("p{other}")).unwrap()];
@@ -337,7 +334,7 @@ mod tests {
         }
     }
 
-    /// Owners by package, with how often each has changed.
+    /// The owner and token of each package.
     fn owners(state: &State) -> BTreeMap<PackageName, Option<(NodeId, Token)>> {
         let of = |entry: &PackageEntry| entry.owner.as_ref().map(|owner| (owner.node, owner.token));
         state.packages.iter().map(|(name, entry)| (name.clone(), of(entry))).collect()
@@ -361,7 +358,7 @@ mod tests {
             for (at, wishes) in all.iter().enumerate() {
                 let definition = package(at, rooms.len(), wishes.clone());
                 let name = definition.name.clone();
-                // What cannot be is refused here, and nothing comes of it.
+                // Unsatisfiable constraints are rejected here.
                 if future.apply(Command::DefinePackage { definition, replaces: None }).is_ok() {
                     future.apply(Command::RunPackage { package: name, node: None }).unwrap();
                 }
@@ -374,7 +371,7 @@ mod tests {
                     prop_assert!(future.voters().len() >= majority(rooms.len()));
                     prop_assert!(future.settle(), "{:?}", owners(&future.state));
                 }
-                // Whoever waits could not have been given room by any that is less important.
+                // No waiting package would fit if the less important ones were removed.
                 let State { packages, .. } = &future.state;
                 let runs = |entry: &PackageEntry| entry.owner.is_some();
                 let waits = packages.values().filter(|entry| entry.desired == Desired::Running && !runs(entry));

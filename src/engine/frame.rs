@@ -9,23 +9,18 @@ use super::codec::{self, DecodeError};
 /// Bytes of the length prefix.
 pub const PREFIX_BYTES: usize = 4;
 
-/// Why a frame could not be made or taken. Either way the stream is of no more use.
+/// Why a frame could not be encoded or decoded. The stream is unusable afterwards.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Longer than the protocol allows.
     #[error("a message of {bytes} bytes exceeds the limit of {limit} bytes")]
-    TooLong {
-        /// Its length.
-        bytes: usize,
-        /// The protocol's limit.
-        limit: usize,
-    },
-    /// Not a value that this program knows.
+    TooLong { bytes: usize, limit: usize },
+    /// The body does not decode as the expected type.
     #[error("cannot decode a message ({0}); the sender may run a different version of pkgctl")]
     Form(#[from] DecodeError),
 }
 
-/// A value as one frame.
+/// Encodes a value as one frame.
 ///
 /// # Errors
 /// [`FrameError::TooLong`] when the value is too large for the protocol.
@@ -42,22 +37,21 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, limit_bytes: usize) -> Result<Ve
     Ok(out)
 }
 
-/// Collects bytes as they come and gives out whole frames.
+/// Buffers received bytes and yields complete frames.
 #[derive(Debug)]
 pub struct Frames {
     limit_bytes: usize,
     pending: Vec<u8>,
-    /// Bytes of `pending` already given out.
+    /// The number of bytes of `pending` that are already consumed.
     taken: usize,
 }
 
 impl Frames {
-    /// A stream from its beginning.
     pub fn new(limit_bytes: usize) -> Self {
         Self { limit_bytes, pending: Vec::new(), taken: 0 }
     }
 
-    /// Adds bytes as they came.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         if self.taken > 0 {
             self.pending.drain(..self.taken);
@@ -69,7 +63,7 @@ impl Frames {
     /// The next whole frame, if there is one.
     ///
     /// # Errors
-    /// The stream is not one of ours; it must be closed.
+    /// The frame is too long or malformed; the stream must be closed.
     pub fn pop<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
         let rest = &self.pending[self.taken..];
         let Some((prefix, body)) = rest.split_first_chunk::<PREFIX_BYTES>() else { return Ok(None) };

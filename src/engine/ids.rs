@@ -1,4 +1,4 @@
-//! Identities as types of their own. Most are log indexes: the log is the only source of order.
+//! Newtypes for ids. Most are log indexes, because the log is the only source of order.
 
 use std::fmt;
 
@@ -24,11 +24,11 @@ id!(
     LogIndex
 );
 id!(
-    /// A node, given by the log when it joins and never reused (leases.md rule 18).
+    /// A node's id, assigned when it joins and never reused (leases.md rule 18).
     NodeId
 );
 id!(
-    /// One registration of one keeper life: the index of the `Register` entry that created it (rule 4).
+    /// A session of one keeper process: the index of the `Register` entry that created it (rule 4).
     SessionId
 );
 id!(
@@ -37,40 +37,40 @@ id!(
     Token
 );
 id!(
-    /// A lease set: the index of the entry that made it (rule 14).
+    /// A lease set: the index of the entry that added it (rule 14).
     SetId
 );
 id!(
-    /// A life of a voter's keeper: the index of its `VoterUp` entry (rule 9).
+    /// A voter's incarnation: the index of its `VoterUp` entry (rule 9).
     Incarnation
 );
 
 impl SessionId {
-    /// That of what runs on every node of a package's list: it is under no lease.
+    /// The placeholder for every-node resources, which run without a lease.
     pub const NONE: Self = Self(0);
 }
 
 impl Token {
-    /// That of what runs whoever owns its package.
+    /// The placeholder for every-node resources, which run regardless of ownership.
     pub const NONE: Self = Self(0);
 }
 
-/// The node that creates a cluster. Later nodes have larger ids: the index of the entry that took them in.
+/// The node that creates a cluster. Later nodes have larger ids: the index of their `AddNode` entry.
 pub const FOUNDER: NodeId = NodeId(1);
 
-/// A random number that names one life of one keeper, or one request (rule 4).
+/// A random number that identifies a keeper process (rule 4) or a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Debug, Default)]
 #[serde(transparent)]
 pub struct Nonce(pub u64);
 
-/// The identity of a cluster, random at `cluster init`; messages of another cluster are dropped. Written as people see
-/// it, in hex: many readers of JSON round whole numbers of its size.
+/// A cluster's id, chosen randomly by `cluster init`. Messages from other clusters are dropped. It is serialized in
+/// hex, because many JSON parsers round 64-bit integers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Debug, Default)]
 #[serde(into = "String", try_from = "String")]
 pub struct ClusterId(pub u64);
 
 impl ClusterId {
-    /// The exclusive or of its bytes: all that a reservation key has room for.
+    /// The XOR of the id's bytes, because a reservation key has only one byte for it.
     pub fn folded(self) -> u8 {
         self.0.to_be_bytes().into_iter().fold(0, |folded, byte| folded ^ byte)
     }

@@ -1,5 +1,4 @@
-//! What has happened to packages, put together from the ledger's events: from the moment on in which something began to
-//! change until it was over, with where the time went.
+//! Groups the ledger's events into incidents, such as a failover or restart, each with a breakdown of its duration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,67 +8,62 @@ use super::event::{Event, ResourceStep, StepEnd, TEXT_MAX_BYTES, Timeline};
 use super::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
-/// What happened to a package once.
+/// One start, stop, move, failover or restart of a package.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
-    /// The entry that it began with. What concerned several packages at once has one for all of them.
+    /// The index of the first entry. Incidents of several packages share it if one entry caused them.
     pub id: LogIndex,
-    /// Which package.
     pub package: PackageName,
-    /// What it was.
     pub kind: IncidentKind,
-    /// Who had the package before.
+    /// The previous owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<NodeName>,
-    /// Who got it.
+    /// The new owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeName>,
-    /// When it began, by the leader's wall clock; of a lost node, when it was last heard.
+    /// The start, by the leader's wall clock. For a lost node, this is its last heartbeat.
     pub since: WallMillis,
-    /// When it was over; none while it goes on.
+    /// The end; `None` while in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMillis>,
-    /// For how long nobody served it; none where nobody was to, and while it goes on.
+    /// The downtime; `None` while in progress, or if the package was not expected to run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away: Option<Millis>,
-    /// How it stands, or ended.
     pub outcome: IncidentOutcome,
-    /// Why it happened, for people.
+    /// The cause, as text for the operator.
     pub why: String,
-    /// The same in a word, for machines.
+    /// The cause, as a machine-readable word.
     pub reason: String,
-    /// Who asked: an operator, the leader's planner, or the owner.
+    /// The initiator: an operator, the leader's planner, or the owner.
     pub by: String,
-    /// Where the time went, in order of their beginnings.
+    /// Ordered by start time.
     pub phases: Vec<IncidentPhase>,
-    /// Phases in their middle that are not kept, because the same was tried again and again.
+    /// The number of phases dropped from the middle of the list, after many retries.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub left_out: u32,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde asks")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
 fn is_zero(count: &u32) -> bool {
     *count == 0
 }
 
-/// What an incident was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IncidentKind {
-    /// It ran nowhere, and was to run.
+    /// The package was started after running nowhere.
     Start,
-    /// It was taken down for good.
+    /// The package was halted.
     Stop,
-    /// It went to another node in good order.
+    /// The package moved gracefully to another node.
     Move,
-    /// Its owner was lost, or failed it.
+    /// The owner was lost, or the package failed on it.
     Failover,
     /// A resource was restarted in place, or the running package was updated; `reason` is then `update`.
     Restart,
 }
 
 impl IncidentKind {
-    /// In a word.
     pub fn word(self) -> &'static str {
         match self {
             IncidentKind::Start => "start",
@@ -81,24 +75,23 @@ impl IncidentKind {
     }
 }
 
-/// How an incident stands.
+/// The status or result of an incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IncidentOutcome {
-    /// It goes on.
+    /// In progress.
     UnderWay,
     /// The package runs.
     Running,
-    /// It is down, as it was to be.
+    /// The package stopped as intended.
     Stopped,
-    /// Its owner could not stop it, and holds it.
+    /// The owner could not stop the package, and still holds it.
     Held,
-    /// Something else began before it was over.
+    /// Another incident began before this one ended.
     Interrupted,
 }
 
 impl IncidentOutcome {
-    /// In words.
     pub fn word(self) -> &'static str {
         match self {
             IncidentOutcome::UnderWay => "under way",
@@ -110,22 +103,19 @@ impl IncidentOutcome {
     }
 }
 
-/// A part of it.
+/// A timed part of an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentPhase {
-    /// What it was.
     pub what: PhaseKind,
-    /// Which resource, if it is about one.
+    /// The affected resource, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<ResourceName>,
-    /// On which node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
-    /// Time from the incident's beginning to its own.
+    /// The offset from the start of the incident.
     pub began: Millis,
-    /// How long it took.
     pub took: Millis,
-    /// What failed, if something did.
+    /// The error, for a failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
@@ -134,19 +124,18 @@ pub struct IncidentPhase {
 const UPDATE: &str = "update";
 const ASKED: &str = "asked";
 
-/// Phases of an incident that are kept: the first [`FIRST_PHASES`], and the last.
+/// Maximum number of phases per incident. The first [`FIRST_PHASES`] and the most recent ones are kept.
 const PHASES_MAX: usize = 60;
 const FIRST_PHASES: usize = 20;
 
-/// What a phase was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PhaseKind {
-    /// From the owner's last renewal until somebody noticed its silence.
+    /// From the owner's last renewal until the failure was detected.
     Silence,
-    /// Until a majority had let its lease end.
+    /// Until a majority agreed to expire the lease.
     Agreement,
-    /// Until somebody was given the package.
+    /// Until the package was assigned.
     Assignment,
     /// A resource went down.
     Stop,
@@ -157,7 +146,6 @@ pub enum PhaseKind {
 }
 
 impl PhaseKind {
-    /// In words.
     pub fn word(self) -> &'static str {
         match self {
             PhaseKind::Silence => "failure detection",
@@ -170,38 +158,37 @@ impl PhaseKind {
     }
 }
 
-/// Puts incidents together. Events are read in the order of the log.
+/// Builds incidents from events, which must be read in log order.
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     packages: BTreeMap<PackageName, PackageCourse>,
-    /// How long the end of a session took, by the entry that ended it.
+    /// The index and timings of the session expiry that was just read.
     expired: Option<(LogIndex, Timeline)>,
     over: Vec<Incident>,
 }
 
-/// How far a package is.
+/// The state that is tracked for one package.
 #[derive(Clone, Debug, Default)]
 struct PackageCourse {
     owner: Option<NodeName>,
     open: Option<Incident>,
     /// An update or restart that has not touched the owner's resources. It counts as complete unless it does.
     planned: Option<Incident>,
-    /// When nobody served it any more, if that is so.
+    /// When the current downtime began.
     gone: Option<WallMillis>,
     /// When the last of its resources came up.
     back: Option<WallMillis>,
-    /// What has ended by itself and is not up again.
+    /// The resources that have failed and not yet restarted.
     down: BTreeSet<ResourceName>,
-    /// Nodes where what runs on every node is not well.
+    /// The nodes whose every-node resources are not healthy.
     unwell: BTreeSet<NodeName>,
-    /// Whether its owner has all of it up.
+    /// Whether all resources are up on the owner.
     is_up: bool,
-    /// Whether it is to run nowhere.
     is_halted: bool,
 }
 
 impl Incidents {
-    /// Takes the next event.
+    /// Processes the next event.
     pub fn read(&mut self, event: &Event) {
         let Some(package) = &event.package else {
             self.expired = event.timeline.filter(|_| event.what == "expired").map(|timeline| (event.index, timeline));
@@ -218,17 +205,17 @@ impl Incidents {
         }
     }
 
-    /// Those that have ended since the last call.
+    /// Removes and returns the incidents that have finished since the last call.
     pub fn take_over(&mut self) -> Vec<Incident> {
         std::mem::take(&mut self.over)
     }
 
-    /// All of them, in the order in which they began; what goes on still is among them.
+    /// Returns all incidents in order of their start, including those in progress.
     pub fn finish(self) -> Vec<Incident> {
         let open = self.packages.into_values().filter_map(|mut course| course.take_planned().or(course.open));
         let mut all: Vec<Incident> = self.over.into_iter().chain(open).collect();
         all.sort_by(|one, two| (one.id, &one.package).cmp(&(two.id, &two.package)));
-        // A resource is told of when it has come up, and the next may have begun before.
+        // Steps are reported on completion, which is not always the order in which they began.
         all.iter_mut().for_each(|incident| incident.phases.sort_by_key(|phase| phase.began));
         all
     }
@@ -274,7 +261,7 @@ impl PackageCourse {
         Some(Incident { until: Some(planned.since), outcome: IncidentOutcome::Running, ..planned })
     }
 
-    /// Answers the incident that has ended with it.
+    /// Processes an event, and returns the incident that it ends, if any.
     fn read(&mut self, package: &PackageName, event: &Event, timeline: Option<Timeline>) -> Option<Incident> {
         let node = event.node.clone();
         self.is_halted &= event.what != "run";
@@ -284,19 +271,19 @@ impl PackageCourse {
                 self.take(node);
                 return over;
             }
-            // Nobody is to take it, so that nothing goes on.
+            // A halted package does not fail over.
             "unowned" if self.is_halted => {
                 self.owner = None;
                 return self.end(event, IncidentOutcome::Stopped);
             }
-            // Its last owner is known to be off at last: what it waited for is a part of the same.
+            // The previous owner is now known to be off. The wait belongs to the open incident.
             "unowned" if self.owner.is_none() && self.open.is_some() => {}
             "unowned" => {
                 let over = self.begin(package, event, IncidentKind::Failover, timeline);
                 self.owner = None;
                 return over;
             }
-            // It leaves a node where clients get no answer, and has been away since they do not.
+            // The package leaves a node where clients cannot reach it. The downtime began with the open incident.
             "moving" if event.why.word() == "unreached" && self.open.is_some() => {
                 if let Some(open) = &mut self.open {
                     open.kind = IncidentKind::Failover;
@@ -311,11 +298,11 @@ impl PackageCourse {
                 }
                 return self.begin(package, event, IncidentKind::Stop, None);
             }
-            // Another one is to take it.
+            // The owner was withdrawn, so another node takes over.
             "stopped" if self.owner.is_some() && node == self.owner => {
                 return self.begin(package, event, IncidentKind::Move, None);
             }
-            // What goes on is no new outage, but another start is another try.
+            // `run` does not split an ongoing outage, but a repeated start is a new incident.
             "run" if self.owner.is_none() && self.open.as_ref().is_none_or(|open| open.kind == IncidentKind::Start) => {
                 return self.begin(package, event, IncidentKind::Start, None);
             }
@@ -338,7 +325,7 @@ impl PackageCourse {
                     return self.end(event, IncidentOutcome::Running);
                 }
             }
-            // What runs on every node may be gone from it.
+            // The new definition may have no every-node resources.
             "defined" => self.unwell.clear(),
             "assigned" => {
                 let over = match &mut self.open {
@@ -359,7 +346,7 @@ impl PackageCourse {
             "released" | "failed" => {
                 if event.what == "failed" {
                     match &mut self.open {
-                        // It was to be restarted, and could not be.
+                        // The restart in place has failed.
                         Some(open) if open.kind == IncidentKind::Restart => open.kind = IncidentKind::Failover,
                         Some(_) => {}
                         None => drop(self.begin(package, event, IncidentKind::Failover, None)),
@@ -405,7 +392,7 @@ impl PackageCourse {
         None
     }
 
-    /// Something begins. What was under way is over by that, unless it only goes on: a stop that fails, say.
+    /// Opens an incident. Returns the previously open one, marked as interrupted unless it already has an outcome.
     fn begin(
         &mut self,
         package: &PackageName,
@@ -464,7 +451,7 @@ impl PackageCourse {
         self.down.is_empty() && (self.is_up || !is_planned)
     }
 
-    /// Another node has it.
+    /// Records a new owner.
     fn take(&mut self, node: Option<NodeName>) {
         if let Some(open) = &mut self.open {
             open.to.clone_from(&node);
@@ -474,7 +461,7 @@ impl PackageCourse {
         self.down.clear();
     }
 
-    /// Notes what resources have been through.
+    /// Adds the event's resource steps to the open incident, and tracks the downtime.
     fn tell(&mut self, event: &Event) {
         if let Some(open) = self.open.as_mut().filter(|open| open.why.len() < TEXT_MAX_BYTES)
             && event.kind() == "forced"
@@ -530,14 +517,14 @@ impl Incident {
         }
     }
 
-    /// What it has become says more than what it began with.
+    /// Replaces the cause with that of a later, more informative event.
     fn explained_by(&mut self, event: &Event) {
         self.why = event.why.to_string();
         event.why.word().clone_into(&mut self.reason);
         self.by.clone_from(&event.by);
     }
 
-    /// Nobody had it from the end of what was known last.
+    /// Adds an assignment phase from the end of the latest phase to `until`.
     fn waited_for_an_owner(&mut self, until: WallMillis) {
         let began = self.phases.iter().map(|phase| Millis(phase.began.0 + phase.took.0)).max().unwrap_or_default();
         let took = Millis(self.since_until(until).0.saturating_sub(began.0));
@@ -563,7 +550,7 @@ mod tests {
     use super::*;
     use crate::engine::reason::Reason;
 
-    /// `at what node: steps`, each step `name end ago took`.
+    /// Parses `time kind node: steps`, where each step is `name end ago took`.
     fn event(line: &str) -> Event {
         let (head, steps) = line.split_once(':').unwrap_or((line, ""));
         let mut words = head.split_whitespace();
@@ -594,7 +581,7 @@ mod tests {
         Event { index: LogIndex(wall.0), wall, package, node, what, why, by: "me".into(), timeline, after: None, steps }
     }
 
-    /// One line an incident, and one for each of its phases.
+    /// Renders one line per incident and one per phase.
     fn told(events: &[&str]) -> Vec<String> {
         let mut incidents = Incidents::default();
         events.iter().for_each(|line| incidents.read(&event(line)));
@@ -693,10 +680,10 @@ mod tests {
             told(&[&RUNS[..], &[ill], &moved, &[back]].concat())[4],
             "9000 failover n1>n2 6000..9040 away 3040, running"
         );
-        // Nobody else could answer: it stayed.
+        // No other node is healthy, so the package stays.
         let well = "15000 well n1: web down 9000 5, web up 500 20";
         assert_eq!(told(&[&RUNS[..], &[ill, well]].concat())[4], "9000 restart n1>- 6000..14500 away 8500, running");
-        // It came to a node where it is ill still.
+        // The package fails over to a node that is still unhealthy.
         let lost = [
             "8000 ill n2: web failed 10 0",
             "9000 taken_over n2",
@@ -724,7 +711,7 @@ mod tests {
         assert_eq!(said[4..], ["9000 failover n1>- 9000..9000 away -, stopped"]);
         // Its node was fenced after that.
         assert_eq!(told(&[&RUNS[..], &lost, &["9900 unowned n1"]].concat()), said);
-        // Lost while it stopped: nobody takes it.
+        // The owner is lost during a halt, so no node takes over.
         let stops = ["6000 stopped", "6001 stopping n1", "9000 unowned n1"];
         assert_eq!(told(&[&RUNS[..], &stops].concat())[4..], ["6000 stop n1>- 6000..9000 away -, stopped"]);
         let fenced = ["9000 unowned n1", "9900 unowned n1", "9910 assigned n2", "9950 running n2: app up 10 5"];

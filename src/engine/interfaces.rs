@@ -1,5 +1,4 @@
-//! What a node's keeper says of its network: interfaces that carry nothing, each with the reason, and addresses that other
-//! machines claim. Bounded, because the state keeps it.
+//! A keeper's network report: dead interfaces and address conflicts. Its size is limited because it is replicated.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,21 +9,21 @@ use super::apply::clip;
 use super::{Level, wording};
 use crate::package::NodeName;
 
-/// Interfaces of one node that are kept.
+/// Maximum number of interfaces, and of addresses, stored per node.
 const KEPT_MAX: usize = 64;
 /// An interface is identified by its name or by its subnet, and an IPv6 subnet is the longest of those.
 const NAME_MAX_BYTES: usize = 43;
-/// Part of the replicated state.
+/// Stored in the replicated state and compared by `apply`, so the wording must not change.
 const SILENT: &str = "does not answer pings";
 
-/// Interfaces that carry nothing, by name: `eth1` → `has no link (cable or switch port)`.
+/// Interfaces that carry no traffic, with the reason: `eth1` → `has no link (cable or switch port)`.
 /// From level 3 on, it also has the addresses of `ping` that do not answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DeadInterfaces(BTreeMap<String, String>);
 
 impl DeadInterfaces {
-    /// As a keeper found them; what is beyond the bounds is left out.
+    /// Copies a keeper's findings, dropping those that exceed the limits.
     pub fn new(found: &BTreeMap<String, String>) -> Self {
         let named = found.iter().filter(|(name, _)| name.len() <= NAME_MAX_BYTES).take(KEPT_MAX);
         Self(named.map(|(name, why)| (name.clone(), clip(why))).collect())
@@ -47,17 +46,16 @@ impl DeadInterfaces {
         self.0.values().any(|why| why != SILENT)
     }
 
-    /// Whether all of them work.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Why that one carries nothing; none when it works.
+    /// Why the interface is dead; `None` if it works.
     pub fn why(&self, interface: &str) -> Option<&str> {
         self.0.get(interface).map(String::as_str)
     }
 
-    /// `eth1 has no link, eth2 is set down`.
+    /// A summary such as `eth1 has no link, eth2 is set down`.
     pub fn sentence(&self) -> String {
         self.0.iter().map(|(name, why)| format!("{name} {why}")).collect::<Vec<_>>().join(", ")
     }
@@ -69,28 +67,27 @@ impl DeadInterfaces {
 pub struct ContestedAddresses(BTreeMap<IpAddr, String>);
 
 impl ContestedAddresses {
-    /// As a keeper heard them; what is beyond the bounds is left out.
+    /// Copies a keeper's findings, dropping those that exceed the limits.
     pub fn new(heard: &BTreeMap<IpAddr, String>) -> Self {
         Self(heard.iter().take(KEPT_MAX).map(|(address, by)| (*address, clip(by))).collect())
     }
 
-    /// Whether nobody else claims any.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether that one is claimed.
+    /// Whether another machine claims `address`.
     pub fn has(&self, address: IpAddr) -> bool {
         self.0.contains_key(&address)
     }
 
-    /// Each with who claims it.
+    /// Each address with the other machine's hardware address.
     pub fn iter(&self) -> impl Iterator<Item = (&IpAddr, &String)> {
         self.0.iter()
     }
 }
 
-/// That clients may reach either of two machines, and what to do.
+/// The warning for an address conflict, including the remedy.
 pub fn contested_sentence(address: IpAddr, by: &str, node: &NodeName) -> String {
     wording::address_conflict(Level::PROGRAM, address, by, node)
 }

@@ -20,39 +20,32 @@ use super::lease::majority;
 use super::state::DatagramKey;
 use super::{LogIndex, NodeId, Nonce, State};
 
-/// Where the replacement of the datagrams' key stands.
+/// The progress of a key rotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
-    /// Why a new key is wanted; none when none is.
+    /// The reason for a requested rotation that has not started yet.
     pub wanted: Option<String>,
-    /// The key that everybody accepts and nobody seals with yet.
+    /// The key that keepers accept but do not yet sign with.
     pub coming: Option<u32>,
-    /// The entry that changed the keys last.
+    /// The index at which the keys last changed.
     pub changed: LogIndex,
-    /// Keepers that go by the keys as of that entry: in which life.
+    /// The keepers that have confirmed the keys as of `changed`, each with the nonce of the process that did.
     pub confirmed: BTreeMap<NodeId, Nonce>,
 }
 
-/// The next step of a replacement.
+/// The next step of a rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyStep {
-    /// Make a new key, which everybody is to accept.
+    /// Generate a key for all keepers to accept.
     Add {
-        /// Its id.
         id: u32,
-        /// What it is wanted for.
+        /// The reason for the rotation.
         why: String,
     },
-    /// Seal with it from now on.
-    Use {
-        /// Its id.
-        id: u32,
-    },
-    /// Accept no other any more.
-    Drop {
-        /// The id of the key that stays.
-        keep: u32,
-    },
+    /// Start signing with the new key.
+    Use { id: u32 },
+    /// Stop accepting all other keys.
+    Drop { keep: u32 },
 }
 
 impl State {
@@ -61,31 +54,31 @@ impl State {
         self.cluster.as_ref().map(|cluster| &cluster.datagram_keys)
     }
 
-    /// The id of the key to seal with: the largest that is not coming yet.
+    /// The id of the key to sign with: the newest one that is not pending.
     pub fn sealing_key(&self) -> Option<u32> {
         self.datagram_keys()?.keys().rev().find(|id| Some(**id) != self.rotation.coming).copied()
     }
 
-    /// The step that is due; whether it may be taken is for [`State::keys_wait_for`] to say.
+    /// The next step. [`State::keys_wait_for`] determines whether it may be taken yet.
     pub fn key_step(&self) -> Option<KeyStep> {
         let keys = self.datagram_keys()?;
         let newest = keys.last_key_value().map(|(id, _)| *id).unwrap_or_default();
         match (self.rotation.coming, &self.rotation.wanted) {
             (Some(id), _) => Some(KeyStep::Use { id }),
             (None, _) if keys.len() > 1 => Some(KeyStep::Drop { keep: newest }),
-            // An id is used once; there are more of them than nodes that could be removed.
+            // Ids are never reused. In practice they cannot run out.
             (None, Some(why)) => newest.checked_add(1).map(|id| KeyStep::Add { id, why: why.clone() }),
             (None, None) => None,
         }
     }
 
-    /// Whether that life of a node's keeper goes by the present keys, as it said.
+    /// Whether the keeper process with nonce `life` has confirmed the current keys.
     pub fn has_keys(&self, node: NodeId, life: Nonce) -> bool {
         self.rotation.confirmed.get(&node) == Some(&life)
     }
 
-    /// Whose keepers must go by the present keys before they may change again: of everybody with a live session, and of
-    /// as many more as make a majority of each lease set. Empty when all do.
+    /// The nodes whose confirmation of the current keys is still awaited. The next step requires one from every node
+    /// with a live session, and from a majority of each lease set.
     pub fn keys_wait_for(&self) -> BTreeSet<NodeId> {
         let hosts = self.sessions.values().filter(|session| !self.has_keys(session.node, session.nonce));
         let mut waited: BTreeSet<NodeId> = hosts.map(|session| session.node).collect();

@@ -1,28 +1,27 @@
-//! A lane: of what is asked for all at once, a bounded number is under way at a time. Pure.
+//! A concurrency limiter that reads no clock.
 //!
-//! Who takes long keeps its place for a while only: a filesystem that is checked for minutes holds up no other start.
+//! Slots time out, so that a slow operation such as a long filesystem check does not delay other starts.
 
 use std::collections::BTreeMap;
 use std::ops::Add;
 use std::time::Duration;
 
-/// A lane for things named by `K`, on the clock `T`.
+/// Limits the number of concurrent operations. `K` identifies an operation, and `T` is the time type.
 #[derive(Clone, Debug)]
 pub struct Lane<K, T> {
     places: usize,
-    /// How long one keeps its place at most.
+    /// The longest time for which an operation occupies a slot.
     held_for: Duration,
-    /// Who has a place, and until when.
+    /// The occupied slots and their expiry times.
     under_way: BTreeMap<K, T>,
 }
 
 impl<K: Ord, T: Copy + Ord + Add<Duration, Output = T>> Lane<K, T> {
-    /// An empty lane.
     pub const fn new(places: usize, held_for: Duration) -> Self {
         Self { places, held_for, under_way: BTreeMap::new() }
     }
 
-    /// Whether one more may begin now.
+    /// Whether another operation may start now.
     pub fn has_room(&mut self, now: T) -> bool {
         if self.under_way.len() >= self.places {
             self.under_way.retain(|_, until| *until > now);
@@ -30,17 +29,17 @@ impl<K: Ord, T: Copy + Ord + Add<Duration, Output = T>> Lane<K, T> {
         self.under_way.len() < self.places
     }
 
-    /// This one begins now, whether there is room or not.
+    /// Occupies a slot, even if the lane is full.
     pub fn enter(&mut self, key: K, now: T) {
         self.under_way.insert(key, now + self.held_for);
     }
 
-    /// This one has ended, if it was under way.
+    /// Frees the operation's slot, if it has one.
     pub fn leave(&mut self, key: &K) {
         self.under_way.remove(key);
     }
 
-    /// When a place becomes free by itself; none while there is room.
+    /// When the next slot times out; `None` unless the lane is full.
     pub fn wake(&self) -> Option<T> {
         let full = self.under_way.len() >= self.places;
         full.then(|| self.under_way.values().min().copied()).flatten()

@@ -1,6 +1,6 @@
-//! The ledger: the newest events, within a bound. What it drops is the oldest event of the subject (a package, or none) with
-//! the most events; of several with as many, that of the one whose oldest event is older. So nobody's history is lost to what
-//! somebody else keeps saying.
+//! The ledger: a bounded log of recent events. When it is full, the subject (a package or the cluster) with the most
+//! events loses its oldest one; in a tie, the oldest event goes. A noisy package therefore cannot evict the history of
+//! others.
 //!
 //! Because events are dropped, they serve only as history. Each package stores why it is halted or unowned.
 
@@ -12,20 +12,20 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::event::{Event, LEDGER_MAX};
 use crate::package::PackageName;
 
-/// Events in the order in which they were noted, with an index beside them: a cluster with many packages notes many at once.
+/// Events in insertion order. They are indexed to make eviction cheap, because a large cluster records many at once.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     events: BTreeMap<u64, Event>,
-    /// Number of the next event; numbers only order.
+    /// The next event's sequence number, which is used only for ordering.
     next: u64,
     /// The numbers of each subject's events.
     subjects: BTreeMap<Option<PackageName>, BTreeSet<u64>>,
-    /// How many events each subject has, and its oldest. The last of them is the one to drop from.
+    /// Each subject's event count and oldest event. The last element is evicted from first.
     ranks: BTreeSet<(usize, Reverse<u64>)>,
 }
 
 impl Ledger {
-    /// Notes an event, and drops one if there are too many.
+    /// Appends an event, and evicts one if the ledger is full.
     pub fn push(&mut self, event: Event) {
         self.add(event);
         while self.len() > LEDGER_MAX
@@ -65,27 +65,25 @@ impl Ledger {
         }
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.events.len()
     }
 
-    /// Whether nothing was noted.
     pub fn is_empty(&self) -> bool {
         self.events.is_empty()
     }
 
-    /// All, the oldest first.
+    /// All events, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Event> {
         self.events.values()
     }
 
-    /// The oldest.
+    /// The oldest event.
     pub fn front(&self) -> Option<&Event> {
         self.events.values().next()
     }
 
-    /// The newest.
+    /// The newest event.
     pub fn back(&self) -> Option<&Event> {
         self.events.values().next_back()
     }
@@ -107,7 +105,7 @@ impl PartialEq for Ledger {
 
 impl Eq for Ledger {}
 
-/// As a plain list.
+/// Serialized as a plain list.
 impl Serialize for Ledger {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(self.iter())
@@ -145,7 +143,7 @@ mod tests {
         }
     }
 
-    /// What is dropped, said in the words of the rule.
+    /// A naive implementation of the eviction rule.
     fn drop_one(events: &mut Vec<Event>) {
         let mut counts = BTreeMap::new();
         events.iter().for_each(|event| *counts.entry(&event.package).or_insert(0) += 1);

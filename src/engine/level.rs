@@ -1,12 +1,12 @@
-//! What every member of a cluster can read: members of two neighbouring releases work together, and nothing is written
-//! into the log, or changed in what `apply` does, before the last of them is new enough.
+//! Feature levels, which let members of adjacent releases work together. No new kind of entry is written, and no rule
+//! of `apply` changes, until every member supports it.
 //!
-//! A program has a level; so has the cluster, in its state. Each agent says its program's outside of the log; once every
-//! member has said a higher one, the leader writes it down as the cluster's ([`Command::RaiseLevel`]). It never falls.
+//! Each agent reports its binary's level outside the log. Once all members report a higher level than the cluster's,
+//! the leader raises it ([`Command::RaiseLevel`]). It never decreases.
 //!
-//! A new entry, kind or key gets the next release's level in [`Command::level`], and a rule of `apply` that changes asks
-//! `state.level` which one is in force. The first of them in a release brings the level: its constant, [`Level::PROGRAM`],
-//! [`Level::release`], and its features in docs/guides/install.md.
+//! Give a new command, resource kind or key the next release's level in [`Command::level`], and make a changed rule of
+//! `apply` depend on `state.level`. The first such change in a release also adds the level: its constant,
+//! [`Level::PROGRAM`], [`Level::release`], and its features in docs/guides/install.md.
 
 use std::fmt;
 
@@ -18,31 +18,31 @@ use super::{Command, Profile};
 use crate::package::kind::Replicated;
 use crate::package::{Package, Question, Resource, Thing, uuid};
 
-/// A level.
+/// The feature level of a binary or a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Level(pub u32);
 
 impl Level {
-    /// Release 0.1.0, which knows of no levels.
+    /// Release 0.1.0, which predates levels.
     pub const FIRST: Self = Self(1);
-    /// Release 0.2.0: nodes say which interfaces carry nothing and that they are about to end; who failed is tried again
-    /// after a growing pause; resources have checks, run on every node, or are of another kind than the first four.
+    /// Release 0.2.0: nodes report dead interfaces and shutdowns; failed nodes are retried with backoff; resources can
+    /// have checks and run on every node; there are more than the first four kinds.
     pub const SECOND: Self = Self(2);
     /// Release 0.3.0: nodes report whether resources are contained; resources with processes can be `unfenced`.
     pub const THIRD: Self = Self(3);
     /// Release 0.4.0: PostgreSQL resources have settings and followers, and their copies report details; owed stops,
     /// probes and flapping are recorded.
     pub const FOURTH: Self = Self(4);
-    /// This program's.
+    /// The level of this binary.
     pub const PROGRAM: Self = Self::FOURTH;
 
-    /// Whether it is that of state and programs that know of no levels.
+    /// Whether this is the level assumed for states and binaries that predate levels.
     pub fn is_first(&self) -> bool {
         *self == Self::FIRST
     }
 
-    /// The oldest release of that level, as far as this program knows.
+    /// The name of the first release with this level, if this binary knows it.
     pub fn release(self) -> String {
         match self {
             Self::FIRST => "pkgctl 0.1.0".to_owned(),
@@ -66,28 +66,28 @@ impl fmt::Display for Level {
     }
 }
 
-/// The program of a node's agent, as it said itself.
+/// The version that a node's agent reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramVersion {
-    /// What it can read.
+    /// The highest level that the agent supports.
     pub level: Level,
-    /// Its release, for people.
+    /// The release, for display.
     pub version: String,
 }
 
 impl ProgramVersion {
-    /// This one.
+    /// The version of this binary.
     pub fn this() -> Self {
         Self { level: Level::PROGRAM, version: program_version().to_owned() }
     }
 
-    /// One that answers, and does not understand what it is asked.
+    /// The version assumed for an agent that responds but does not understand the version request.
     pub fn before_levels() -> Self {
         Self { level: Level::FIRST, version: "0.1.0".to_owned() }
     }
 }
 
-/// The level of each kind: that of the release which brought it.
+/// The level that introduced each resource kind.
 const KINDS: [(&str, Level); 15] = [
     ("ip", Level::FIRST),
     ("program", Level::FIRST),
@@ -106,7 +106,7 @@ const KINDS: [(&str, Level); 15] = [
     ("network_mount", Level::THIRD),
 ];
 
-/// What a member must be able to read of a resource.
+/// The level that a resource requires.
 fn resource_level(resource: &Resource) -> Level {
     if matches!(resource.kind.hold().replicated(), Some(Replicated::Postgresql(it)) if !it.level_four_values().is_empty())
         || resource.kind.is_persistent()
@@ -128,7 +128,7 @@ fn resource_level(resource: &Resource) -> Level {
     of_kind.max(if is_plain { Level::FIRST } else { Level::SECOND })
 }
 
-/// What a member must be able to read of a definition.
+/// The level that a definition requires.
 fn definition_level(definition: &Package) -> Level {
     if definition.resources.iter().any(|resource| uuid::search(&definition.resources, resource).is_some()) {
         return Level::FOURTH;
@@ -137,13 +137,14 @@ fn definition_level(definition: &Package) -> Level {
     definition.resources.iter().map(resource_level).max().unwrap_or_default().max(wishes)
 }
 
-/// What a member must be able to read of a reason.
+/// The level that a reason requires.
 fn reason_level(reason: &Reason) -> Level {
     if reason.is_words() { Level::FIRST } else { Level::SECOND }
 }
 
 impl Command {
-    /// The same for members of that level: what only explains it is in their words, or is left out.
+    /// Downgrades the command for a cluster at `level`, by converting purely informational fields to text or omitting
+    /// them.
     #[must_use]
     pub fn told_to(mut self, level: Level) -> Self {
         if level >= Level::SECOND {
@@ -161,8 +162,8 @@ impl Command {
         self
     }
 
-    /// The cluster's level from which on it may be written. What raises the level is written when every member has said
-    /// that it can read it, and so needs none.
+    /// The cluster level that the command requires. `RaiseLevel` requires none, because it is proposed only once every
+    /// member has reported support for the new level.
     pub fn level(&self) -> Level {
         match self {
             Command::ChangeReplication { change: Change::Resume { .. } | Change::Describe { .. }, .. } => Level::FOURTH,
@@ -190,10 +191,10 @@ impl Command {
                 moves.iter().map(|takeover| reason_level(&takeover.why)).max().unwrap_or_default()
             }
             Command::Report { steps, .. } | Command::Release { steps, .. } if !steps.is_empty() => Level::SECOND,
-            // Members that do not know of roles would let it do everything.
+            // Members that predate roles would give the user full access.
             Command::AdmitOperator { grant: Some(_), .. } => Level::SECOND,
             Command::ReportOutages { .. } | Command::AddFence { .. } => Level::THIRD,
-            // They would give a witness packages.
+            // Older members would assign packages to a witness.
             Command::AddNode { node, .. } if node.witness => Level::SECOND,
             Command::RaiseLevel { .. }
             | Command::CreateCluster { .. }

@@ -1,4 +1,4 @@
-//! What pkgctl keeps its hands off while somebody works on it: it watches and reports, and starts, stops, restarts and moves nothing.
+//! Maintenance mode, in which pkgctl monitors packages but does not start, stop, restart or move them.
 //! Leases still apply, unless `--keep-running` lets owners extend them (`lease::coverage`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,34 +9,31 @@ use serde::{Deserialize, Serialize};
 use super::{NodeId, SessionId, State, WallMillis};
 use crate::package::{NodeName, PackageName};
 
-/// An operator's word that lasts for a while.
+/// The author and period of an operator's drain or maintenance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Directive {
-    /// Who.
     pub by: String,
-    /// Since when.
     pub since: WallMillis,
-    /// Until when, by the leader's wall clock; none: until somebody takes it back.
+    /// The end, by the leader's wall clock; `None` lasts until it is cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMillis>,
 }
 
 impl Directive {
-    /// Whether its time is over.
+    /// Whether the period has ended.
     pub fn is_over(&self, now: WallMillis) -> bool {
         self.until.is_some_and(|until| until <= now)
     }
 }
 
-/// What is worked on.
+/// The target of a maintenance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
     /// Every package.
     Everything,
-    /// A node: the packages that it has, and it is given none.
+    /// The packages that a node owns. The node also receives no others.
     Node(NodeName),
-    /// A package.
     Package(PackageName),
 }
 
@@ -61,37 +58,34 @@ impl fmt::Display for Scope {
     }
 }
 
-/// A node that is worked on.
+/// The maintenance of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMaintenance {
-    /// Who said so.
     pub word: Directive,
-    /// What it had when that was said: it is left alone, wherever the node goes.
+    /// The packages that the node owned when maintenance began. They stay in maintenance even if the node goes down.
     pub packages: BTreeSet<PackageName>,
 }
 
-/// Everything that is worked on.
+/// All active maintenance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Maintenance {
-    /// All of it.
+    /// Maintenance of every package.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub everything: Option<Directive>,
-    /// Nodes, which are given nothing.
+    /// These nodes receive no packages.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub nodes: BTreeMap<NodeId, NodeMaintenance>,
-    /// Packages.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub packages: BTreeMap<PackageName, Directive>,
 }
 
 impl Maintenance {
-    /// Whether nothing is worked on.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The word by which hands are kept off a package.
+    /// The maintenance that applies to a package, if any.
     pub fn of(&self, package: &PackageName) -> Option<&Directive> {
         let of_node = || self.nodes.values().find(|node| node.packages.contains(package)).map(|node| &node.word);
         self.packages.get(package).or_else(of_node).or(self.everything.as_ref())
@@ -119,7 +113,7 @@ impl State {
         owners.filter(|owner| is_awaited(owner.session)).map(|owner| self.name_of(owner.node)).collect()
     }
 
-    /// Everything that is worked on, with the word that said so.
+    /// All scopes that are in maintenance, with their directives.
     pub fn worked_on(&self) -> Vec<(Scope, &Directive)> {
         let Maintenance { everything, nodes, packages } = &self.maintenance;
         let all = everything.iter().map(|word| (Scope::Everything, word));

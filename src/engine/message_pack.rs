@@ -1,18 +1,18 @@
-//! Reads MessagePack, as `rmp-serde` writes it. That library's own reader is compiled anew for every type and every source, and
-//! would be a fifth of all code there is; here what a value begins with is read in one place.
+//! A deserializer for the MessagePack that `rmp-serde` writes. That library's own is monomorphized for every type and
+//! source, and would make up a fifth of the compiled code. Here, one non-generic function decodes all value headers.
 
 use std::fmt::Display;
 
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Unexpected, Visitor};
 
-/// How deep values may lie in each other. Below this no stack ends.
+/// Maximum nesting depth, low enough to prevent a stack overflow.
 const DEPTH_MAX: u16 = 1024;
-/// Text is taken in pieces of this length: the whole length may be a lie.
+/// Strings are read in chunks of this size, because the declared length is untrusted.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Where the bytes come from.
+/// A source of bytes.
 pub trait Source {
-    /// Fills the whole of it with the next bytes; false if they cannot be had.
+    /// Fills `into` completely with the next bytes, or returns false.
     fn fill(&mut self, into: &mut [u8]) -> bool;
 }
 
@@ -25,13 +25,13 @@ impl Source for &[u8] {
     }
 }
 
-/// Why there is no value.
+/// Why a value could not be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The source has no more bytes.
     #[error("unexpected end of data")]
     Ended,
-    /// It is not what was expected.
+    /// The input is malformed or of an unexpected type.
     #[error("{0}")]
     Form(String),
 }
@@ -42,7 +42,7 @@ impl de::Error for ReadError {
     }
 }
 
-/// Reads one value; what follows it stays unread.
+/// Reads one value and leaves the remaining bytes unread.
 ///
 /// # Errors
 /// [`ReadError`] when the source ends too early or holds another value.
@@ -50,7 +50,7 @@ pub fn read<T: DeserializeOwned>(from: &mut dyn Source) -> Result<T, ReadError> 
     T::deserialize(&mut Reader { from, bytes: Vec::new(), first: None, depth: DEPTH_MAX })
 }
 
-/// What a value begins with; the whole of it, if it holds no others.
+/// A complete scalar value, or the header of an array or map.
 enum Head<'a> {
     Nil,
     Bool(bool),
@@ -67,7 +67,7 @@ struct Reader<'r> {
     from: &'r mut dyn Source,
     /// The text or bytes read last.
     bytes: Vec<u8>,
-    /// The first byte of the next value, where that was looked at already.
+    /// The first byte of the next value, if it has been peeked.
     first: Option<u8>,
     depth: u16,
 }
@@ -78,7 +78,7 @@ impl Reader<'_> {
         if self.from.fill(&mut bytes) { Ok(bytes) } else { Err(ReadError::Ended) }
     }
 
-    /// The length of what has it in 1, 2 or 4 bytes.
+    /// Reads a length field of 2^`width` bytes.
     fn length(&mut self, width: u8) -> Result<u32, ReadError> {
         Ok(match width {
             0 => u8::from_be_bytes(self.exactly()?).into(),
@@ -128,7 +128,7 @@ impl Reader<'_> {
             0xdc | 0xdd => Head::Array(self.length(first - 0xdc + 1)?),
             0xde | 0xdf => Head::Map(self.length(first - 0xde + 1)?),
             0xe0..=0xff => Head::Signed(i8::from_be_bytes([first]).into()),
-            // Extensions, which nothing here writes, and the one byte that means nothing.
+            // Extension types, which pkgctl never writes, and the unused byte 0xc1.
             0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => {
                 return Err(ReadError::Form(format!("no value begins with byte {first:#04x}")));
             }
@@ -154,7 +154,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads the values of an array or map, all of which must be taken.
+    /// Reads the elements of an array or map, and fails unless `read` consumes all of them.
     fn within<T>(
         &mut self,
         length: u32,
@@ -199,7 +199,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'_> {
         visitor.visit_newtype_struct(self)
     }
 
-    /// Written as an array of nothing.
+    /// A unit struct is encoded as an empty array.
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, ReadError> {
         match self.head()? {
             Head::Nil | Head::Array(0) => visitor.visit_unit(),
@@ -207,7 +207,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'_> {
         }
     }
 
-    /// The variant's name alone, or a map of it to what it holds.
+    /// An enum is encoded as the variant's name, or as a one-entry map from the name to its payload.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
@@ -265,7 +265,7 @@ impl<'de> de::MapAccess<'de> for Values<'_, '_> {
 
 struct Variant<'a, 'r> {
     of: &'a mut Reader<'r>,
-    /// Whether something follows the name.
+    /// Whether a payload follows the name.
     holds: bool,
 }
 
@@ -317,7 +317,7 @@ mod tests {
 
     use super::*;
 
-    /// One of each form that types here take.
+    /// Covers every serde shape that pkgctl's types use.
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     enum Tree {
         Leaf,
@@ -345,7 +345,7 @@ mod tests {
     }
 
     fn trees() -> impl Strategy<Value = Tree> {
-        // Lengths on both sides of what one and two bytes hold.
+        // Lengths around the limits of one-byte and two-byte length fields.
         let lengths = prop_oneof![0..40_usize, 250..260_usize, 65_530..65_540_usize];
         let leaf = prop_oneof![
             Just(Tree::Leaf),
@@ -383,7 +383,7 @@ mod tests {
             prop_assert!(read::<Tree>(&mut &bytes[..cut.index(bytes.len())]).is_err());
         }
 
-        /// Nodes of other releases read with the library's own reader: both must see the same in whatever comes.
+        /// Other releases use the library's deserializer, so both must decode any input identically.
         #[test]
         fn any_bytes_are_read_as_the_library_reads_them(bytes in vec(any::<u8>(), 0..64)) {
             let ours = read::<serde_json::Value>(&mut &*bytes);

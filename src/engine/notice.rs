@@ -1,4 +1,4 @@
-//! What people are told of without asking: the ledger's events that matter, those of one entry as one.
+//! Selects the ledger events to send as notifications. The events of one log entry form one notification.
 
 mod alert;
 mod all_clear;
@@ -14,28 +14,27 @@ use super::event::Event;
 use super::{LogIndex, WallMillis};
 use crate::package::{NodeName, PackageName};
 
-/// Targets whose progress is kept; each has its name.
+/// Maximum number of targets whose delivery progress is stored.
 pub const TARGETS_MAX: usize = 32;
-/// Most packages that a sentence names.
+/// Maximum number of packages named in one message.
 const NAMED_MAX: usize = 3;
-/// More than so many that wait are told as one.
+/// A backlog of more notifications than this is sent as one summary.
 const SINGLE_MAX: usize = 10;
 
-/// How much something matters.
+/// The severity of a notification.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Somebody did something, or all is well again.
+    /// An operator's action, or a recovery.
     Info,
-    /// Something failed, and was dealt with.
+    /// A failure that pkgctl has handled.
     #[default]
     Warning,
-    /// Something is not served, or needs a hand.
+    /// A service is down, or an operator must intervene.
     Critical,
 }
 
 impl Severity {
-    /// In a word.
     pub fn word(self) -> &'static str {
         match self {
             Severity::Info => "info",
@@ -55,7 +54,7 @@ impl FromStr for Severity {
     }
 }
 
-/// Events that are told of, by the ledger's words for them.
+/// The kinds of event that can be notified, with their severities.
 pub const EVENTS: &[(&str, Severity)] = &[
     ("unavailable", Severity::Critical),
     ("available", Severity::Info),
@@ -116,33 +115,30 @@ fn problem_of(kind: &str) -> Option<&'static str> {
     }
 }
 
-/// Something that somebody is told.
+/// A notification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// The entry that it is about; a notice that is sent again has the same.
+    /// The index of the log entry. It stays the same when the notification is resent.
     pub id: LogIndex,
     /// When it happened, by the cluster's clock.
     pub at: WallMillis,
-    /// What happened, in the ledger's words.
+    /// The kinds of the included events.
     pub events: BTreeSet<String>,
-    /// How much it matters.
     pub severity: Severity,
-    /// Which packages it is about.
     pub packages: BTreeSet<PackageName>,
-    /// Which nodes.
     pub nodes: BTreeSet<NodeName>,
-    /// For people.
+    /// The message for the operator.
     pub sentence: String,
 }
 
-/// What a target wants to be told.
+/// A target's filter for notifications.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Choice {
-    /// No less than that.
+    /// The minimum severity.
     pub severity: Severity,
-    /// Only these events, whatever their severity; all where none is named.
+    /// If not empty, only these kinds of event are sent, regardless of severity.
     pub events: BTreeSet<String>,
-    /// Only about these packages; about all, and about what is no package's, where none is named.
+    /// If not empty, only events of these packages are sent, and no cluster events.
     pub packages: BTreeSet<PackageName>,
 }
 
@@ -161,8 +157,8 @@ impl Choice {
         severity_of(kind).filter(|_| is_chosen(kind) || problem_of(kind).is_some_and(is_chosen))
     }
 
-    /// What is to be told of the events after that entry, in their order; of many that have waited, one notice tells. That a
-    /// package fails on a node is told once, until it runs again or somebody tells it to.
+    /// The notifications for the events after index `after`, in order; a long backlog becomes one summary. A package's
+    /// failure on a node is notified only once, until it runs again or an operator issues `run`.
     pub fn notices<'e>(&self, events: impl Iterator<Item = &'e Event>, after: LogIndex) -> Vec<Notice> {
         let mut entries: BTreeMap<LogIndex, Vec<(&Event, Severity)>> = BTreeMap::new();
         let mut failed: BTreeSet<(&PackageName, &NodeName)> = BTreeSet::new();
@@ -229,7 +225,7 @@ fn notice(entry: &[(&Event, Severity)]) -> Option<Notice> {
     })
 }
 
-/// So much has happened since the last notice that one has to tell it all.
+/// Combines a backlog into one notification.
 fn summary(notices: &[Notice]) -> Option<Notice> {
     let (last, worst) = (notices.last()?, notices.iter().max_by_key(|notice| notice.severity)?);
     let each = |of: fn(&Notice) -> &BTreeSet<String>| notices.iter().flat_map(|notice| of(notice).clone()).collect();
@@ -248,24 +244,23 @@ fn summary(notices: &[Notice]) -> Option<Notice> {
     })
 }
 
-/// How far a target has been told.
+/// The delivery progress of one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
-    /// Everything up to this entry.
+    /// The last log index that was handled.
     pub up_to: LogIndex,
-    /// Notices in a row that did not arrive, and why the last did not.
+    /// Set while deliveries keep failing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Lost>,
 }
 
-/// Notices that did not arrive.
+/// Consecutive notifications that were not delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lost {
-    /// How many.
     pub count: u32,
-    /// Since when.
+    /// The time of the first failure.
     pub since: WallMillis,
-    /// Why the last one did not.
+    /// The last error.
     pub why: String,
 }
 

@@ -1,4 +1,4 @@
-//! Which packages are on which node, or on their way there, and what they leave of it for others.
+//! Tracks which packages are on or moving to each node, and the capacity that remains.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::placement::Obstacle;
 use super::state::{Desired, PackageEntry, State};
 use crate::package::{Package, PackageName};
 
-/// Of every node. The planner keeps it while it decides, so that a later decision sees the earlier ones.
+/// The load of all nodes. The planner updates it as it decides, so that later decisions account for earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct Occupancy<'s> {
     seats: BTreeMap<&'s PackageName, NodeId>,
@@ -15,12 +15,12 @@ pub struct Occupancy<'s> {
     nothing: Load<'s>,
 }
 
-/// What one node has.
+/// The packages and used capacity of one node.
 #[derive(Clone, Debug, Default)]
 pub struct Load<'s> {
     packages: BTreeMap<&'s PackageName, &'s PackageEntry>,
     used: BTreeMap<&'s str, u64>,
-    /// How many of them stay apart from others.
+    /// The number of packages that have an `apart_from` constraint.
     apart: usize,
 }
 
@@ -31,7 +31,7 @@ fn seat(entry: &PackageEntry) -> Option<NodeId> {
 }
 
 impl<'s> Occupancy<'s> {
-    /// As the state has it.
+    /// The occupancy according to the replicated state.
     pub fn of(state: &'s State) -> Self {
         let mut all = Self::default();
         for entry in state.packages.values().filter(|entry| entry.desired == Desired::Running) {
@@ -40,7 +40,7 @@ impl<'s> Occupancy<'s> {
         all
     }
 
-    /// It was decided that a package goes there.
+    /// Places a package on `node`, removing it from its previous node.
     pub fn put(&mut self, entry: &'s PackageEntry, node: NodeId) {
         let name = &entry.definition.name;
         self.take(name);
@@ -48,18 +48,18 @@ impl<'s> Occupancy<'s> {
         self.nodes.entry(node).or_default().put(entry);
     }
 
-    /// It was decided that a package leaves its node.
+    /// Removes a package from its node.
     pub fn take(&mut self, package: &PackageName) {
         let before = self.seats.remove(package);
         before.and_then(|node| self.nodes.get_mut(&node)).into_iter().for_each(|load| load.take(package));
     }
 
-    /// Where a package is, or is decided to go.
+    /// The node that a package is on, or is planned to move to.
     pub fn seat(&self, package: &PackageName) -> Option<NodeId> {
         self.seats.get(package).copied()
     }
 
-    /// What a node has.
+    /// The load of `node`.
     pub fn on(&self, node: NodeId) -> &Load<'s> {
         self.nodes.get(&node).unwrap_or(&self.nothing)
     }
@@ -74,7 +74,7 @@ impl<'s> Load<'s> {
         load
     }
 
-    /// One more.
+    /// Adds a package.
     pub fn put(&mut self, entry: &'s PackageEntry) {
         let Package { name, wishes, .. } = &entry.definition;
         if self.packages.insert(name, entry).is_none() {
@@ -83,7 +83,7 @@ impl<'s> Load<'s> {
         }
     }
 
-    /// One less.
+    /// Removes a package.
     pub fn take(&mut self, package: &PackageName) {
         let Some(entry) = self.packages.remove(package) else { return };
         let wishes = &entry.definition.wishes;
@@ -93,20 +93,20 @@ impl<'s> Load<'s> {
         }
     }
 
-    /// Its packages, but for one.
+    /// The node's packages, excluding `but`.
     pub fn others(&self, but: &PackageName) -> impl Iterator<Item = (&'s PackageName, &'s PackageEntry)> {
         self.packages.iter().filter(move |(name, _)| **name != but).map(|(name, entry)| (*name, *entry))
     }
 
-    /// How many packages are there, but for one.
+    /// The number of packages, excluding `but`.
     pub fn count(&self, but: &PackageName) -> usize {
         self.packages.len() - usize::from(self.packages.contains_key(but))
     }
 
-    /// Whether there is room for a package beside the others, on a node that has so much.
+    /// Checks that the package fits alongside the others, given `apart_from` and the node's capacities.
     ///
     /// # Errors
-    /// What is in its way.
+    /// The violated constraint.
     pub fn bears(&self, entry: &PackageEntry, capacities: Option<&BTreeMap<String, u32>>) -> Result<(), Obstacle> {
         let Package { name, wishes, .. } = &entry.definition;
         if self.apart > 0 || !wishes.apart_from.is_empty() {
@@ -129,7 +129,7 @@ impl<'s> Load<'s> {
         Ok(())
     }
 
-    /// What is left for a package, itself left out.
+    /// The capacity that the other packages leave free.
     fn free(&self, entry: &PackageEntry, what: &str, has: u32) -> u64 {
         let Package { name, .. } = &entry.definition;
         let own = self.packages.get(name).and_then(|stored| stored.definition.wishes.needs.get(what));
@@ -137,7 +137,7 @@ impl<'s> Load<'s> {
         u64::from(has).saturating_sub(others)
     }
 
-    /// How much would be left beside a package, in thousandths of what the node has, of what it needs and is scarcest.
+    /// The smallest share, in thousandths, that would remain free of any capacity that the package needs.
     pub fn room(&self, entry: &PackageEntry, capacities: Option<&BTreeMap<String, u32>>) -> u64 {
         let left = |(what, needed): (&String, &u32)| {
             let has = *capacities?.get(what)?;

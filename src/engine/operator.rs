@@ -11,7 +11,7 @@ use crate::package::PackageName;
 
 /// Longest operator name, so that `client-<name>` is one DNS label.
 pub const CLIENT_NAME_MAX_BYTES: usize = 63 - "client-".len();
-/// Operators that are remembered, revoked ones included: their names are never given again.
+/// Maximum number of remote users. Revoked ones count, because their names stay reserved.
 pub const OPERATORS_MAX: usize = 4096;
 
 /// An operator's name in a certificate.
@@ -20,10 +20,11 @@ pub const OPERATORS_MAX: usize = 4096;
 pub struct ClientName(String);
 
 impl ClientName {
-    /// Checks and takes a name: 1 to [`CLIENT_NAME_MAX_BYTES`] of a-z, 0-9 and `-`, a letter or digit first and last.
+    /// Validates a name: 1 to [`CLIENT_NAME_MAX_BYTES`] characters from a-z, 0-9 and `-`, with no leading or trailing
+    /// hyphen.
     ///
     /// # Errors
-    /// The sentence that says what to write instead.
+    /// A message that states this rule.
     pub fn new(given: impl Into<String>) -> Result<Self, String> {
         let given = given.into();
         let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
@@ -42,7 +43,6 @@ impl ClientName {
         }
     }
 
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -76,13 +76,13 @@ impl From<ClientName> for String {
     }
 }
 
-/// What somebody may do; each may do what those before it may.
+/// A remote user's role. Each one includes the permissions of those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// See how everything stands.
+    /// Read-only access to the status.
     Viewer,
-    /// Run, stop and move packages, and read what they write.
+    /// Run, stop and move packages, and read their output.
     Operator,
     /// Everything that root can do on a member.
     #[default]
@@ -90,7 +90,6 @@ pub enum Role {
 }
 
 impl Role {
-    /// In a word.
     pub fn word(self) -> &'static str {
         match self {
             Role::Viewer => "viewer",
@@ -110,31 +109,29 @@ impl FromStr for Role {
     }
 }
 
-/// What an operator may do, and for which packages.
+/// A remote user's permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// What.
     pub role: Role,
-    /// For which packages it acts; for all where none is named.
+    /// The packages that the user may operate; empty means all.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub packages: BTreeSet<PackageName>,
 }
 
 impl Grant {
-    /// Everything, as operators of the first level may.
+    /// Whether this is full access, which every remote user has at level 1.
     pub fn is_whole(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// An operator that was given a certificate.
+/// A remote user who was issued a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operator {
-    /// When it got its first one, by the proposer's clock.
+    /// When the first certificate was issued, by the proposer's clock.
     pub since: WallMillis,
-    /// When its certificates became void; none while they are good.
+    /// When the user's certificates were revoked, if they were.
     pub revoked: Option<WallMillis>,
-    /// What it may do.
     #[serde(default, skip_serializing_if = "Grant::is_whole")]
     pub grant: Grant,
 }

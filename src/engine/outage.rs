@@ -20,14 +20,14 @@ use crate::package::{NodeName, PackageName};
 
 /// Downtime after which an outage is reported. A restart or failover normally takes less.
 const GRACE: Duration = Duration::from_secs(10);
-/// The same while a start, stop or switchover is in progress and nothing has failed.
+/// Replaces [`GRACE`] while a start, stop or switchover is in progress and nothing has failed.
 const TRANSITION_GRACE: Duration = Duration::from_secs(60);
 /// Uptime after which an outage is over. A service that keeps crashing therefore has one outage.
 const STABLE_FOR: Duration = Duration::from_secs(5);
 /// Limits the size of a log entry.
 pub(crate) const CHANGES_MAX: usize = 64;
 
-/// What is out of service.
+/// Identifies a package, or one node's copy of it, that is out of service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Outage {
     pub(crate) package: PackageName,
@@ -95,7 +95,7 @@ impl OutageDetector {
     }
 }
 
-/// Everything of a package that is not known to be in service.
+/// The parts of a package that are not known to be in service.
 fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
     let package = &entry.definition.name;
     let Some(view) = package_view(state, package).filter(|_| entry.desired == Desired::Running) else {
@@ -118,7 +118,7 @@ fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
                 down(format!("the every-node resources on {node} are down: {note}"), GRACE)
             }
             _ if let Some(why) = Group::of(state, entry).and_then(|group| missing_copy(group, id)) => down(why, GRACE),
-            // A failover makes the other copies stale, which is no recovery.
+            // A failover makes the other copies stale, so it must not count as their recovery.
             _ if Group::of(state, entry).is_some_and(|group| group.primary().is_none()) => Condition::Unknown,
             Some((LocalHealth::Coming, _)) => Condition::Unknown,
             // A node's report is dropped with its session.

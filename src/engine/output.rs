@@ -1,5 +1,5 @@
-//! What programs write, where our own sentences quote it: between marks, so that whoever may not read it is shown the sentence
-//! without it.
+//! Quotes program output in pkgctl's messages. The output is enclosed in `‹…›`, so that it can be hidden from users who
+//! may not read it.
 
 use std::sync::LazyLock;
 
@@ -26,13 +26,13 @@ pub(crate) fn plain_text(text: &str) -> String {
     ESCAPES.replace_all(text, "").replace(is_display_control, " ")
 }
 
-/// The output as a part of a sentence: `‹connection refused›`.
+/// Quotes output for use in a message: `‹connection refused›`.
 pub fn quoted(output: &str) -> String {
     let plain = plain_text(output).trim().replace(OPEN, "<").replace(CLOSE, ">");
     if plain.is_empty() { String::new() } else { format!("{OPEN}{plain}{CLOSE}") }
 }
 
-/// JSON without what is quoted in its texts. A quotation that was cut ends with its text.
+/// Hides the quoted output in a JSON document. A truncated quotation extends to the end of its string.
 pub fn hidden(json: &str) -> String {
     let mut shown = String::with_capacity(json.len());
     let mut rest = json;

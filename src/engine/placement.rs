@@ -1,4 +1,4 @@
-//! Which node a package should go to: filters that explain themselves, then the operator's order of preference.
+//! Chooses a package's node: filters rule nodes out, each with a reason, and the remaining ones are ranked.
 
 pub(crate) mod readiness;
 
@@ -19,74 +19,53 @@ use super::state::{Eligibility, PackageEntry, State};
 use super::{NodeId, SessionId};
 use crate::package::{NodeName, PackageName, Preference};
 
-/// What keeps a node from being given a package.
+/// Why a node cannot receive a package.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
-    /// Nobody has said `run` for it yet.
+    /// `run` has not been issued for the node.
     NotRun,
-    /// An operator stopped it there.
-    Stopped {
-        /// Who.
-        by: String,
-    },
-    /// It failed there.
-    Failed {
-        /// What failed.
-        reason: String,
-    },
-    /// The package does not name it.
+    /// An operator stopped the package on the node.
+    Stopped { by: String },
+    /// The package failed on the node.
+    Failed { reason: String },
+    /// The package does not list the node.
     NotListed,
-    /// The cluster does not know it.
+    /// The node is not a member.
     NoMember,
-    /// It votes only.
+    /// The node is a witness.
     Witness,
-    /// It is being removed.
+    /// The node is being removed.
     Leaving,
-    /// It is about to end.
+    /// The node is shutting down.
     Ending,
-    /// Its keeper is not up.
+    /// The node's keeper is not up.
     NoSession,
-    /// Its renewals are not heard.
+    /// The node's renewals are not arriving.
     Silent,
-    /// It is so new that its silence could not have shown: in a moment more is known.
+    /// The session is too new for a failure to have been detected yet.
     Arriving,
-    /// It cannot start anything.
+    /// The node has no lease, so it cannot start resources.
     Unleased,
-    /// An operator has emptied it.
-    Drained {
-        /// Who.
-        by: String,
-    },
-    /// Somebody works on it.
-    Maintained {
-        /// Who.
-        by: String,
-    },
-    /// A package with which this one runs is not there.
-    Parted {
-        /// Which.
-        from: PackageName,
-    },
-    /// A package is there with which this one never shares a node.
-    Apart {
-        /// Which.
-        other: PackageName,
-    },
-    /// There is no room for it.
-    Full {
-        /// For what, in words.
-        what: String,
-    },
-    /// Its start would fail there, or serve nobody.
+    /// An operator has drained the node.
+    Drained { by: String },
+    /// The node is in maintenance.
+    Maintained { by: String },
+    /// A `with` dependency is not on the node.
+    Parted { from: PackageName },
+    /// The node runs a package that must be apart from this one.
+    Apart { other: PackageName },
+    /// The node lacks capacity.
+    Full { what: String },
+    /// The package would fail to start on the node, or could not serve clients there.
     Unfit {
-        /// Why, after the node's name.
+        /// A phrase that follows the node's name.
         why: String,
     },
 }
 
 impl Obstacle {
-    /// As the state keeps it: no text in it is longer than it may be.
+    /// A copy with its strings truncated for storage in the state.
     #[must_use]
     pub fn clipped(&self) -> Self {
         match self {
@@ -101,7 +80,7 @@ impl Obstacle {
 }
 
 impl fmt::Display for Obstacle {
-    /// As it follows the node's name.
+    /// Writes a phrase that follows the node's name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Obstacle::NotRun => "has not been enabled with `pkgctl run`",
@@ -126,16 +105,16 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Sessions that must not be given anything, each with why.
+/// The sessions that must not receive packages, each with the reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Barred {
     known: BTreeMap<SessionId, Obstacle>,
-    /// The newest session of which anything could be known; the state that is asked about may be newer.
+    /// The newest session that was observed. The state may contain newer ones.
     newest: Option<SessionId>,
 }
 
 impl Barred {
-    /// What one node knows: `newest` is the last session that it has looked at. Of several obstacles the last one counts.
+    /// Combines one node's observations, which cover the sessions up to `newest`. Later arguments take precedence.
     pub fn new(
         newest: Option<SessionId>,
         arriving: &BTreeSet<SessionId>,
@@ -148,12 +127,12 @@ impl Barred {
         Self { known: known.collect(), newest }
     }
 
-    /// Bars one more.
+    /// Bars another session.
     pub fn add(&mut self, session: SessionId, obstacle: Obstacle) {
         self.known.insert(session, obstacle);
     }
 
-    /// What keeps a session from being given anything.
+    /// Why the session must not receive packages, if it is barred.
     pub fn get(&self, session: SessionId) -> Option<Obstacle> {
         let is_unknown = self.newest.is_some_and(|newest| session > newest);
         self.known.get(&session).cloned().or(is_unknown.then_some(Obstacle::Arriving))
@@ -163,40 +142,36 @@ impl Barred {
 /// A node that may take a package.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The node.
     pub node: NodeId,
-    /// Its name.
     pub name: NodeName,
-    /// The live session it would own under.
+    /// The node's live session.
     pub session: SessionId,
-    /// Why clients would get no answer there, if so: `its eth1 has no link`.
+    /// Why clients could not be served there, such as `its eth1 has no link`.
     pub unreached: Option<String>,
-    /// That is only because what runs on every node is starting there for the first time.
+    /// The every-node resources are starting there for the first time.
     pub is_coming: bool,
-    /// How many packages that run on its node could not run there.
+    /// The number of colocated dependents that could not run there.
     pub stranded: usize,
 }
 
-/// Why a node of the package's list may not take it.
+/// A listed node that is ruled out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ruled {
-    /// The node.
     pub name: NodeName,
-    /// What keeps it out.
     pub obstacle: Obstacle,
 }
 
 /// The outcome of the filters over a package's list, in its order of preference.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// Those that may take it, the preferred first; those where nobody would reach it last.
+    /// The eligible nodes, best first. Those that cannot serve clients come last.
     pub candidates: Vec<Candidate>,
-    /// Those that may not, each with its reason.
+    /// The other listed nodes, each with the reason.
     pub ruled_out: Vec<Ruled>,
 }
 
 impl Placement {
-    /// A node that is preferred to every candidate, and of which more is known in a moment.
+    /// A node that is preferred to every candidate, and is ruled out only because it has just come up.
     pub fn awaited(&self, order: &[NodeName]) -> Option<&NodeName> {
         let place = |name: &NodeName| order.iter().position(|other| other == name);
         let first = self.candidates.first().and_then(|candidate| place(&candidate.name));
@@ -205,7 +180,7 @@ impl Placement {
         arriving.into_iter().find(|name| first.is_none_or(|first| place(name) < Some(first)))
     }
 
-    /// Rules those out where clients would get no answer: what is answered where it is gains nothing there.
+    /// Rules out the candidates that cannot serve clients, because a working package gains nothing by moving there.
     #[must_use]
     pub fn answered_only(self) -> Self {
         let (answered, others) = self.candidates.into_iter().partition(|candidate| candidate.unreached.is_none());
@@ -220,14 +195,14 @@ impl Placement {
         Self { candidates: answered, ruled_out: self.ruled_out.into_iter().chain(unfit).collect() }
     }
 
-    /// That nobody can take it, and why; who failed is no last word.
+    /// The message for a package without an eligible node. It mentions that failed nodes are retried.
     pub fn nobody(&self, entry: &PackageEntry) -> String {
         let failed = entry.eligibility.values().any(|eligibility| matches!(eligibility, Eligibility::Failed { .. }));
         let again = if failed { "; retrying automatically" } else { "" };
         format!("no eligible node: {}{again}", self.reasons())
     }
 
-    /// `n1 failed here (…), n2 is silent`: why nobody can take it.
+    /// Lists why nodes are ruled out: `n1 failed (…), n2 is unresponsive`.
     pub fn reasons(&self) -> String {
         let each: Vec<String> = self.ruled_out.iter().map(|r| format!("{} {}", r.name, r.obstacle)).collect();
         if each.is_empty() { "all listed nodes are eligible".to_owned() } else { each.join(", ") }
@@ -239,7 +214,7 @@ pub fn place(state: &State, entry: &PackageEntry, barred: &Barred) -> Placement 
     place_among(state, entry, barred, &Occupancy::of(state))
 }
 
-/// The same where more was decided than the state says.
+/// Like [`place`], but with an occupancy that includes decisions not yet in the state.
 pub fn place_among<'s>(
     state: &'s State,
     entry: &'s PackageEntry,
@@ -353,12 +328,13 @@ fn judge(state: &State, entry: &PackageEntry, barred: &Barred, name: &NodeName) 
     })
 }
 
-/// Why clients get no answer from the package on that node although it is up there, if so.
+/// Why the package could not serve clients on `node` even if it ran there.
 pub fn unreached(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
     no_link(state, entry, node).or_else(|| everywhere::trouble(entry, node)).or_else(|| no_ping(state, entry, node))
 }
 
-/// Why the node counts as cut off: no address of `ping` answers it. If they answer no other node either, the fault is theirs.
+/// Why the node counts as cut off: no `ping` target answers it. If they answer no other node either, the targets are
+/// assumed to be at fault.
 pub(crate) fn no_ping(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
     state.interfaces.get(&node)?;
     let (_, targets) = entry.definition.ping()?;
@@ -370,7 +346,7 @@ pub(crate) fn no_ping(state: &State, entry: &PackageEntry, node: NodeId) -> Opti
     is_worse.then(|| format!("its pings to {} get no reply", targets.join(", ")))
 }
 
-/// Why nobody reaches an address of the package on that node, if its interface there carries nothing.
+/// Describes a dead interface on `node` that carries one of the package's addresses.
 pub fn no_link(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
     let dead = state.interfaces.get(&node)?;
     entry.definition.resources.iter().filter_map(|resource| resource.kind.hold().address()).find_map(|ip| {
@@ -379,10 +355,10 @@ pub fn no_link(state: &State, entry: &PackageEntry, node: NodeId) -> Option<Stri
     })
 }
 
-/// Whether the package may run on that node at all.
+/// Checks the node's stored eligibility for the package.
 ///
 /// # Errors
-/// What keeps it from there.
+/// Why the node is not eligible.
 pub fn eligible(entry: &PackageEntry, name: &NodeName) -> Result<(), Obstacle> {
     match entry.eligibility.get(name) {
         Some(Eligibility::Eligible) => Ok(()),
@@ -393,11 +369,11 @@ pub fn eligible(entry: &PackageEntry, name: &NodeName) -> Result<(), Obstacle> {
     }
 }
 
-/// Whether the node is no witness, and neither being removed nor about to end; one that is may finish what it has, and is given
-/// nothing.
+/// Checks that the node can receive packages: it is not a witness, being removed, drained or shutting down. Its current
+/// ownerships remain valid either way.
 ///
 /// # Errors
-/// Which of them.
+/// The first of these conditions that applies.
 pub fn stays(state: &State, node: NodeId) -> Result<(), Obstacle> {
     if state.nodes.get(&node).is_some_and(|node| node.witness) {
         return Err(Obstacle::Witness);

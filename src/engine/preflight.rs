@@ -213,7 +213,7 @@ impl<'s> Preflight<'_, 's> {
         self.stays_reachable(entry, node)
     }
 
-    /// A package that serves clients must not go to a node where it would not, from which it would only flee again.
+    /// A package that serves clients must not move to a node that cannot, because it would only have to move again.
     fn stays_reachable(&self, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
         let state = self.state;
         let is_served = current_node(state, entry).is_none_or(|current| unreached(state, entry, current).is_none());

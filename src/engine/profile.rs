@@ -1,4 +1,4 @@
-//! Timing profiles: one word chooses every interval, so that the rules between them hold by construction.
+//! Timing profiles. A profile sets all intervals together, so that the constraints between them hold by construction.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::package::Millis;
 
 /// Bound on each node's clock rate error against true time (leases.md, `rho`), in parts per thousand.
 pub const RHO_PERMILLE: u64 = 10;
-/// Worst kernel lateness allowed for (leases.md, `j`).
+/// The maximum latency of a kernel timer (leases.md, `j`).
 pub const KERNEL_LATENESS: Duration = Duration::from_millis(25);
 /// Longer than the round-trip time of any usable link.
 const WITNESS_HEARTBEAT_MAX: Duration = Duration::from_millis(200);
@@ -23,7 +23,7 @@ pub enum Profile {
     Default,
     /// ttl 400 ms; only where SCHED_FIFO is granted.
     Fast,
-    /// ttl 4 s; on virtual machines that their host may hold up for a second.
+    /// ttl 4 s; for virtual machines, which their host may pause for a second.
     Vm,
     /// ttl 10 s; between sites.
     Wan,

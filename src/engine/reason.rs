@@ -1,7 +1,7 @@
-//! Why a package was given to a node, or taken from it: data, and the sentence that everybody shows of it.
+//! The reasons for assigning, moving or preempting a package, as structured data and as text.
 //!
-//! The state keeps the data, and whoever shows it makes the sentence, so that members of two releases may word it
-//! differently and still come to equal states.
+//! The state stores only the data, and the text is rendered for display. Two releases can therefore word it differently
+//! and still have equal states.
 
 use std::fmt;
 
@@ -11,97 +11,47 @@ use super::apply::clip;
 use super::placement::Obstacle;
 use crate::package::{NodeName, PackageName, Preference};
 
-/// Why it was decided.
+/// The reason for a decision. `owner` is the previous owner, and `next` the new one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// Nobody had it, and this is the first node of its list.
-    Preferred {
-        /// Who gets it.
-        node: NodeName,
-    },
-    /// Nobody had it, and this is the first node of its list that may.
-    FirstEligible {
-        /// Who gets it.
-        node: NodeName,
-    },
-    /// Nobody had it, and of the nodes of its list this one fits its wish best.
-    Wished {
-        /// Who gets it.
-        node: NodeName,
-        /// The wish.
-        placement: Preference,
-    },
-    /// It runs with another package, which is there.
-    Follows {
-        /// Who gets it.
-        node: NodeName,
-        /// Which one.
-        with: PackageName,
-    },
-    /// Its owner's lease has ended without a word.
-    Silent {
-        /// Who had it.
-        owner: NodeName,
-        /// Who gets it.
-        next: NodeName,
-    },
-    /// The same, while its agent answers.
+    /// The package was unowned, and `node` is first in its list.
+    Preferred { node: NodeName },
+    /// The package was unowned, and `node` is the first eligible one in its list.
+    FirstEligible { node: NodeName },
+    /// The package was unowned, and `node` best matches its placement policy.
+    Wished { node: NodeName, placement: Preference },
+    /// The package must run with another one, which is on `node`.
+    Follows { node: NodeName, with: PackageName },
+    /// The owner became unresponsive and its lease expired.
+    Silent { owner: NodeName, next: NodeName },
+    /// Like `Silent`, but the owner's agent still responds.
     Unheard {
-        /// Who had it.
         owner: NodeName,
-        /// The port whose datagrams do not come.
+        /// The UDP port from which no datagrams arrive.
         port: u16,
-        /// Who gets it.
         next: NodeName,
     },
-    /// Its owner is about to end, or is being removed.
-    Leaves {
-        /// Who has it.
-        owner: NodeName,
-        /// Which of them.
-        obstacle: Obstacle,
-        /// Who gets it.
-        next: NodeName,
-    },
-    /// It runs, and clients get no answer there.
-    Unreached {
-        /// Who has it.
-        owner: NodeName,
-        /// Why they get none.
-        why: String,
-        /// Who gets it.
-        next: NodeName,
-    },
-    /// An operator moves it.
-    Asked {
-        /// Who has it.
-        from: NodeName,
-        /// Who gets it.
-        to: NodeName,
-        /// Who asked.
-        by: String,
-    },
-    /// It goes back to a node that stands before its own in the list.
-    Home {
-        /// Who has it.
-        owner: NodeName,
-        /// Who gets it.
-        next: NodeName,
-    },
-    /// It stops for one of higher priority, for which there is no room beside it.
+    /// The package cannot stay, for example because its owner is shutting down or being removed.
+    Leaves { owner: NodeName, obstacle: Obstacle, next: NodeName },
+    /// The package runs, but its owner cannot serve clients.
+    Unreached { owner: NodeName, why: String, next: NodeName },
+    /// An operator requested the move.
+    Asked { from: NodeName, to: NodeName, by: String },
+    /// Failback to a more preferred node.
+    Home { owner: NodeName, next: NodeName },
+    /// The package is preempted by one with a higher priority.
     GivesWay {
-        /// For which.
+        /// The preempting package.
         to: PackageName,
-        /// Where.
         node: NodeName,
     },
-    /// In words alone: everything else, and all that was written before every member could read the others.
+    /// Free text: any other reason, and every reason that was stored at level 1.
     #[serde(untagged)]
     Words(String),
 }
 
-/// What is said of an owner whose datagrams alone do not come.
+/// Describes an owner whose agent responds but whose datagrams do not arrive.
 pub fn unheard(owner: &impl fmt::Display, port: u16) -> String {
     format!(
         "no heartbeats arrive from UDP port {port} of {owner}, although its TCP port {port} responds (a firewall \
@@ -110,7 +60,7 @@ pub fn unheard(owner: &impl fmt::Display, port: u16) -> String {
 }
 
 impl Reason {
-    /// One word for machines.
+    /// The machine-readable name.
     pub fn word(&self) -> &'static str {
         match self {
             Reason::Preferred { .. } => "preferred",
@@ -128,18 +78,18 @@ impl Reason {
         }
     }
 
-    /// Whether members of the first level can read it.
+    /// Whether this is free text, the only form that level 1 can decode.
     pub fn is_words(&self) -> bool {
         matches!(self, Reason::Words(_))
     }
 
-    /// The same in words.
+    /// Converts the reason to free text.
     #[must_use]
     pub fn in_words(&self) -> Self {
         Reason::Words(self.to_string())
     }
 
-    /// As the state keeps it: no text in it is longer than it may be.
+    /// A copy with its strings truncated for storage in the state.
     #[must_use]
     pub fn clipped(&self) -> Self {
         match self {
@@ -227,7 +177,7 @@ mod tests {
         assert_eq!(encode(&words), encode(&"n1 is silent"));
         let silent = Reason::Silent { owner: node("n1"), next: node("n2") };
         let leaves = Reason::Leaves { owner: node("n1"), obstacle: Obstacle::Ending, next: node("n2") };
-        // A text may be the word of a variant.
+        // Free text may equal a variant's name.
         for reason in [words, silent, leaves, Reason::from("silent"), Reason::from("")] {
             assert_eq!(decode::<Reason>(&encode(&reason)).unwrap(), reason);
             let json = serde_json::to_string(&reason).unwrap();

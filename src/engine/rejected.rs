@@ -1,4 +1,4 @@
-//! Why a command was refused: each refusal says what still holds and what to do.
+//! The reasons for rejecting a command. Each message states the current situation and the remedy.
 
 use std::net::SocketAddr;
 
@@ -14,16 +14,13 @@ use crate::package::{NodeName, PackageName};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejected {
-    /// There is a cluster already.
     #[error("the cluster has already been created")]
     ClusterExists,
-    /// There is none yet.
     #[error("the cluster has not been created yet")]
     NoCluster,
     /// The token is unknown, used up or revoked.
     #[error("the join token is unknown or already used; make a new one with `pkgctl cluster token` on a member")]
     TokenUnknown,
-    /// The token is too old.
     #[error("the join token has expired; make a new one with `pkgctl cluster token` on a member")]
     TokenExpired,
     /// Another node has that name.
@@ -32,97 +29,74 @@ pub enum Rejected {
          `pkgctl cluster remove {name}` on a member and join again; otherwise choose another name (`name` in \
          agent.toml, `--id` of `pkgctl witness`)"
     )]
-    NameTaken {
-        /// The name.
-        name: NodeName,
-    },
-    /// It is being removed.
+    NameTaken { name: NodeName },
     #[error("node '{name}' is still being removed; try again in a few seconds")]
-    NodeLeaving {
-        /// Which one.
-        name: NodeName,
-    },
-    /// It owns what nobody else could take.
+    NodeLeaving { name: NodeName },
+    /// The node owns packages that no other node can take.
     #[error(
         "cannot remove {name}: {packages}; nothing was changed. Enable another node (`pkgctl run PACKAGE --node \
          NODE`) or halt the package (`pkgctl halt PACKAGE`), then retry"
     )]
     NodeOwns {
-        /// Which node.
         name: NodeName,
-        /// The packages, each with why.
+        /// The packages, each with the reason.
         packages: String,
     },
-    /// The voters that stay could not work without it.
+    /// The remaining voters would have no quorum.
     #[error(
         "cannot remove {name}: only {there} of the remaining {voters} voters would be up, which is not a quorum; \
          nothing was changed. Bring {absent} back, or first remove the nodes that are down"
     )]
     NodeNeeded {
-        /// Which node.
         name: NodeName,
-        /// Voters without it.
+        /// The number of remaining voters.
         voters: usize,
-        /// Those of them with a live session.
+        /// How many of them are up.
         there: usize,
-        /// Those without, by name.
+        /// The names of those that are not.
         absent: String,
     },
-    /// Nobody else votes.
     #[error(
         "cannot remove {name}: it is the last voter; to dissolve the cluster, run `pkgctl cluster leave --export \
          DIR` on it"
     )]
-    LastVoter {
-        /// Which one.
-        name: NodeName,
-    },
+    LastVoter { name: NodeName },
     /// Another node has that address.
     #[error(
         "node '{name}' already has the address {address}; if that node no longer exists, run `pkgctl cluster remove \
          {name}` on a member"
     )]
     AddressTaken {
-        /// Who has it.
+        /// The node that has the address.
         name: NodeName,
-        /// The address.
         address: SocketAddr,
     },
-    /// No such node.
     #[error("there is no node '{node}' in the cluster; `pkgctl cluster status` lists them")]
     NoSuchNode {
         /// Id or name as given.
         node: String,
     },
-    /// No such package.
     #[error("there is no package '{package}'; `pkgctl status` lists them")]
-    NoSuchPackage {
-        /// Its name.
-        package: PackageName,
-    },
+    NoSuchPackage { package: PackageName },
     /// The package exists although it should be new, or is at another revision.
     #[error(
         "package '{package}' is at revision {current}, not {expected} (0 means that it does not exist); review the \
          current definition and retry"
     )]
     RevisionMoved {
-        /// Its name.
         package: PackageName,
-        /// Where it is; 0 when there is none.
+        /// 0 if the package does not exist.
         current: LogIndex,
-        /// Where it was expected; 0 when it should be new.
+        /// 0 if the package was expected to be new.
         expected: LogIndex,
     },
     /// An update or restart has not ended yet.
     #[error("an update or restart of package '{package}' is in progress; wait for it, or run `pkgctl halt {package}`")]
-    RolloutInProgress {
-        /// The package.
-        package: PackageName,
-    },
+    RolloutInProgress { package: PackageName },
     /// The change would endanger replicated data, or its copies have changed meanwhile.
     #[error("{why}")]
     Replication {
-        /// What stands against it, and the remedy.
+        /// The cause and the remedy.
         why: String,
     },
     /// The node is not in the package's list.
@@ -130,102 +104,61 @@ pub enum Rejected {
         "node '{node}' is not in the node list of package '{package}'; choose a listed node, or add this one to \
          `nodes` in the package file"
     )]
-    NodeNotListed {
-        /// The package.
-        package: PackageName,
-        /// The node.
-        node: NodeName,
-    },
+    NodeNotListed { package: PackageName, node: NodeName },
     /// The package must be halted for this.
     #[error("package '{package}' is still set to run; run `pkgctl halt {package}` first")]
-    NotHalted {
-        /// The package.
-        package: PackageName,
-        /// What it is.
-        desired: Desired,
-    },
-    /// The package's ownership is another one than expected.
+    NotHalted { package: PackageName, desired: Desired },
+    /// The command's token is not that of the current ownership.
     #[error("{}", token_moved(.package, *.current, *.given))]
     TokenMoved {
-        /// The package.
         package: PackageName,
-        /// The last token given.
+        /// The package's most recent token.
         current: Token,
         /// The token in the command.
         given: Token,
     },
-    /// Nobody owns it, or another session does.
+    /// The session does not own the package.
     #[error("the request is out of date: package '{package}' is not owned by the holder of lease {session}")]
     NotOwner {
-        /// The package.
         package: PackageName,
         /// The session in the command.
         session: SessionId,
     },
-    /// Nobody owns it at the moment.
     #[error(
         "package '{package}' has no owner now; to keep it off one node, run `pkgctl stop {package} --node N`; to halt \
          it, run `pkgctl stop {package} --everywhere`"
     )]
-    Unowned {
-        /// The package.
-        package: PackageName,
-    },
-    /// Somebody owns it.
+    Unowned { package: PackageName },
+    /// The package still has an owner.
     #[error("package '{package}' has not stopped on its owner yet; see `pkgctl status {package}`")]
-    Owned {
-        /// The package.
-        package: PackageName,
-    },
+    Owned { package: PackageName },
     /// The node may not own the package now.
     #[error("node '{node}' is not eligible for package '{package}': {why}")]
-    NotEligible {
-        /// The package.
-        package: PackageName,
-        /// The node.
-        node: NodeName,
-        /// Which eligibility it has.
-        why: String,
-    },
-    /// Somebody works on it.
+    NotEligible { package: PackageName, node: NodeName, why: String },
     #[error(
         "package '{package}' was put in maintenance by {by} and cannot be started, stopped or moved; nothing was \
          changed. `pkgctl maintenance` shows how to end maintenance"
     )]
-    Maintenance {
-        /// The package.
-        package: PackageName,
-        /// Who.
-        by: String,
-    },
+    Maintenance { package: PackageName, by: String },
     /// The session is not live.
     #[error("the node's lease has expired")]
-    SessionNotLive {
-        /// Which one.
-        session: SessionId,
-    },
-    /// The node has a live session of another keeper life that the command does not supersede.
+    SessionNotLive { session: SessionId },
+    /// The node has a live session from another keeper process, which the command does not supersede.
     #[error("node {node} cannot get a new lease until its previous keeper's lease has expired or been replaced")]
-    SessionInTheWay {
-        /// The node.
-        node: NodeId,
-        /// Its live session.
-        live: SessionId,
-    },
-    /// Agreements that are current are no majority of an unretired lease set (rule 12).
+    SessionInTheWay { node: NodeId, live: SessionId },
+    /// The agreements of current incarnations are not a majority of an unretired lease set (rule 12).
     #[error("no quorum to expire the lease: {have} of the required {needed} lease voters agreed")]
     NoMajority {
-        /// The set.
         set: SetId,
         /// Members that agreed in their current incarnation.
         have: usize,
-        /// A majority of it.
+        /// The size of a majority of the set.
         needed: usize,
     },
     /// There are two unretired lease sets (rule 15).
     #[error("the previous change of voters is still in progress")]
     TooManySets,
-    /// The newest lease set is another one than expected, or cannot be retired.
+    /// The command names an outdated lease set, or tries to retire the newest one.
     #[error("an outdated request to change which voters renew leases was ignored; no action is needed")]
     SetMoved {
         /// The newest in the state.
@@ -233,107 +166,69 @@ pub enum Rejected {
         /// The one in the command.
         given: Option<SetId>,
     },
-    /// Nobody but a fence device knows whether its old owner still acts.
+    /// The previous owner may still run the package until it is fenced.
     #[error(
         "package '{package}' is waiting until {node} is fenced; if you have verified that {node} is off, run `pkgctl \
          fence confirm {node}`"
     )]
-    AwaitsFencing {
-        /// The package.
-        package: PackageName,
-        /// The node's name.
-        node: String,
-    },
-    /// Nobody knows whether somebody acts for it under the cluster that this one went on from.
+    AwaitsFencing { package: PackageName, node: String },
+    /// After force-standalone, a node of the old cluster may still run the package.
     #[error("package '{package}' cannot start yet: {why}")]
     AwaitsFormers {
-        /// The package.
         package: PackageName,
-        /// Who is not known to be off, and what to do.
+        /// The unconfirmed nodes and the remedy.
         why: String,
     },
-    /// Nobody went on alone.
     #[error("this cluster is not in standalone mode; nothing was changed")]
     NotAlone,
-    /// Somebody may still act under the old cluster.
+    /// A node of the old cluster may still be active.
     #[error("cannot end standalone mode: {why}. Nothing was changed")]
     FormersLeft {
-        /// Who is not known to be off, and what to do.
+        /// The unconfirmed nodes and the remedy.
         why: String,
     },
-    /// A former member of that name may still act under the old cluster.
+    /// A former member with this name may still be active in the old cluster.
     #[error(
         "{name} was a member of the old cluster and may still be active in it. Run `pkgctl cluster leave` on that node \
          and `pkgctl fence confirm {name}` on a member of the new cluster, then join again"
     )]
-    FormerNode {
-        /// The name.
-        name: NodeName,
-    },
-    /// Packages wait until it is fenced.
+    FormerNode { name: NodeName },
+    /// The node cannot be removed while packages await its fencing.
     #[error(
         "{node} must be fenced first: {packages} cannot start until then; once you have verified that the node is off, \
          run `pkgctl fence confirm {node}`, then remove the node"
     )]
-    FenceFirst {
-        /// The node.
-        node: NodeName,
-        /// The packages' names.
-        packages: String,
-    },
-    /// There is nothing to confirm.
+    FenceFirst { node: NodeName, packages: String },
     #[error("no package is waiting for {node} to be fenced; nothing was changed")]
-    NobodyWaits {
-        /// The node.
-        node: NodeName,
-    },
-    /// There is nothing to fence it with.
+    NobodyWaits { node: NodeName },
     #[error("{node} has no fence device; configure one with `pkgctl fence set {node} --agent …`")]
-    NoFenceDevice {
-        /// The node.
-        node: NodeName,
-    },
-    /// It lives.
+    NoFenceDevice { node: NodeName },
+    /// The node to be fenced has a live session.
     #[error(
         "{node} still holds a lease, so it appears to be up; add --force to fence it anyway, which kills anything \
          that runs on it"
     )]
-    FenceLives {
-        /// The node.
-        node: NodeName,
-    },
-    /// Nobody got a certificate under that name.
+    FenceLives { node: NodeName },
     #[error("there is no remote user named {name}; `pkgctl cluster clients` lists them")]
-    NoSuchOperator {
-        /// The name.
-        name: ClientName,
-    },
-    /// Its certificates were made void, which is for good.
+    NoSuchOperator { name: ClientName },
     #[error("remote user {name} was revoked, and names cannot be reused; choose another name, such as {name}-2")]
-    OperatorRevoked {
-        /// The name.
-        name: ClientName,
-    },
-    /// A change of keys comes under the name of another one.
+    OperatorRevoked { name: ClientName },
     #[error("request ID {request} was used for another request; nothing was changed. Use a new ID")]
-    RequestNameTaken {
-        /// The name.
-        request: kv::RequestId,
-    },
-    /// The values themselves are not usable.
+    RequestNameTaken { request: kv::RequestId },
+    /// Any other invalid command.
     #[error("{0}")]
     Invalid(String),
 }
 
 impl Rejected {
-    /// Whether that is the sentence of a rejected join that another token could mend: what a member's refusal comes as.
+    /// Whether a join failed because of its token, so that a new one could succeed. Members return the refusal as text.
     /// Other releases compare these two messages too, so their wording must not change.
     pub fn is_of_token(sentence: &str) -> bool {
         [Self::TokenUnknown, Self::TokenExpired].iter().any(|rejected| rejected.to_string() == sentence)
     }
 }
 
-/// Why a token is not the one that counts. An ownership that has ended is nobody's, though its token was the last.
+/// The message for [`Rejected::TokenMoved`]. The tokens are equal if that ownership has ended and has no successor yet.
 fn token_moved(package: &PackageName, current: Token, given: Token) -> String {
     if current == given {
         return format!(

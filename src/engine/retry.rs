@@ -11,34 +11,33 @@ use crate::package::Millis;
 const PAUSE_MIN: Millis = Millis(1000);
 /// Longest pause.
 pub const PAUSE_MAX: Millis = Millis(60_000);
-/// Failures further apart than that are no row: the pause begins small again.
+/// The backoff resets after this long without a failure.
 const ROW_ENDS_AFTER: Millis = Millis(10 * 60 * 1000);
 
-/// A row of failures of one package on one node.
+/// Consecutive failures of one package on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures {
-    /// How many.
     pub count: u32,
-    /// When the newest was noted.
+    /// The time of the latest failure.
     pub last: WallMillis,
 }
 
 impl Failures {
-    /// One more, or the first of a new row.
+    /// Counts a failure, restarting the count if the previous one is old.
     pub fn one_more(before: Option<Self>, now: WallMillis) -> Self {
         let in_row = before.filter(|row| now.0.saturating_sub(row.last.0) < ROW_ENDS_AFTER.0);
         Self { count: in_row.map_or(1, |row| row.count.saturating_add(1)), last: now }
     }
 
-    /// How long the node is left alone.
+    /// The backoff before the node is retried.
     pub fn pause(&self) -> Millis {
         let doubled = PAUSE_MIN.0.checked_shl(self.count.saturating_sub(1)).unwrap_or(u64::MAX);
         Millis(if self.count > 16 { PAUSE_MAX.0 } else { doubled.min(PAUSE_MAX.0) })
     }
 }
 
-/// Whether a pause that began then is over. Stamps are of different nodes' wall clocks, and one that is set back by more than
-/// the pause must not hold anything up.
+/// Whether `pause` has elapsed. The timestamps can come from different nodes' wall clocks, so a clock that went back by
+/// more than `pause` also ends the wait.
 pub fn is_over(pause: Millis, since: WallMillis, now: WallMillis) -> bool {
     now.0.saturating_sub(since.0) >= pause.0 || since.0.saturating_sub(now.0) > pause.0
 }

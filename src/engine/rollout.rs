@@ -24,7 +24,7 @@ pub struct Rollout {
     pub began: LogIndex,
     /// None once it has ended.
     pub progress: Option<Progress>,
-    /// What did not start, and where.
+    /// Describes the failed start and its node.
     pub failure: Option<String>,
     /// The previous definition was stored again after the failure.
     pub restored: bool,
@@ -43,7 +43,7 @@ pub struct Progress {
     pub is_restart: bool,
     /// Present if a failure restores `from`.
     pub undo: Option<Undo>,
-    /// It is the first target's turn.
+    /// The targets that remain. The first one is being updated.
     pub pending: Vec<Target>,
     /// Targets that run the stored definition, in the order in which they were updated.
     pub done: Vec<Target>,
@@ -53,10 +53,10 @@ pub struct Progress {
     pub stage: LogIndex,
 }
 
-/// What a new definition discards, besides the previous definition.
+/// The state that an update discards and a rollback must restore, besides the definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
-    /// Of nodes that may no longer be listed.
+    /// Includes nodes that the new definition no longer lists.
     pub eligibility: BTreeMap<NodeName, Eligibility>,
     /// Exemptions from containment checks.
     pub exempt: BTreeSet<ResourceName>,
@@ -66,9 +66,9 @@ pub struct Undo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
-    /// That of the owner's resources, whichever node owns them at its turn.
+    /// The supervisor of the owner's resources, on whichever node owns them at its turn.
     Owner,
-    /// That of the every-node resources on a node.
+    /// The supervisor of the every-node resources on a node.
     Node(NodeId),
 }
 
@@ -96,14 +96,14 @@ impl Target {
 /// What a rollout requires of one supervisor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Nothing.
     #[default]
     Idle,
     /// Keep running the previous definition.
     Queued,
-    /// Stop all but the first `keep` resources. `interrupts`: replacements will start, so the service is away meanwhile.
+    /// Stop all but the first `keep` resources. `interrupts`: replacements will start, so the service is down
+    /// meanwhile.
     Stop { id: LogIndex, keep: usize, interrupts: bool, wait: Wait },
-    /// Start the stored definition, and report a failure instead of giving the package up. `watches`: a failure would
+    /// Start the stored definition, and report a failure instead of releasing the package. `watches`: a failure would
     /// restore the previous definition, so the stage lasts for `update_watch`.
     Start { id: LogIndex, watches: bool },
 }

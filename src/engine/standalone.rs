@@ -19,67 +19,63 @@ use super::state::{Cause, Cluster, DatagramKey, Node, State};
 use super::{ClusterId, LogIndex, NodeId, WallMillis, wording};
 use crate::package::NodeName;
 
-/// How far the log of the new cluster begins beyond the end of the old one's as it is known here: more entries than the old
-/// cluster can have written since, and so more tokens than it can have given (10,000 a second for five days). Seven bits
-/// of a reservation key's token are left for doing this again.
+/// How far the new cluster's log starts beyond the last known index of the old one. The gap exceeds the entries, and so
+/// the tokens, that the old cluster can have produced since (10,000 a second for five days). The token in a reservation
+/// key has seven more bits, which allow for repeats.
 pub const INDEX_GAP: u64 = 1 << 32;
 
-/// That this cluster began when a node of a minority went on alone, and what is known of all the others.
+/// Records that this cluster was created by force-standalone, and which other nodes are confirmed off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standalone {
-    /// The cluster that it was a minority of.
+    /// The old cluster.
     pub from: ClusterId,
-    /// Where this cluster's log begins.
+    /// The first index of this cluster's log.
     pub begun: LogIndex,
-    /// When that was.
     pub since: WallMillis,
-    /// Who ordered it.
+    /// The operator who forced it.
     pub by: String,
     /// Every member that the node knew of, under its id in the old cluster.
     pub formers: BTreeMap<NodeId, Former>,
-    /// The word that no other machine acts for the old cluster: it may have taken some in since.
+    /// The confirmation that no other machine is active in the old cluster, which may have gained members since.
     pub unlisted: Option<Confirmation>,
 }
 
 /// A member of the old cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Former {
-    /// Its name there.
     pub name: NodeName,
-    /// Where it answered.
     pub address: SocketAddr,
-    /// The word that it is off; none before that.
+    /// The confirmation that the node is off.
     pub off: Option<Confirmation>,
 }
 
-/// That something is known to be off, and by whose word.
+/// A confirmation that nodes are off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confirmation {
-    /// When it was said.
     pub at: WallMillis,
-    /// By whom or what.
+    /// Describes the operator's or fence agent's confirmation.
     pub how: String,
 }
 
 impl Standalone {
-    /// Former members of whom nothing is known.
+    /// The former members that are not confirmed off.
     pub fn unconfirmed(&self) -> impl Iterator<Item = (NodeId, &Former)> {
         self.formers.iter().filter(|(_, former)| former.off.is_none()).map(|(id, former)| (*id, former))
     }
 
-    /// Their names, for a sentence; empty when everybody is known to be off.
+    /// The comma-separated names of [`Self::unconfirmed`].
     pub fn unconfirmed_names(&self) -> String {
         self.unconfirmed().map(|(_, former)| former.name.as_str()).collect::<Vec<_>>().join(", ")
     }
 
-    /// Whether everybody who might act for the old cluster is known to be off.
+    /// Whether every node that might be active in the old cluster is confirmed off.
     #[doc(hidden)]
     #[deprecated(note = "use `wait().is_none()`")]
     pub fn is_confirmed(&self) -> bool {
         self.unlisted.is_some() && self.unconfirmed().next().is_none()
     }
 
-    /// What nobody is granted anything before, with what to do; none when everybody is known to be off.
+    /// Describes the confirmations that are still required before packages can be assigned, if any.
     pub fn wait(&self) -> Option<String> {
         let names = self.unconfirmed_names();
         let nodes = (!names.is_empty()).then(|| {
@@ -105,18 +101,18 @@ impl State {
         self.standalone_wait()
     }
 
-    /// Why no package may be granted to anybody, because others may act for it under the old cluster.
+    /// Why no package may be assigned yet after force-standalone (rule 19).
     pub fn standalone_wait(&self) -> Option<String> {
         self.standalone.as_ref().and_then(Standalone::wait)
     }
 
-    /// A member's name, or that of a former member of the cluster that this one went on from.
+    /// The name of a member, or of a former member of the old cluster.
     pub fn member_or_former(&self, node: NodeId) -> Option<&NodeName> {
         let former = || self.standalone.as_ref().and_then(|standalone| standalone.formers.get(&node)).map(|f| &f.name);
         self.nodes.get(&node).map(|n| &n.name).or_else(former)
     }
 
-    /// The node of a name that fencing is about: a former member that is not known to be off comes first.
+    /// Resolves the name of a fencing target. An unconfirmed former member takes precedence over a current member.
     pub fn to_fence(&self, name: &NodeName) -> Option<NodeId> {
         let mut formers = self.standalone.iter().flat_map(Standalone::unconfirmed);
         let former = formers.find(|(_, former)| former.name == *name).map(|(id, _)| id);
@@ -124,43 +120,39 @@ impl State {
     }
 }
 
-/// What the new cluster is made of that no state can hold: chance, the time, and who wants it.
+/// The inputs to force-standalone that the state cannot supply: random values, the time and the operator.
 #[derive(Clone, Debug)]
 pub struct Alone {
     /// The new cluster's id; see [`ClusterId::of_the_family`].
     pub cluster: ClusterId,
-    /// Certificate of its own authority, PEM.
+    /// The new CA's certificate, in PEM.
     pub ca_certificate: String,
-    /// That authority's key, PEM.
+    /// The new CA's key, in PEM.
     pub ca_key: String,
-    /// The only key of its datagrams.
+    /// The new cluster's only datagram key.
     pub datagram_key: DatagramKey,
-    /// When.
     pub wall: WallMillis,
-    /// Who orders it.
+    /// The requesting operator.
     pub by: String,
-    /// Whether former members with a fence device are to be switched off at once.
+    /// Whether to power off the former members that have a fence device immediately.
     pub fence: bool,
 }
 
-/// Why a node cannot go on alone.
+/// Why a node cannot be forced standalone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAlone {
-    /// It knows of no cluster.
     #[error("this node has not received the cluster state yet; nothing was changed")]
     NoCluster,
-    /// It is no voter.
     #[error(
         "this node is not a voter, so its state may be far out of date; nothing was changed. Run the command on a \
          voter"
     )]
     NoVoter,
-    /// There is nobody else.
     #[error("this node is the only voter of its cluster and has quorum on its own; nothing was changed")]
     OnlyVoter,
 }
 
-/// Whether a node may go on alone, as far as its own state tells.
+/// Checks, using only the local state, that the node may be forced standalone.
 ///
 /// # Errors
 /// [`NotAlone`].
@@ -173,8 +165,8 @@ pub fn may_go_standalone(state: &State, me: NodeId) -> Result<(&Cluster, &Node),
     Ok((old, node))
 }
 
-/// The state with which a node goes on alone. Definitions, keys and what operators want are as they were; whatever
-/// entitles anybody to act, vote, promise or come in is gone (rule 18).
+/// Builds the state of the standalone cluster. Definitions, desired states and the key/value store are kept. All
+/// ownerships, sessions, lease sets, other voters and credentials are dropped (rule 18).
 ///
 /// # Errors
 /// [`NotAlone`].
@@ -243,8 +235,8 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
     Ok(next)
 }
 
-/// Everybody else that this node knows of. Who was not confirmed after an earlier time stays so: nothing that happened
-/// since proves anything about it.
+/// All other known nodes. Those left unconfirmed by an earlier force-standalone stay unconfirmed, because nothing since
+/// proves that they are off.
 fn formers(state: &State, me: NodeId) -> BTreeMap<NodeId, Former> {
     let earlier = state.standalone.iter().flat_map(|standalone| standalone.formers.clone());
     let now = state.nodes.iter().filter(|(id, _)| **id != me);
@@ -252,7 +244,7 @@ fn formers(state: &State, me: NodeId) -> BTreeMap<NodeId, Former> {
     earlier.chain(now).collect()
 }
 
-/// Nobody owns anything; who did, as far as this node knew, is kept in words. Tokens stay: the next ones are larger.
+/// Clears all ownerships and notes each last known owner. The last tokens are kept; later ones are larger.
 fn disown(next: &mut State, old: &State, wall: WallMillis) {
     for entry in next.packages.values_mut() {
         entry.report = None;
@@ -264,12 +256,12 @@ fn disown(next: &mut State, old: &State, wall: WallMillis) {
 }
 
 impl ClusterId {
-    /// Another id of which reservation keys cannot be told from this one's: they hold the exclusive or of its bytes. So
-    /// the cluster that goes on alone can take a LUN from an owner of the old one, by its larger token.
+    /// Derives from the random `chance` a different id with the same [`Self::folded`] value, which is all that
+    /// reservation keys contain. The standalone cluster can therefore preempt an old owner's LUN with its larger token.
     #[must_use]
     pub fn of_the_family(self, chance: ClusterId) -> ClusterId {
         let other = ClusterId(chance.0 ^ u64::from(chance.folded() ^ self.folded()));
-        // Chance has no business to give the same; two equal changes keep the fold.
+        // The result must differ from `self`. Flipping the same bit in two bytes preserves the fold.
         if other == self { ClusterId(other.0 ^ 0x0101) } else { other }
     }
 }

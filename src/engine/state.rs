@@ -1,4 +1,4 @@
-//! The replicated state: what the log adds up to. Equal logs give equal states (I6).
+//! The replicated state, which results from applying the log. Equal logs give equal states (I6).
 //!
 //! Node ids are log indexes. The first node has id 1, because Raft needs an id before any entry exists. A node's
 //! address is fixed, because it cannot be changed atomically in Raft, the state, the keepers and the node.
@@ -32,15 +32,15 @@ use super::{
 };
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 
-/// Removed nodes whose removal's entry is kept.
+/// Maximum number of removed nodes whose removal index is stored.
 pub const REMOVED_MAX: usize = 64;
 
-/// Everything replicated.
+/// The complete replicated state of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// The last entry applied.
     pub applied: LogIndex,
-    /// What every member can read, and which rules are in force.
+    /// The feature level, which determines the available commands and the rules of `apply`.
     #[serde(default, skip_serializing_if = "Level::is_first")]
     pub level: Level,
     /// None until `CreateCluster`.
@@ -51,42 +51,42 @@ pub struct State {
     pub raft_voters: BTreeSet<NodeId>,
     /// Unused join tokens: digest → expiry.
     pub join_tokens: BTreeMap<String, WallMillis>,
-    /// Nodes that are being removed: what they own goes first, then their votes, then they are forgotten. Their ids are never used again
-    /// (rule 18).
+    /// Nodes that are being removed. They lose their packages, then their votes, and are then deleted. Their ids are
+    /// never reused (rule 18).
     #[serde(default)]
     pub leaving: BTreeSet<NodeId>,
-    /// Which entry removed whom; the newest [`REMOVED_MAX`].
+    /// The index at which each node was removed, for the last [`REMOVED_MAX`] removals.
     #[serde(default)]
     pub removed: BTreeMap<NodeId, LogIndex>,
-    /// Current life of each voter's keeper (rule 9).
+    /// Each voter's current keeper process and incarnation (rule 9).
     pub voter_lives: BTreeMap<NodeId, VoterLife>,
     /// Unretired lease sets, at most two (rule 15).
     pub lease_sets: BTreeMap<SetId, BTreeSet<NodeId>>,
-    /// What each node's keeper says of its machine's watchdog; nothing of nodes without one.
+    /// The reported watchdog state of each node that has one.
     #[serde(default)]
     pub watchdogs: BTreeMap<NodeId, Watchdog>,
-    /// Where nodes answer plain HTTP (`http_listen`); nothing of nodes that do not.
+    /// The plain HTTP address (`http_listen`) of each node that has one.
     #[serde(default)]
     pub http: BTreeMap<NodeId, SocketAddr>,
-    /// Interfaces that carry nothing; nothing of nodes whose interfaces all work.
+    /// The dead interfaces of each node that has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub interfaces: BTreeMap<NodeId, DeadInterfaces>,
-    /// Addresses that are up on a node and that machines of no member claim.
+    /// Each node's active addresses that a machine outside the cluster also claims.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub contested: BTreeMap<NodeId, ContestedAddresses>,
-    /// How nodes are switched off from outside; secrets among it are never shown.
+    /// Each node's first fence device. Its secrets must never be displayed.
     #[serde(default)]
     pub fence_devices: BTreeMap<NodeId, FenceDevice>,
     /// The further devices of nodes in `fence_devices`, by level.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub added_fence_devices: BTreeMap<NodeId, Vec<LeveledDevice>>,
-    /// Packages that are given to nobody until a node is fenced.
+    /// Packages that get no owner until a node is fenced.
     #[serde(default)]
     pub awaiting: BTreeMap<PackageName, Awaiting>,
-    /// Fencings that are ordered, under way, or have failed.
+    /// Fencing that is requested, in progress or failed, by target.
     #[serde(default)]
     pub fencing: BTreeMap<NodeId, Fencing>,
-    /// Where the last fencing of a node that succeeded had begun: no session before it is left.
+    /// The index at which each node's last successful fencing attempt began. All its earlier sessions have stopped.
     #[serde(default)]
     pub fenced: BTreeMap<NodeId, LogIndex>,
     /// Ownerships whose package has had an unenforced resource, by an earlier definition or containment report.
@@ -101,30 +101,29 @@ pub struct State {
     /// How many owners each package with `announce = "route"` has had, from level 3 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ownerships: BTreeMap<PackageName, u32>,
-    /// Members without a session: since when.
+    /// When each member without a session lost it.
     #[serde(default)]
     pub down: BTreeMap<NodeId, WallMillis>,
-    /// Sessions of nodes that are about to end: they are given nothing more.
+    /// The sessions of nodes that are shutting down. They receive no packages.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ending: BTreeMap<SessionId, Ending>,
-    /// Nodes that an operator has emptied: they are given nothing.
+    /// Drained nodes. They receive no packages.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drained: BTreeMap<NodeId, Directive>,
-    /// What pkgctl keeps its hands off.
     #[serde(default, skip_serializing_if = "Maintenance::is_empty")]
     pub maintenance: Maintenance,
     /// Sessions that `--keep-running` protects from expiry, from level 3 on.
     #[serde(default, skip_serializing_if = "Coverage::is_unused")]
     pub coverage: Coverage,
-    /// What nodes have for the `needs` of packages, by name; what is not named is unlimited.
+    /// Each node's named capacities for packages' `needs`. An absent one is unlimited.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub capacities: BTreeMap<NodeId, BTreeMap<String, u32>>,
-    /// Since when members have a session and every interface works; kept from the second level on.
+    /// Since when each member has had a session and working interfaces, from level 2 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub well_since: BTreeMap<NodeId, WallMillis>,
     /// Live sessions.
     pub sessions: BTreeMap<SessionId, Session>,
-    /// Which entry gave a session its lease time, where that was not its own (rule 4a).
+    /// The index of each session's latest `Retime`, if it has one (rule 4a).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retimed: BTreeMap<SessionId, LogIndex>,
     /// Packages by name.
@@ -147,22 +146,22 @@ pub struct State {
     /// The leader's findings about packages whose owner reports them as running, from level 4 on.
     #[serde(default, skip_serializing_if = "ServiceProblems::is_empty")]
     pub service_problems: ServiceProblems,
-    /// That this cluster went on from a minority of another one, until it is whole.
+    /// Set from force-standalone until an operator ends standalone mode.
     #[serde(default, rename = "fallback")]
     pub standalone: Option<Standalone>,
     /// Added to a log index to form a fencing token; set by `cluster restore`, from level 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_offset: Option<u64>,
-    /// Who was ever given a certificate to use the API from elsewhere.
+    /// All remote users, including revoked ones.
     #[serde(default)]
     pub operators: BTreeMap<ClientName, Operator>,
-    /// How far each target of notices has been told of what happened.
+    /// The delivery progress of each notification target.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub told: BTreeMap<String, Told>,
     /// Outages that have been reported and have not ended, from level 3 on.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub outages: BTreeSet<Outage>,
-    /// Where the replacement of the datagrams' key stands.
+    /// The progress of the datagram key's rotation.
     #[serde(default)]
     pub rotation: Rotation,
     /// The key/value tree.
@@ -173,55 +172,56 @@ pub struct State {
 }
 
 impl State {
-    /// The entry that gave a session its lease time.
+    /// The index that last set the session's ttl (rule 4a).
     pub fn timed(&self, session: SessionId) -> LogIndex {
         self.retimed.get(&session).copied().unwrap_or(LogIndex(session.0))
     }
 
-    /// Join tokens that are good at that time.
+    /// The number of join tokens that are valid at `now`.
     pub fn tokens_unexpired(&self, now: WallMillis) -> usize {
         self.join_tokens.values().filter(|until| **until >= now).count()
     }
 
-    /// A node's name, or its number when it is no member (any more).
+    /// A node's name for display, or its id if the node is unknown.
     pub fn name_of(&self, node: NodeId) -> String {
         self.member_or_former(node).map_or_else(|| format!("node {node}"), ToString::to_string)
     }
 
-    /// The node whose own address it is.
+    /// The member that has `address` as its cluster address or as a heartbeat link.
     pub fn node_at(&self, address: IpAddr) -> Option<&Node> {
         let mut nodes = self.nodes.values();
         nodes.find(|node| node.address.ip() == address || node.links.iter().any(|link| link.ip() == address))
     }
 
-    /// Whether a node that shows this cluster's certificate is to be let in: a member, or one that joined further on in
-    /// the log than is applied here. Ids are places in the log, so an id that is not beyond it and is no member's was
-    /// removed. A node that lags must listen to a leader that it does not know yet, or it would lag for ever.
+    /// Whether to accept a node that presents this cluster's certificate. Ids are log indexes, so an unknown id at or
+    /// below `applied` was removed, and one above it may have joined since. A lagging node must accept a leader that it
+    /// does not know yet, or it would never catch up.
     pub fn admits(&self, node: NodeId) -> bool {
         self.removed(node).is_none()
     }
 
-    /// The entry that removed the bearer of such a certificate, or the newest one if that is not kept any more; none for
-    /// those that are admitted. A log without the cluster's own entry knows of nobody.
+    /// The index at which the node was removed, or `applied` if that is no longer stored. It is `None` for admitted
+    /// nodes, and for all nodes before `CreateCluster` is applied.
     pub fn removed(&self, node: NodeId) -> Option<LogIndex> {
         let gone = self.cluster.is_some() && !self.nodes.contains_key(&node) && node.0 <= self.applied.0;
         gone.then(|| self.removed.get(&node).copied().unwrap_or(self.applied))
     }
 
-    /// Whether an operator who shows this cluster's certificate is to be let in.
+    /// Whether to accept a remote user who presents this cluster's certificate.
     pub fn admits_operator(&self, name: &ClientName) -> bool {
         self.operators.get(name).is_some_and(|operator| operator.revoked.is_none())
     }
 
-    /// Whether a membership change is under way: somebody joins or leaves, or the lease set has yet to follow the voters.
+    /// Whether a membership change is in progress: a node is joining or leaving, or the lease sets differ from Raft's
+    /// voters.
     pub fn members_change(&self) -> bool {
         let mut sets = self.lease_sets.values();
         let settled = sets.next() == Some(&self.raft_voters) && sets.next().is_none();
         !settled || !self.leaving.is_empty() || self.nodes.keys().any(|id| !self.raft_voters.contains(id))
     }
 
-    /// Whether a node owns nothing, and no package waits until it is fenced. Of one that is being removed this stays true:
-    /// it is given nothing any more.
+    /// Whether the node owns no package and none awaits its fencing. For a node that is being removed this stays true,
+    /// because it receives no packages.
     pub fn is_idle(&self, node: NodeId) -> bool {
         let owns = self.packages.values().any(|entry| entry.owner.as_ref().is_some_and(|owner| owner.node == node));
         !owns && self.waiting_for(node).is_empty()
@@ -232,8 +232,7 @@ impl State {
         self.sessions.iter().rev().find(|(_, session)| session.node == node).map(|(id, _)| *id)
     }
 
-    /// A definition with every member that may own packages in its list, if that is what its list says: in the order in which
-    /// they have joined.
+    /// Expands an `all_nodes` definition to list every member except witnesses, in the order in which they joined.
     #[must_use]
     pub fn with_members(&self, definition: &Package) -> Package {
         let mut whole = definition.clone();
@@ -243,36 +242,33 @@ impl State {
         whole
     }
 
-    /// The member of that name.
+    /// Looks up a member by name.
     pub fn node_named(&self, name: &NodeName) -> Option<NodeId> {
         self.nodes.iter().find(|(_, node)| node.name == *name).map(|(id, _)| *id)
     }
 
-    /// Nodes with a live session that is not among the silent ones.
+    /// The nodes with a live session that is not in `silent`, the set of unresponsive sessions.
     pub fn present(&self, silent: &BTreeSet<SessionId>) -> BTreeSet<NodeId> {
         self.sessions.iter().filter(|(id, _)| !silent.contains(id)).map(|(_, session)| session.node).collect()
     }
 }
 
-/// The cluster's own facts.
+/// The cluster's identity, settings and keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     /// Random at creation.
     pub id: ClusterId,
-    /// For people.
     pub name: String,
-    /// Every interval.
     pub profile: Profile,
-    /// Certificate of the cluster's authority, PEM.
+    /// The CA's certificate, in PEM.
     pub ca_certificate: String,
-    /// Its key, PEM. It lives in the replicated state so that any member can let a node join; the store is root's.
+    /// The CA's key, in PEM. It is replicated so that any member can admit a node; only root can read the store.
     pub ca_key: String,
-    /// Keys of the datagrams' MAC by id; all are accepted, and the largest that is not coming
-    /// yet is used to send ([`State::sealing_key`]).
+    /// The datagram MAC keys by id. All are accepted, and [`State::sealing_key`] is used for sending.
     pub datagram_keys: BTreeMap<u32, DatagramKey>,
 }
 
-/// A key of the datagrams' MAC. Its `Debug` shows nothing.
+/// A datagram MAC key. Its `Debug` output is masked.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DatagramKey(pub [u8; 32]);
@@ -286,43 +282,39 @@ impl std::fmt::Debug for DatagramKey {
 /// A member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// For people.
     pub name: NodeName,
-    /// Where its agent (tcp) and keeper (udp) answer.
+    /// The address of the agent (TCP) and the keeper (UDP).
     pub address: SocketAddr,
     /// Further datagram addresses.
     #[serde(default)]
     pub links: Vec<SocketAddr>,
-    /// The request that joined it, so that a repeated one finds it.
+    /// The id of the join request, which makes a repeated request idempotent.
     pub request: Nonce,
-    /// It votes and owns no packages.
+    /// A witness votes but runs no packages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
 }
 
-/// A machine's watchdog, as its keeper says. Data for people, never authority.
+/// The state of a node's watchdog, as reported by its keeper. It is informational only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Watchdog {
-    /// It resets the machine when its keeper does not pet it.
-    Armed {
-        /// For so long.
-        timeout: Millis,
-    },
-    /// One is configured and not in use.
+    /// The watchdog resets the machine unless the keeper keeps feeding it.
+    Armed { timeout: Millis },
+    /// A watchdog is configured but cannot be used.
     Unusable {
-        /// Why, and what to do.
+        /// The cause and the remedy.
         why: String,
     },
-    /// It is not petted on purpose: the machine is about to be reset.
+    /// The keeper has deliberately stopped feeding the watchdog, so the machine is about to reset.
     Starved {
-        /// What had to be down and is not.
+        /// Describes the resource that failed to stop.
         why: String,
     },
 }
 
 impl Watchdog {
-    /// In a sentence, after the node's name.
+    /// A description that follows the node's name.
     pub fn sentence(&self) -> String {
         self.sentence_at(Level::PROGRAM)
     }
@@ -337,36 +329,34 @@ impl Watchdog {
     }
 }
 
-/// The current life of a voter's keeper.
+/// A voter's current keeper process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterLife {
-    /// Its nonce.
+    /// Identifies the process.
     pub nonce: Nonce,
-    /// The newest `VoterUp` of that life.
+    /// The index of the process's newest `VoterUp`.
     pub incarnation: Incarnation,
 }
 
 /// A live session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
-    /// Whose.
     pub node: NodeId,
-    /// Which keeper life.
+    /// Identifies the keeper process.
     pub nonce: Nonce,
-    /// Its lease time.
     pub ttl: Millis,
 }
 
-/// That a node is about to end.
+/// A node's announcement that it is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ending {
-    /// When it said so.
+    /// When the node last announced it.
     pub since: WallMillis,
-    /// Whether its machine or service goes down now: then it stops in good order what nobody else can take.
+    /// The machine or service is going down now, so the node gracefully stops the packages that no other node can take.
     pub stops: bool,
 }
 
-/// What an operator wants of a package.
+/// The desired state of a package, as set by an operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Desired {
@@ -381,29 +371,24 @@ pub enum Desired {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Eligibility {
-    /// Nobody has said `run` for it yet.
+    /// `run` has not been issued for the node.
     #[default]
     NotRun,
-    /// It may.
     Eligible,
-    /// An operator stopped it here; out until `run`.
+    /// An operator stopped the package on the node, which is ineligible until `run`.
     Withdrawn {
-        /// When.
         since: WallMillis,
-        /// Who.
         by: String,
     },
-    /// It failed here; out until `run`, `clear`, or the end of a pause ([`Failures::pause`]).
+    /// The package failed on the node, which is ineligible until `run`, `clear` or the end of [`Failures::pause`].
     Failed {
-        /// When.
         since: WallMillis,
-        /// What failed.
         reason: String,
     },
 }
 
 impl Eligibility {
-    /// Since when it is out, where that is kept.
+    /// When the node was withdrawn or failed.
     pub fn since(&self) -> Option<WallMillis> {
         match self {
             Eligibility::Eligible | Eligibility::NotRun => None,
@@ -412,49 +397,44 @@ impl Eligibility {
     }
 }
 
-/// A package and what the cluster knows of it.
+/// A package's definition and runtime state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackageEntry {
-    /// What it is.
     pub definition: Package,
-    /// The entry that stored it.
+    /// The index at which the definition was stored.
     pub revision: LogIndex,
-    /// What an operator wants.
     pub desired: Desired,
-    /// Every node of its list.
+    /// Has an entry for every listed node.
     pub eligibility: BTreeMap<NodeName, Eligibility>,
     /// The largest token it ever had; 0 when never owned.
     pub last_token: Token,
-    /// Who owns it.
     pub owner: Option<Ownership>,
-    /// The owner's last word.
+    /// The owner's latest report.
     pub report: Option<PhaseReport>,
-    /// The stop that made it halted; none while it should run and before it was ever run.
+    /// Why the package was halted; `None` while it should run, and before its first `run`.
     #[serde(default)]
     pub halted: Option<Cause>,
-    /// Why nobody owns it, or what has changed since so that somebody may; none while it is owned.
+    /// Why the package has no owner, or the latest change that lets it get one; `None` while it is owned.
     #[serde(default)]
     pub unowned: Option<Cause>,
-    /// Since when it has not run although it should, where a start has failed meanwhile; kept from the second level on.
+    /// The time of the first failure since the package last ran, from level 2 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<WallMillis>,
-    /// How often it failed lately, by node; kept from the second level on.
+    /// Recent failures by node, from level 2 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failures: BTreeMap<NodeName, Failures>,
-    /// Packages that need it to run, by their definitions.
+    /// The packages that depend directly on this one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub needed_by: BTreeSet<PackageName>,
-    /// How what runs on every node is on each; kept from the second level on.
+    /// Each node's report on the every-node resources, from level 2 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub every_node: BTreeMap<NodeId, LocalReport>,
 }
 
-/// Since when something is so, and why. Kept with what it is about, because the ledger forgets.
+/// The start time and reason of a condition. It is stored with its subject, because the ledger drops old events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
-    /// When it began.
     pub since: WallMillis,
-    /// For people.
     pub why: String,
 }
 
@@ -467,27 +447,26 @@ pub struct Ownership {
     pub session: SessionId,
     /// That session's node.
     pub node: NodeId,
-    /// When it was given.
+    /// When the package was assigned.
     pub since: WallMillis,
-    /// Why it was given.
+    /// Why this node was chosen.
     pub why: Reason,
     /// Set by a planned move: on release the package goes there.
     pub moving_to: Option<Switchover>,
-    /// Why it has to leave without another node that would take it.
+    /// Set if the package is preempted, and so must stop without a next owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gives_way: Option<Reason>,
 }
 
-/// A planned move under way.
+/// A planned move in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switchover {
     /// The next owner.
     pub to: NodeId,
-    /// Why.
     pub why: Reason,
 }
 
-/// How far the owner is.
+/// The phase of a package on its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -497,12 +476,11 @@ pub enum Phase {
     Running,
     /// Taking resources down.
     Stopping,
-    /// A stop failed; the package is held here and the way out is printed.
+    /// A stop has failed, so the package cannot start elsewhere.
     Held,
 }
 
 impl Phase {
-    /// In a word.
     pub fn word(self) -> &'static str {
         match self {
             Phase::Starting => "starting",
@@ -513,43 +491,35 @@ impl Phase {
     }
 }
 
-/// The owner's word about a package.
+/// The owner's report on a package.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PhaseReport {
-    /// Under which ownership.
     pub token: Token,
-    /// How far.
     pub phase: Phase,
-    /// When it said so.
+    /// When this phase was first reported.
     pub since: WallMillis,
     /// Each resource, in start order.
     pub resources: Vec<ResourceReport>,
-    /// What changed.
+    /// A description of the latest change.
     pub note: String,
 }
 
-/// The owner's word about one resource.
+/// A node's report on one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceReport {
-    /// Which one.
     pub name: ResourceName,
-    /// How far.
     pub state: ResourceState,
-    /// For people: `pid 4711`, `restarted 2 times`, the error.
+    /// Text for the operator, such as `pid 4711`, `restarted 2 times` or an error.
     pub detail: String,
 }
 
-/// How far one resource is.
+/// The state of one resource on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ResourceState {
-    /// Down.
     Down,
-    /// On its way up.
     Starting,
-    /// Up.
     Up,
-    /// On its way down.
     Stopping,
     /// Killed but not yet gone.
     Dying,
@@ -558,7 +528,7 @@ pub enum ResourceState {
 }
 
 impl ResourceState {
-    /// As tables have it.
+    /// The word used in tables.
     pub fn word(self) -> &'static str {
         match self {
             ResourceState::Down => "down",

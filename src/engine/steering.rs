@@ -8,7 +8,7 @@ use crate::package::{Finding, Package, PackageName};
 
 /// Begins the detail of a resource whose provider is not known to send traffic to the owner.
 pub(crate) const UNCONFIRMED: &str = "the provider has not confirmed that it sends traffic to this node";
-/// The same if the provider has confirmed it earlier, and has given no answer since.
+/// Replaces that prefix if the provider confirmed earlier but has stopped responding.
 pub(crate) const UNANSWERED: &str = "cannot query the provider";
 
 /// Some routers compare MEDs as signed numbers.
@@ -27,7 +27,8 @@ pub(super) fn count_ownership(state: &mut State, package: &PackageName) {
     }
 }
 
-/// It falls with every ownership, so routers prefer the new owner to one that is cut off and cannot withdraw its route.
+/// The route metric. It decreases with every ownership, so routers prefer the new owner to one that is cut off and
+/// cannot withdraw its route.
 pub(crate) fn route_metric(state: &State, package: &PackageName) -> u32 {
     METRIC_MAX.saturating_sub(state.ownerships.get(package).copied().unwrap_or_default())
 }

@@ -79,7 +79,7 @@ impl State {
         self.origin(entry).map(|(node, _)| node).or_else(stopping)
     }
 
-    /// Whether the node is being removed or is shutting down, which no package can return from.
+    /// Whether the node is being removed or is shutting down, so that no package can return to it.
     pub(crate) fn is_going_away(&self, node: NodeId) -> bool {
         let ending = self.session_of(node).and_then(|session| self.ending.get(&session));
         self.leaving.contains(&node) || ending.is_some_and(|ending| ending.stops)

@@ -1,7 +1,7 @@
-//! Readings of one node's clocks, a type per meaning, so that they cannot be mixed or compared across meanings.
+//! A separate type for each clock, so that readings of different clocks cannot be mixed or compared.
 //!
-//! Rule 2 of docs/internals/leases.md: who holds a lease counts elapsed time with the faster of two kernel clocks, who waits for
-//! one to end counts with the slower. `host::clock` makes the readings; everything else receives them.
+//! Under rule 2 of docs/internals/leases.md, a lease holder measures time with the faster of two kernel clocks, and a
+//! node that waits for a lease to expire uses the slower. Only `host::clock` reads them.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl BootTime {
     pub const NEVER: Self = Self(u64::MAX);
 }
 
-/// Wall-clock milliseconds since 1970 as the proposer stamped them: data for people, never compared for safety.
+/// Wall-clock milliseconds since 1970, as stamped by a proposer. Safety never depends on them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct WallMillis(pub u64);

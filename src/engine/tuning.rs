@@ -1,4 +1,4 @@
-//! Which profile a cluster's machines can bear, by what was measured on them.
+//! Recommends timing profiles based on measurements of the nodes.
 
 use std::time::Duration;
 
@@ -7,53 +7,52 @@ use serde::{Deserialize, Serialize};
 use super::{Level, Profile};
 use crate::package::{Millis, NodeName};
 
-/// What one node has measured.
+/// One node's measurements.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMeasurement {
-    /// For how long it was measured.
+    /// The duration of the measurement.
     pub over: Millis,
-    /// The longest time that a core of the machine stood still, or was given to something more important.
+    /// The longest time for which a CPU core stalled or was preempted.
     pub stall: Millis,
-    /// Whether what holds the lease is scheduled before everything else.
+    /// Whether the keeper can run with SCHED_FIFO.
     pub fifo: bool,
-    /// The longest of all but the slowest hundredth of the answers of other members, and of writes that the disk kept.
+    /// The 99th percentile of other members' response times.
     pub answer: Millis,
-    /// See there.
+    /// The 99th percentile of the disk's sync times.
     pub sync: Millis,
 }
 
-/// What is said of a profile.
+/// The assessment of one profile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProfileAdvice {
-    /// Which.
     pub profile: Profile,
-    /// For how long clients would have no answer when an owner is lost, beside the starts of its resources.
+    /// The expected downtime when an owner is lost, excluding resource starts.
     pub outage: Millis,
-    /// What speaks against it, a sentence for each node; nothing if it can be borne.
+    /// The objections, each naming a node; empty if the profile is suitable.
     pub against: Vec<String>,
 }
 
-/// Of what a profile bears, no more than this part is to be used up: a minute does not show the worst hour.
+/// The share of a profile's limits that measurements may use, because a short measurement misses the worst case.
 const USED_MAX_PERCENT: u64 = 60;
 
-/// The longest of these times but for the slowest hundredth.
+/// The 99th percentile of `times`.
 pub fn all_but_the_slowest(mut times: Vec<Duration>) -> Duration {
     times.sort_unstable();
     let last = times.len().saturating_sub(1 + times.len() / 100);
     times.get(last).copied().unwrap_or_default()
 }
 
-/// How long an owner's machine may stand still before the kernel shuts its addresses (docs/internals/leases.md, profiles).
+/// How long an owner may stall before the kernel blocks its addresses (docs/internals/leases.md, Profiles).
 fn bears(profile: Profile) -> Millis {
     Millis(profile.ttl().0 * 2 / 5)
 }
 
-/// Judges each profile of release 0.2.0, the shortest lease first. A node without a measurement speaks against all.
+/// Assesses each profile of release 0.2.0, shortest lease first. An unmeasured node counts against all of them.
 pub fn advise(nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Vec<ProfileAdvice> {
     advise_at(Level::SECOND, false, nodes)
 }
 
-/// The same for the profiles that a cluster of this level supports, with or without a witness.
+/// Like [`advise`], for all profiles that `level` supports, with or without a witness.
 pub(crate) fn advise_at(
     level: Level,
     witness: bool,

@@ -14,7 +14,7 @@ use super::state::{
 use super::{LogIndex, State, Token, WallMillis};
 use crate::package::{NodeName, On, PackageName, Resource};
 
-/// The state of a package in a word.
+/// The summary state of a package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StateWord {
@@ -24,15 +24,16 @@ pub enum StateWord {
     Starting,
     /// The owner is taking it down.
     Stopping,
-    /// Nowhere, and nobody is to start it.
+    /// The package runs nowhere and will not be started.
     Halted,
     /// A planned move: the owner is taking it down for the next one.
     Moving,
-    /// It should run and nobody owns it.
+    /// The package should run but has no owner.
     FailingOver,
     /// A stop has failed or is not confirmed.
     Held,
-    /// It should run, and is given to nobody before somebody else is known to be off.
+    /// The package should run but is blocked until other nodes are confirmed off, an unresponsive owner's lease can
+    /// expire, or a current copy of its data is available.
     Awaiting,
 }
 
@@ -55,23 +56,19 @@ impl StateWord {
 /// A package as `status` shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackageView {
-    /// Its name.
     pub name: PackageName,
     /// The revision of its definition.
     pub revision: LogIndex,
-    /// What an operator wants.
     pub desired: Desired,
-    /// How it is.
     pub state: StateWord,
-    /// Who owns it.
     pub owner: Option<NodeName>,
     /// Its fencing token, while owned.
     pub token: Option<Token>,
-    /// Since when it is in this state.
+    /// When the package entered this state.
     pub since: Option<WallMillis>,
     /// Why it is in this state.
     pub reason: String,
-    /// Whether it runs where clients get no answer from it; the reason says why.
+    /// The package runs but cannot serve clients; `reason` has the cause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unreached: bool,
     /// In start order.
@@ -81,7 +78,7 @@ pub struct PackageView {
 }
 
 impl PackageView {
-    /// The same for whoever only looks ([`Resource::masked`]).
+    /// A copy for read-only users ([`Resource::masked`]).
     #[must_use]
     pub fn masked(mut self) -> Self {
         for one in &mut self.resources {
@@ -90,12 +87,12 @@ impl PackageView {
         self
     }
 
-    /// Whether clients should get an answer from it, and do not. One that was stopped on every node of its list is to run nowhere.
+    /// Whether the package should serve clients but does not. One that was stopped on every listed node does not count.
     pub fn is_missed(&self) -> bool {
         let is_up = |one: &ResourceView| one.resource.on == On::EveryNode || one.state == ResourceState::Up;
         let is_served = match self.state {
             StateWord::Running | StateWord::Halted => !self.unreached,
-            // It counts as running once that has lasted.
+            // Once all resources are up, only the minimum uptime remains.
             StateWord::Starting => self.resources.iter().all(is_up) && self.owner.is_some(),
             StateWord::Stopping
             | StateWord::Moving
@@ -106,12 +103,13 @@ impl PackageView {
         self.desired == Desired::Running && !is_served
     }
 
-    /// Whether it should run, and every node has failed it or may not have it: it is tried again by itself, if at all.
+    /// Whether the package should run but every node has failed or is not permitted. Failed nodes are retried
+    /// automatically.
     pub fn failed_everywhere(&self) -> bool {
         self.state == StateWord::FailingOver && self.nodes.iter().all(|node| !node.permitted)
     }
 
-    /// Whether every node that may have it has failed it since it was told to run. It is tried again by itself.
+    /// Whether the package has failed on every permitted node since `run`, even if some are being retried.
     pub fn was_failed_by_all(&self) -> bool {
         let mut permitted = self.nodes.iter().filter(|node| node.permitted || node.failures > 0).peekable();
         permitted.peek().is_some() && permitted.all(|node| node.failures > 0)
@@ -126,49 +124,51 @@ impl PackageView {
     }
 }
 
-/// One resource of it.
+/// The status of one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceView {
-    /// As defined; its name and kind stand there.
+    /// The definition, including the name and kind.
     pub resource: Resource,
-    /// The owner's word; down while nobody owns the package. What runs on every node is up there too: [`NodeView::resources`].
+    /// The state on the owner, or `Down` without one. For every-node resources on other nodes, see
+    /// [`NodeView::resources`].
     pub state: ResourceState,
-    /// For people.
+    /// Text for the operator.
     pub detail: String,
-    /// What enforces its end with the lease: `kernel`, `storage`, `systemd` or `none`; empty of a node of the release before.
+    /// The mechanism that stops the resource with the lease: `kernel`, `storage`, `systemd` or `none`. Empty from older
+    /// releases.
     #[serde(default)]
     pub guarantee: String,
 }
 
-/// One node of its list.
+/// The status of one of the package's nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeView {
-    /// Its name.
     pub name: NodeName,
-    /// Whether it can take the package now: it is there and permitted.
+    /// Whether the node can take the package now: it is up and permitted.
     pub eligible: bool,
-    /// Whether nothing but its absence keeps it out: it was told to run the package, not stopped, and has not failed.
+    /// Whether the node could take the package if it were up: `run` was issued, and it is neither disabled nor failed.
     #[serde(default)]
     pub permitted: bool,
-    /// In words: `eligible`, `was disabled by root@n1`, `failed: exit code 1`, `is down: its keeper has no session`.
+    /// A description such as `eligible`, `was disabled by root@n1` or `failed: exit code 1`.
     pub why: String,
-    /// Since when, if that is known.
+    /// When the node became ineligible, if known.
     pub since: Option<WallMillis>,
-    /// How often in a row it has failed there since it was told to run; it may be permitted again by now.
+    /// The number of consecutive failures on the node since `run`. The node may already be permitted again.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub failures: u32,
-    /// How the resources that run on every node are there, as it said last; none where it has said nothing.
+    /// The node's latest report on the every-node resources; empty if it has not reported.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<ResourceReport>,
 }
 
-/// Why clients may get no answer from the owner. Flapping and an unconfirmed provider are no reasons to move.
+/// Why the owner may be unable to serve clients. This includes flapping and an unconfirmed provider, which cause no
+/// move.
 pub(crate) fn unserved(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<String> {
     let other = super::steering::unconfirmed(entry).or(state.service_problems.flapping(&entry.definition.name));
     unreached(state, entry, owner.node).or(other.map(str::to_owned))
 }
 
-/// How a package is; none when there is no such package.
+/// The status of a package; `None` if it does not exist.
 pub fn package_view(state: &State, name: &PackageName) -> Option<PackageView> {
     let entry = state.packages.get(name)?;
     let unreached = entry.owner.as_ref().and_then(|owner| unserved(state, entry, owner)).is_some();
@@ -177,7 +177,7 @@ pub fn package_view(state: &State, name: &PackageName) -> Option<PackageView> {
         None => unowned(state, entry),
     };
     let is_away = matches!(word, StateWord::Starting | StateWord::Stopping | StateWord::FailingOver);
-    // Each try is no new beginning.
+    // Retries do not reset the start of the outage.
     let since = entry.failing_since.filter(|_| is_away).or(since);
     Some(PackageView {
         name: name.clone(),
@@ -243,7 +243,7 @@ fn in_maintenance(word: &Directive) -> String {
     format!("in maintenance by {}: nothing is started, stopped or moved", word.by)
 }
 
-/// Whether there is more to say than that it starts: something is up, or has been.
+/// Whether the report shows progress: a resource is up or has a detail.
 fn has_begun(report: &PhaseReport) -> bool {
     report.resources.iter().any(|said| said.state == ResourceState::Up || !said.detail.is_empty())
 }
@@ -296,7 +296,7 @@ fn halted_reason(entry: &PackageEntry, halted: Option<&Cause>) -> String {
     match halted {
         Some(cause) => cause.why.clone(),
         None if never_run => format!("not run yet; `pkgctl run {}` starts it", entry.definition.name),
-        // Stopped under a version that did not keep it.
+        // Halted by a version that did not store the cause.
         None => "stopped everywhere; the user and time were not recorded".to_owned(),
     }
 }
@@ -321,7 +321,7 @@ fn nobody_left(entry: &PackageEntry) -> String {
 }
 
 impl PackageEntry {
-    /// Whether a node that failed it is tried again after a short pause.
+    /// Whether a failed node will be retried after a short backoff.
     fn is_tried_again(&self) -> bool {
         let failed = self.eligibility.iter().filter(|(_, e)| matches!(e, Eligibility::Failed { .. }));
         failed.into_iter().any(|(node, _)| self.failures.contains_key(node))
@@ -376,7 +376,7 @@ fn times(count: u32) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times") }
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde asks")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
 fn is_zero(count: &u32) -> bool {
     *count == 0
 }
@@ -385,7 +385,7 @@ fn eligibility_since(entry: &PackageEntry, name: &NodeName) -> Option<WallMillis
     entry.eligibility.get(name).and_then(Eligibility::since)
 }
 
-/// Why a node may not own the package, whether it is there or not.
+/// Why the node may not own the package, regardless of whether it is up.
 fn not_permitted(entry: &PackageEntry, name: &NodeName) -> Option<String> {
     match entry.eligibility.get(name) {
         Some(Eligibility::Eligible) => None,
@@ -395,7 +395,7 @@ fn not_permitted(entry: &PackageEntry, name: &NodeName) -> Option<String> {
     }
 }
 
-/// Why a node can own nothing at all now, and since when where that is kept.
+/// Why the node cannot own any package now, and since when, if known.
 fn absent(state: &State, name: &NodeName) -> Option<(&'static str, Option<WallMillis>)> {
     let Some(id) = state.node_named(name) else {
         return Some(("is not a member of the cluster: it was removed or has never joined", None));

@@ -31,8 +31,8 @@ pub(super) fn create(step: &mut Step, cluster: &Cluster, node: &NewNode) -> Resu
     Ok(Reply::Node(FOUNDER))
 }
 
-/// Makes a join token usable. Expired ones make room; the stamps compared are the proposers', and nothing rests on them
-/// but how long a token works.
+/// Stores a join token and deletes the expired ones. Expiry relies on the proposers' timestamps, which affect only how
+/// long a token is valid.
 pub(super) fn issue_token(step: &mut Step, digest: &str, expires: WallMillis) -> Result<Reply, Rejected> {
     if digest.len() != DIGEST_CHARS || !digest.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Err(Rejected::Invalid(format!("a join token digest must be {DIGEST_CHARS} hexadecimal characters")));
@@ -49,8 +49,8 @@ pub(super) fn issue_token(step: &mut Step, digest: &str, expires: WallMillis) ->
     Ok(Reply::Done)
 }
 
-/// Takes a node in. A repeated request finds the id it was given, though its token is used up; the founder came by no
-/// request, and none may claim to have been its.
+/// Adds a member. A repeated request returns the same id although its token is used up. The founder is excluded from
+/// that lookup because it never sent a request.
 pub(super) fn add_node(step: &mut Step, node: &NewNode, token: &str, request: Nonce) -> Result<Reply, Rejected> {
     let mut joined = step.state.nodes.iter().filter(|(id, _)| **id != FOUNDER);
     if let Some((id, _)) = joined.find(|(_, n)| n.request == request && n.name == node.name) {
@@ -81,7 +81,8 @@ pub(super) fn add_node(step: &mut Step, node: &NewNode, token: &str, request: No
     Ok(Reply::Node(id))
 }
 
-/// Packages whose list is every member may have it too, if every node of the list was told to run them.
+/// Adds the node to every package that lists all nodes. It becomes eligible only if `run` was issued for all the
+/// others.
 fn list_in_all(step: &mut Step, node: &NodeName) {
     for entry in step.state.packages.values_mut().filter(|entry| entry.definition.wishes.all_nodes) {
         let eligibility = entry.eligibility_of_new();
@@ -90,7 +91,7 @@ fn list_in_all(step: &mut Step, node: &NodeName) {
     }
 }
 
-/// Every member can read more than before; the rules of that level are in force from this entry on.
+/// Raises the cluster level. The new level's rules apply from this entry on.
 pub(super) fn raise_level(step: &mut Step, to: Level) -> Result<Reply, Rejected> {
     if to <= step.state.level {
         return Ok(Reply::Already);
@@ -116,7 +117,7 @@ pub(super) fn raise_tokens(step: &mut Step, above: Token) -> Result<Reply, Rejec
     Ok(Reply::Done)
 }
 
-/// Has a node leave for good. From here on it is given nothing; what it owns moves away before any vote of it goes.
+/// Starts removing a node. It receives no more packages, and its packages move before it loses its votes (rule 21a).
 pub(super) fn remove_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rejected> {
     let id = step.named(name)?;
     if step.state.leaving.contains(&id) {
@@ -130,7 +131,7 @@ pub(super) fn remove_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rej
         return Err(Rejected::LastVoter { name: name.clone() });
     }
     super::replication::check_removal(step.state, id)?;
-    // One that is down owns nothing, and no majority gets smaller by its going.
+    // A node that is down owns nothing, and removing it cannot cost quorum.
     if step.state.sessions.values().any(|session| session.node == id) {
         others_take_what_it_owns(step.state, id, name)?;
         others_make_a_majority(step.state, id, name, &BTreeSet::new())?;
@@ -141,8 +142,8 @@ pub(super) fn remove_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rej
     Ok(Reply::Node(id))
 }
 
-/// Ends a removal that has not come to its end: the node is a member like any other again. What it has lost of votes is
-/// given back by what gives them to a node that has joined; its store and its id were its own all the time (rule 18).
+/// Cancels an unfinished removal. The node regains any lost votes in the same way as a new member. Its id stays valid
+/// because it has kept its store (rule 18).
 pub(super) fn keep_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rejected> {
     let id = step.named(name)?;
     if !step.state.leaving.remove(&id) {
@@ -153,7 +154,8 @@ pub(super) fn keep_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rejec
     Ok(Reply::Node(id))
 }
 
-/// By the state alone: who is silent or fails to start is known later, and the removal waits for it.
+/// Checks that the node's packages can run elsewhere. Only the replicated state counts: if a target turns out to be
+/// unresponsive or fails to start a package, the removal waits.
 fn others_take_what_it_owns(state: &State, id: NodeId, name: &NodeName) -> Result<(), Rejected> {
     let keeps = |entry: &PackageEntry| {
         let owns = entry.owner.as_ref().is_some_and(|owner| owner.node == id);
@@ -170,7 +172,7 @@ fn others_take_what_it_owns(state: &State, id: NodeId, name: &NodeName) -> Resul
     if stuck.is_empty() { Ok(()) } else { Err(Rejected::NodeOwns { name: name.clone(), packages: stuck.join("; ") }) }
 }
 
-/// Another profile, for a cluster that runs: who has a session takes its lease time by itself.
+/// Changes the profile of a running cluster. Each node then retimes its own session.
 pub(super) fn set_profile(step: &mut Step, profile: Profile) -> Result<Reply, Rejected> {
     let by = step.by.to_owned();
     let Some(cluster) = step.state.cluster.as_mut() else { return Err(Rejected::NoCluster) };
@@ -183,14 +185,14 @@ pub(super) fn set_profile(step: &mut Step, profile: Profile) -> Result<Reply, Re
     Ok(Reply::Done)
 }
 
-/// Whether a removal would have to wait for voters whose sessions are silent. No entry can know who is silent, so whoever
-/// does asks this before there is one.
+/// Checks that removing the node would not have to wait for unresponsive voters. `apply` cannot know which sessions are
+/// unresponsive (`silent`), so the proposer calls this first.
 ///
 /// # Errors
-/// [`Rejected::NodeNeeded`], which names the silent ones.
+/// [`Rejected::NodeNeeded`], which names the unresponsive voters.
 pub fn removal_waits_for_nobody(state: &State, name: &NodeName, silent: &BTreeSet<SessionId>) -> Result<(), Rejected> {
     let named = state.nodes.iter().find(|(_, node)| node.name == *name).map(|(id, _)| *id);
-    // What else is wrong with it is for the log to say.
+    // `apply` reports all other problems.
     let waits = |id: &NodeId| {
         !state.leaving.contains(id) && state.present(silent).contains(id) && voters_beside(state, *id).next().is_some()
     };
@@ -200,12 +202,12 @@ pub fn removal_waits_for_nobody(state: &State, name: &NodeName, silent: &BTreeSe
     }
 }
 
-/// The voters that stay once that node is gone.
+/// The voters that remain once node `id` is removed.
 fn voters_beside(state: &State, id: NodeId) -> impl Iterator<Item = NodeId> {
     state.raft_voters.iter().copied().filter(move |voter| *voter != id && !state.leaving.contains(voter))
 }
 
-/// What takes its votes away needs a majority of the voters that stay; without that it would be in vain.
+/// Checks that a majority of the remaining voters is up; otherwise the membership change could not complete.
 fn others_make_a_majority(
     state: &State,
     id: NodeId,
@@ -223,7 +225,7 @@ fn others_make_a_majority(
     Err(Rejected::NodeNeeded { name: name.clone(), voters, there: there.len(), absent: absent.join(", ") })
 }
 
-/// The last step of a removal: nothing of it counts any more.
+/// Completes a removal by deleting the node's state.
 pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Rejected> {
     if !step.state.leaving.contains(&node) {
         return Ok(Reply::Already);
@@ -233,7 +235,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     if votes || !step.state.is_idle(node) {
         return Err(Rejected::Invalid(format!("{name} is still a voter or owns a package")));
     }
-    // Rule 21a: nothing is held under it, and nothing can be any more.
+    // Rule 21a: the session owns nothing and can receive nothing, so it ends without agreements.
     let live = step.state.sessions.iter().filter(|(_, session)| session.node == node).map(|(id, _)| *id);
     for session in live.collect::<Vec<_>>() {
         step.end_session(session, "its node is removed");
@@ -241,7 +243,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     step.state.leaving.remove(&node);
     step.state.nodes.remove(&node);
     step.state.removed.insert(node, step.index);
-    // Whoever is forgotten here is still told that it was removed, only not by which entry.
+    // A node evicted from this map still learns that it was removed, but not at which index.
     while step.state.removed.len() > REMOVED_MAX {
         let oldest = step.state.removed.iter().min_by_key(|(_, index)| **index).map(|(id, _)| *id);
         oldest.map(|id| step.state.removed.remove(&id));

@@ -1,4 +1,4 @@
-//! Constraints of packages that cannot all be: they are refused where they are written, each with the places that contradict.
+//! Detects unsatisfiable placement constraints, so that the command that introduces them can be rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::step::listed;
 use crate::engine::State;
 use crate::package::{NodeName, Package, PackageName};
 
-/// What no cluster of these packages could do, a sentence each.
+/// Returns one message for each constraint of `definition` that no placement could satisfy.
 pub(super) fn contradictions(state: &State, definition: &Package) -> Vec<String> {
     let unknown = |name: &&PackageName| !state.packages.contains_key(*name);
     let missing = definition.wishes.bases().filter(unknown);
@@ -22,19 +22,19 @@ pub(super) fn contradictions(state: &State, definition: &Package) -> Vec<String>
     problems
 }
 
-/// Packages with that node in their list that have room on none of it, each with a sentence.
+/// The packages that list `node` and fit on none of their nodes, each with the reason.
 pub(super) fn without_room(state: &State, node: &NodeName) -> BTreeMap<PackageName, String> {
     let listed = state.packages.values().map(|entry| &entry.definition).filter(|package| package.nodes.contains(node));
     listed.filter_map(|package| Some((package.name.clone(), homeless(state, &together(state, package))?))).collect()
 }
 
-/// The definition that counts: the new one, or what is stored.
+/// Looks up a definition, preferring the new one to the stored one.
 fn defined<'s>(state: &'s State, definition: &'s Package, name: &PackageName) -> Option<&'s Package> {
     let stored = || state.packages.get(name).map(|entry| &entry.definition);
     if *name == definition.name { Some(definition) } else { stored() }
 }
 
-/// What is stored has no circle, so that a new one leads through the new definition.
+/// Finds a dependency cycle. The stored definitions are acyclic, so any cycle passes through the new one.
 fn circle(state: &State, definition: &Package) -> Option<String> {
     let mut ways = vec![vec![definition]];
     let mut known = BTreeSet::new();
@@ -53,7 +53,7 @@ fn circle(state: &State, definition: &Package) -> Option<String> {
     None
 }
 
-/// The package, and all that can only be on the node where it is.
+/// The package and all packages that must run on the same node.
 fn together<'s>(state: &'s State, definition: &'s Package) -> Vec<&'s Package> {
     let (mut found, mut at) = (vec![definition], 0);
     while let Some(package) = found.get(at).copied() {
@@ -86,7 +86,7 @@ fn apart(together: &[&Package]) -> Option<String> {
     ))
 }
 
-/// That no node is in all their lists, or none of those has what they need.
+/// Returns a message if the packages have no node in common, or if no common node has enough capacity.
 fn homeless(state: &State, together: &[&Package]) -> Option<String> {
     let (first, others) = together.split_first()?;
     let common = |node: &&NodeName| others.iter().all(|other| other.nodes.contains(node));

@@ -1,4 +1,4 @@
-//! What a node says of a package's resources that run on every node. Data that placement goes by, never authority.
+//! Applies a node's reports on every-node resources. They guide placement but never grant ownership.
 
 use super::step::{Line, Step};
 use crate::engine::event::ResourceStep;
@@ -6,7 +6,8 @@ use crate::engine::everywhere::{LocalHealth, LocalReport};
 use crate::engine::{NodeId, Rejected, Reply};
 use crate::package::PackageName;
 
-/// How they are there; none when nothing of them is there. Only another condition is news for the ledger.
+/// Replaces a node's report; `None` means that none of the resources runs there. Only a change of condition is an
+/// event.
 pub(super) fn say(
     step: &mut Step,
     package: &PackageName,

@@ -1,4 +1,4 @@
-//! The end of a silent session, and the new owners of what it owned, in one entry (rule 12).
+//! Expires an unresponsive session and reassigns its packages in a single entry (rule 12).
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use crate::engine::state::{Eligibility, PackageEntry};
 use crate::engine::{Incarnation, NodeId, Rejected, Reply, SessionId, State, wording};
 use crate::package::{NodeName, PackageName};
 
-/// Rule 12, checked here and nowhere before: the session is live, the agreements of current incarnations are a
-/// majority of every unretired lease set, and each takeover fits. Otherwise nothing happens, and the answer says why.
+/// Enforces rule 12 without trusting any earlier check: the session is live, the agreements of current incarnations
+/// form a majority of every unretired lease set, and each takeover is valid. Otherwise nothing changes.
 pub(super) fn expire(
     step: &mut Step,
     session: SessionId,
@@ -45,7 +45,7 @@ pub(super) fn expire(
         step.record(line);
     }
     super::owed_stop::lease_expired(step, node, session, &unowned);
-    // Where another node is up, it starts there once it can.
+    // A package with an eligible node that is up is not halted: it starts there as soon as it can.
     let is_alone =
         |package: &PackageName| step.state.packages.get(package).is_some_and(|entry| !has_home(step.state, entry));
     let alone: Vec<PackageName> = left.into_iter().filter(is_alone).collect();
@@ -53,14 +53,14 @@ pub(super) fn expire(
     Ok(Reply::Done)
 }
 
-/// Whether a node is up that may have it.
+/// Whether any of the package's eligible nodes is up.
 fn has_home(state: &State, entry: &PackageEntry) -> bool {
     let up = |name: &NodeName| state.node_named(name).is_some_and(|node| state.session_of(node).is_some());
     entry.eligibility.iter().any(|(name, eligibility)| *eligibility == Eligibility::Eligible && up(name))
 }
 
-/// Each takeover needs the expired session as owner under that token, and a target that is live and may own the package
-/// at this point of the log. Answers the targets' nodes.
+/// Checks that the expiring session owns each package with the given token, and that each target is live and may own
+/// it. Returns the target nodes.
 fn check_moves(step: &Step, session: SessionId, moves: &[Takeover]) -> Result<Vec<NodeId>, Rejected> {
     let mut seen = BTreeSet::new();
     let mut targets = Vec::with_capacity(moves.len());

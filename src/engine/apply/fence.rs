@@ -1,5 +1,5 @@
-//! External fencing in the log: devices, what is under way, and who waits for it. Everything that ends a wait is an entry
-//! here or a new session of the node itself (`session::register`).
+//! Applies the commands for fence devices and fencing attempts. A package stops waiting for fencing only through one of
+//! these commands, or when the node registers a new session (`session::register`).
 
 use super::step::{Line, Step, clip};
 use crate::engine::fence::levels::DEVICES_MAX;
@@ -8,7 +8,7 @@ use crate::engine::state::Session;
 use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, SessionId, wording};
 use crate::package::{NodeName, PackageName};
 
-/// Stores or replaces a node's device. Whether its agent takes its options is the proposer's to know.
+/// Stores or replaces a node's first device. The proposer must check that the fence agent accepts the options.
 pub(super) fn set(step: &mut Step, node: &NodeName, device: &FenceDevice) -> Result<Reply, Rejected> {
     let id = step.to_fence(node)?;
     let problems = device.problems();
@@ -71,7 +71,7 @@ pub(super) fn add(step: &mut Step, node: &NodeName, added: &LeveledDevice) -> Re
     Ok(Reply::Done)
 }
 
-/// Forgets a node's devices. Whoever waits for its fencing goes on waiting, for the node itself or a confirmation.
+/// Deletes a node's devices. Packages that await its fencing keep waiting until it returns or is confirmed off.
 pub(super) fn delete(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected> {
     let id = step.to_fence(node)?;
     if step.state.fence_devices.remove(&id).is_none() {
@@ -85,14 +85,14 @@ pub(super) fn delete(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected
     Ok(Reply::Done)
 }
 
-/// An operator orders a node to be fenced. One that lives is ended only by force.
+/// Records an operator's request to fence a node. A node with a live session requires `force`.
 pub(super) fn order(step: &mut Step, node: &NodeName, action: FenceAction, force: bool) -> Result<Reply, Rejected> {
     let id = step.to_fence(node)?;
     if !step.state.fence_devices.contains_key(&id) {
         return Err(Rejected::NoFenceDevice { node: node.clone() });
     }
     super::standalone::check_order(step, id, action)?;
-    // By its name: the machine of a former member may be a member again.
+    // Compare names, not ids: a former member may have rejoined with a new id.
     let lives = |session: &Session| step.name(session.node).as_ref() == Some(node);
     if !force && step.state.sessions.values().any(lives) {
         return Err(Rejected::FenceLives { node: node.clone() });
@@ -104,7 +104,8 @@ pub(super) fn order(step: &mut Step, node: &NodeName, action: FenceAction, force
     Ok(Reply::Done)
 }
 
-/// An attempt begins: only now, with a majority's word, may anybody run the agent. `after` is the attempt that it follows.
+/// Starts an attempt. The fence agent may run only once this entry is committed. `after` identifies the previous
+/// attempt.
 pub(super) fn begin(step: &mut Step, node: NodeId, after: LogIndex, why: &str) -> Result<Reply, Rejected> {
     let name = step.fenced_name(node)?;
     if !step.state.to_be_fenced().contains(&node) {
@@ -126,7 +127,7 @@ pub(super) fn begin(step: &mut Step, node: NodeId, after: LogIndex, why: &str) -
     Ok(Reply::Done)
 }
 
-/// An attempt has ended. Success proves the end of every session that is older than the attempt.
+/// Records the result of an attempt. Success proves that every session older than the attempt has stopped.
 pub(super) fn end(step: &mut Step, node: NodeId, begun: LogIndex, outcome: &FenceOutcome) -> Result<Reply, Rejected> {
     let name = step.fenced_name(node)?;
     let (since, level) = (step.wall, step.state.level);
@@ -138,7 +139,7 @@ pub(super) fn end(step: &mut Step, node: NodeId, begun: LogIndex, outcome: &Fenc
             fencing.under_way = false;
             fencing.since = since;
             fencing.failure = Some(clip(why));
-            // An order is tried once, and uses up nothing of what is tried by itself.
+            // An operator's request is tried once and does not count against the automatic retries.
             match fencing.by_order {
                 true => fencing.ordered = None,
                 false => fencing.failures = fencing.failures.saturating_add(1),
@@ -167,7 +168,7 @@ pub(super) fn end(step: &mut Step, node: NodeId, begun: LogIndex, outcome: &Fenc
     Ok(Reply::Done)
 }
 
-/// An operator has made sure that a node is off.
+/// Records an operator's confirmation that a node is off.
 pub(super) fn confirm(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected> {
     let id = step.to_fence(node)?;
     if super::standalone::confirm(step, node) {
@@ -184,7 +185,7 @@ pub(super) fn confirm(step: &mut Step, node: &NodeName) -> Result<Reply, Rejecte
     Ok(Reply::Done)
 }
 
-/// A session has ended with these packages, and nobody but its node knows what it left: those that must wait do.
+/// Called when a session expires: those of its packages that require fencing start waiting for it.
 pub(super) fn await_fencing(step: &mut Step, node: NodeId, session: SessionId, packages: &[PackageName]) {
     for package in packages {
         if step.state.must_fence(package, node, session) {
@@ -193,7 +194,7 @@ pub(super) fn await_fencing(step: &mut Step, node: NodeId, session: SessionId, p
     }
 }
 
-/// Nothing of a node's sessions before `before` is left, because of `why`: who waited for that may be owned again.
+/// Unblocks the packages that wait for the node's sessions older than `before`, which are known to have stopped.
 pub(super) fn end_waits(step: &mut Step, node: NodeId, before: SessionId, why: &str) {
     let over = |awaiting: &Awaiting| awaiting.node == node && awaiting.session < before;
     let ended: Vec<PackageName> =
@@ -214,7 +215,7 @@ pub(super) fn end_waits(step: &mut Step, node: NodeId, before: SessionId, why: &
     }
 }
 
-/// Refuses to give a package away that waits.
+/// Fails if the package awaits fencing.
 pub(super) fn check_waits_for_nobody(step: &Step, package: &PackageName) -> Result<(), Rejected> {
     match step.state.awaiting.get(package) {
         Some(awaiting) => {

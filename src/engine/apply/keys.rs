@@ -8,12 +8,12 @@ use crate::engine::keys::KeyStep;
 use crate::engine::state::DatagramKey;
 use crate::engine::{NodeId, Nonce, Rejected, Reply, wording};
 
-/// A new key is wanted. One that is on its way may be known to whoever it is to keep out, so it does not count.
+/// Requests a rotation. One that is already in progress does not suffice, because its key may be exposed too.
 pub(super) fn want(step: &mut Step, why: &str) {
     step.state.rotation.wanted = Some(clip(why));
 }
 
-/// An operator wants a new key.
+/// Records an operator's request for a rotation.
 pub(super) fn rotate(step: &mut Step) -> Result<Reply, Rejected> {
     let why = wording::requested_by(step.state.level, step.by);
     want(step, &why);
@@ -21,7 +21,7 @@ pub(super) fn rotate(step: &mut Step) -> Result<Reply, Rejected> {
     Ok(Reply::Done)
 }
 
-/// A new key, which everybody accepts from now on and nobody seals with yet.
+/// Adds a key that keepers accept but do not yet send with.
 pub(super) fn add(step: &mut Step, id: u32, key: &DatagramKey) -> Result<Reply, Rejected> {
     let why = match step.state.key_step() {
         Some(KeyStep::Add { id: next, why }) if next == id => why,
@@ -37,7 +37,7 @@ pub(super) fn add(step: &mut Step, id: u32, key: &DatagramKey) -> Result<Reply, 
     Ok(Reply::Done)
 }
 
-/// Everybody seals with the new key from now on.
+/// Makes keepers send with the new key.
 pub(super) fn take_up(step: &mut Step, id: u32) -> Result<Reply, Rejected> {
     match step.state.key_step() {
         Some(KeyStep::Use { id: next }) if next == id => {}
@@ -50,7 +50,7 @@ pub(super) fn take_up(step: &mut Step, id: u32) -> Result<Reply, Rejected> {
     Ok(Reply::Done)
 }
 
-/// Nobody accepts any other key any more.
+/// Deletes all keys except `keep`.
 pub(super) fn drop_others(step: &mut Step, keep: u32) -> Result<Reply, Rejected> {
     match step.state.key_step() {
         Some(KeyStep::Drop { keep: next }) if next == keep => {}
@@ -63,7 +63,7 @@ pub(super) fn drop_others(step: &mut Step, keep: u32) -> Result<Reply, Rejected>
     Ok(Reply::Done)
 }
 
-/// A keeper goes by the keys as of that entry. Data of the rotation only, so it is no line of the ledger.
+/// Records that a keeper uses the keys as of index `at`. This is not an event.
 pub(super) fn have(step: &mut Step, node: NodeId, life: Nonce, at: LogIndex) -> Result<Reply, Rejected> {
     step.member(node)?;
     let changed = step.state.rotation.changed;

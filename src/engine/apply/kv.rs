@@ -1,13 +1,12 @@
-//! The key/value tree: a transaction at its place in the log.
+//! Applies key/value transactions.
 
 use super::step::Step;
 use crate::engine::kv::requests::NameTaken;
 use crate::engine::kv::{Guard, Txn};
 use crate::engine::{Rejected, Reply};
 
-/// Carries a transaction out, unless it was before, another one was under its name, or whoever asks owns its package no
-/// more. Written values are no
-/// news for the ledger.
+/// Executes a transaction, unless it is a repeat, another transaction used its request name, or its guard's token is
+/// stale. Writes are not events.
 pub(super) fn txn(step: &mut Step, txn: &Txn) -> Result<Reply, Rejected> {
     let taken = |NameTaken(request)| Rejected::RequestNameTaken { request };
     if let Some(outcome) = step.state.kv.repeated(txn).map_err(taken)? {
@@ -22,7 +21,7 @@ pub(super) fn txn(step: &mut Step, txn: &Txn) -> Result<Reply, Rejected> {
     Ok(Reply::Kv(outcome))
 }
 
-/// Only the ownership that is current now may write: one that was released or expired never acts again (I2).
+/// Only the current owner may write; a released or expired token is never valid again (I2).
 fn check(step: &Step, guard: &Guard) -> Result<(), Rejected> {
     let entry = step.package(&guard.package)?;
     let current = entry.owner.as_ref().map(|owner| owner.token);

@@ -1,4 +1,4 @@
-//! An operator works on packages or a node, or has done so.
+//! Starts and ends maintenance of a package, a node or the cluster.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::engine::state::PackageEntry;
 use crate::engine::{Rejected, Reply, WallMillis};
 use crate::package::PackageName;
 
-/// Hands are kept off it from here on. What was on its way up or down by then comes to its end.
+/// Suspends automatic actions in `scope`. Starts and stops that are in progress still complete.
 pub(super) fn begin(step: &mut Step, scope: &Scope, until: WallMillis) -> Result<Reply, Rejected> {
     let word = Directive { by: clip(step.by), since: step.wall, until: Some(until) };
     match scope {
@@ -32,7 +32,7 @@ pub(super) fn begin(step: &mut Step, scope: &Scope, until: WallMillis) -> Result
     Ok(Reply::Done)
 }
 
-/// It is looked after again.
+/// Resumes automatic actions in `scope`.
 pub(super) fn end(step: &mut Step, scope: &Scope) -> Result<Reply, Rejected> {
     let was = match scope {
         Scope::Everything => {

@@ -1,16 +1,10 @@
 //! The replicated state machine: one entry at a time, deterministic and total (I6).
 //!
-//! Every command checks its preconditions here, at its own place in the log, and changes nothing unless all of them
-//! hold. No clock, chance or host is read: times are what the proposer stamped, and never decide safety.
+//! Every command checks its preconditions when it is applied, and changes nothing unless all of them hold. This module
+//! reads no clock, random number or host state. Timestamps come from the proposer, and safety never depends on them.
 //! Text that is composed here and stored is frozen for released levels: see `engine::wording`.
 //!
-//! - `step`: one entry being applied: its stamps, its facts for the keepers, its lines in the ledger.
-//! - `cluster`: the cluster, its nodes, join tokens. `contradiction`: conflicting constraints. `maintenance`: what hands are kept off. `session`: voters' lives and sessions. `expire`: rule 12.
-//! - `containment`: inspection reports and exemptions. `rollout`: updates and restarts. `switchover`: readiness reports and rollback.
-//! - `outage`: the beginning and end of outages. `replication`: the in-sync set.
-//! - `keep_running`: maintenance during which sessions do not expire.
-//! - `standalone`: what is known of the others by a node that went on alone.
-//! - `keys`: the key of the datagrams. `kv`: the key/value tree. `operator`: who may come in from elsewhere. `fence`: external fencing. `node`: what a node says of its machine. `notice`: how far people have been told. `set`: lease sets. `package`: definitions and what operators want. `owner`: who owns what.
+//! `dispatch` maps each command to the submodule that applies it. `step` holds the context that all commands share.
 
 mod cluster;
 mod containment;
@@ -50,19 +44,19 @@ use super::kv::Key;
 use super::lease::{Fact, Rules};
 use super::{Command, LogIndex, NodeId, Rejected, Reply, State};
 
-/// What came of an entry.
+/// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The proposer's answer.
+    /// The reply to the proposer.
     pub reply: Reply,
-    /// What keepers must know of it (rule 7); empty for most entries.
+    /// The changes that keepers must learn (rule 7); empty for most entries.
     pub facts: Vec<Fact>,
-    /// Keys that were put or taken away, for whoever watches them.
+    /// The keys that were written or deleted, for watchers.
     pub touched: Vec<Key>,
 }
 
 impl Applied {
-    /// Nothing to say of it.
+    /// A success without facts or changed keys.
     pub fn done() -> Self {
         Self { reply: Reply::Done, facts: Vec::new(), touched: Vec::new() }
     }
@@ -77,7 +71,7 @@ pub fn apply(state: &mut State, index: LogIndex, entry: &Entry) -> Applied {
     apply_under(&Rules::ALL, state, index, entry)
 }
 
-/// [`apply`], with the rules given: the simulation drops one to show that it is needed.
+/// Like [`apply`], but enforces only `rules`. The simulation disables a rule to show that it is necessary.
 pub fn apply_under(rules: &Rules, state: &mut State, index: LogIndex, entry: &Entry) -> Applied {
     if index <= state.applied {
         let why = format!("entry {index} was applied already; the state is at {}", state.applied);

@@ -1,4 +1,4 @@
-//! What a node says of itself: its machine's watchdog, and where it answers plain HTTP. Data, never authority.
+//! Applies drains, capacities, and a node's reports on its watchdog, network and HTTP address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use crate::engine::{Level, NodeId, Rejected, Reply, WallMillis, wording};
 use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{NodeName, Package, addresses};
 
-/// A node's watchdog is as its keeper says; only news is kept in the ledger.
+/// Stores the watchdog state that a node's keeper reports. A change is an event.
 pub(super) fn say_watchdog(step: &mut Step, node: NodeId, said: Option<&Watchdog>) -> Result<Reply, Rejected> {
     let name = step.member(node)?;
     let said = said.map(bounded);
@@ -31,7 +31,7 @@ pub(super) fn say_watchdog(step: &mut Step, node: NodeId, said: Option<&Watchdog
     Ok(Reply::Done)
 }
 
-/// Where a node answers plain HTTP; no news for the ledger.
+/// Stores a node's plain HTTP address. This is not an event.
 pub(super) fn say_http(step: &mut Step, node: NodeId, address: Option<SocketAddr>) -> Result<Reply, Rejected> {
     step.member(node)?;
     let before = match address {
@@ -41,7 +41,7 @@ pub(super) fn say_http(step: &mut Step, node: NodeId, address: Option<SocketAddr
     Ok(if before == address { Reply::Already } else { Reply::Done })
 }
 
-/// Which of a node's interfaces carry nothing; only news is kept in the ledger.
+/// Stores a node's dead interfaces and unanswered pings. A change is an event.
 fn say_interfaces(step: &mut Step, node: NodeId, dead: &DeadInterfaces) -> Result<Reply, Rejected> {
     let name = step.member(node)?;
     let before = step.state.interfaces.get(&node).cloned().unwrap_or_default();
@@ -68,7 +68,7 @@ fn say_interfaces(step: &mut Step, node: NodeId, dead: &DeadInterfaces) -> Resul
     Ok(Reply::Done)
 }
 
-/// Which of a node's addresses other machines claim. Each that is new is told of its package.
+/// Stores the node's addresses that other machines also claim. Each new conflict is an event of the address's package.
 fn say_contested(step: &mut Step, node: NodeId, said: &ContestedAddresses) -> Result<Reply, Rejected> {
     let name = step.member(node)?;
     let before = step.state.contested.get(&node).cloned().unwrap_or_default();
@@ -106,7 +106,6 @@ pub(super) fn say_network(
     Ok(if contested == Reply::Done { contested } else { interfaces })
 }
 
-/// An operator empties a node.
 pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>) -> Result<Reply, Rejected> {
     let id = step.named(node)?;
     let drained = Directive { by: clip(step.by), since: step.wall, until };
@@ -121,7 +120,6 @@ pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>)
     Ok(Reply::Done)
 }
 
-/// It takes part again.
 pub(super) fn undrain(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected> {
     let id = step.named(node)?;
     if step.state.drained.remove(&id).is_none() {
@@ -132,7 +130,7 @@ pub(super) fn undrain(step: &mut Step, node: &NodeName) -> Result<Reply, Rejecte
     Ok(Reply::Done)
 }
 
-/// What a node has for packages.
+/// Sets a node's capacities; `None` removes a limit.
 pub(super) fn set_capacities(
     step: &mut Step,
     node: &NodeName,
@@ -176,7 +174,7 @@ fn keep_capacities(step: &mut Step, node: NodeId, capacities: BTreeMap<String, u
     }
 }
 
-/// Most capacities of a node.
+/// Maximum number of capacities per node.
 const CAPACITIES_MAX: usize = 64;
 
 fn bounded(said: &Watchdog) -> Watchdog {

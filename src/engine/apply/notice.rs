@@ -1,16 +1,16 @@
-//! How far people have been told of what happened.
+//! Records the delivery progress of notifications.
 
 use super::step::{Step, clip};
 use crate::engine::notice::{Lost, TARGETS_MAX};
 use crate::engine::{LogIndex, Rejected, Reply};
 
-/// Everything up to that entry was told to a target, or, with a reason, could not be. Nothing is told twice: who did it says so at
-/// once, and whoever leads next goes on from there.
+/// Records that the events through `up_to` were delivered to `target`, or were lost for the given reason. The sender
+/// proposes this immediately, so that the next leader does not deliver them again.
 pub(super) fn say_told(step: &mut Step, target: &str, up_to: LogIndex, lost: Option<&str>) -> Result<Reply, Rejected> {
     let target = clip(target);
     let told = &mut step.state.told;
     if !told.contains_key(&target) && told.len() >= TARGETS_MAX {
-        // A name that nobody uses any more, as a rule.
+        // The target that is furthest behind is usually no longer configured.
         let oldest = told.iter().min_by_key(|(_, told)| told.up_to).map(|(target, _)| target.clone());
         oldest.map(|oldest| told.remove(&oldest));
     }

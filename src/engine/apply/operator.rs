@@ -1,4 +1,4 @@
-//! Operators elsewhere: who may come in with a certificate, and who may no more.
+//! Admits and revokes remote users, who authenticate with client certificates.
 
 use super::step::{Line, Step};
 use crate::engine::command::PACKAGES_MAX;
@@ -6,8 +6,8 @@ use crate::engine::operator::{ClientName, Grant, OPERATORS_MAX, Operator, Role};
 use crate::engine::{Rejected, Reply, wording};
 use crate::package::PackageName;
 
-/// Lets an operator in, before its certificate is signed. A revoked name is not given again: a certificate says a name
-/// and no more, so an old one would open the door with the new one.
+/// Admits a remote user before their certificate is signed. A revoked name is never reused: certificates carry only the
+/// name, so the old ones would become valid again.
 pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -> Result<Reply, Rejected> {
     if grant.is_some_and(|grant| grant.packages.len() > PACKAGES_MAX) {
         return Err(Rejected::Invalid(format!(
@@ -38,7 +38,7 @@ pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -
     Ok(Reply::Done)
 }
 
-/// What it may do is asked at every request, so that certificates from before change with it.
+/// Changes a user's permissions. They are checked on every request, so existing certificates are affected too.
 fn change(step: &mut Step, name: &ClientName, grant: Grant) -> Reply {
     let line = Line::new("operator", wording::role_changed(step.state.level, name, in_words(&grant), step.by));
     if let Some(operator) = step.state.operators.get_mut(name) {
@@ -56,7 +56,7 @@ fn in_words(grant: &Grant) -> String {
     }
 }
 
-/// Makes every certificate of an operator void.
+/// Revokes all certificates of a remote user.
 pub(super) fn revoke(step: &mut Step, name: &ClientName) -> Result<Reply, Rejected> {
     let wall = step.wall;
     let operator = step.state.operators.get_mut(name);

@@ -1,5 +1,5 @@
-//! Who owns what: planned moves, assignments, releases, and the owner's word. An ownership ends only by its holder's
-//! release or by its session's end (rule 21).
+//! Applies switchovers, assignments, releases and owners' reports. An ownership ends only when its holder releases it
+//! or its session ends (rule 21).
 
 use super::step::{Line, Step, clip};
 use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
@@ -29,7 +29,7 @@ pub(super) fn switch(
         let why = "its keeper is not up".to_owned();
         return Err(Rejected::NotEligible { package: package.clone(), node: name, why });
     }
-    // Another move may have taken the place since this one was decided.
+    // Another move may have occupied the target since this one was planned.
     if step.state.level >= Level::THIRD
         && let Err(obstacle) = Load::of(step.state, to).bears(step.package(package)?, step.state.capacities.get(&to))
     {
@@ -42,7 +42,7 @@ pub(super) fn switch(
     Ok(Reply::Done)
 }
 
-/// The owner has to stop it for a more important one; who gets it then, the leader decides.
+/// Makes the owner stop the package in favour of a more important one. The leader chooses the next owner later.
 pub(super) fn give_way(step: &mut Step, package: &PackageName, token: Token, why: &Reason) -> Result<Reply, Rejected> {
     super::package::check_maintenance(step, package)?;
     let owner = current(step, package, token)?;
@@ -139,11 +139,11 @@ fn end_ownership(
                     entry.failures.insert(holder.clone(), row);
                 }
             }
-            // The operator's word is the stronger one: only `run` brings the node back.
+            // An operator's withdrawal takes precedence: only `run` makes the node eligible again.
             Some(Eligibility::Withdrawn { .. }) | None => {}
         },
     }
-    // The first round of failures is over, and nobody is left who could take it at once.
+    // This was the holder's first failure, and no eligible node remains.
     let is_last = matches!(outcome, ReleaseOutcome::Failed { .. })
         && entry.failures.get(holder).is_some_and(|failures| failures.count == 1)
         && !entry.eligibility.values().any(|eligibility| *eligibility == Eligibility::Eligible);
@@ -155,7 +155,7 @@ fn end_ownership(
     Ok(())
 }
 
-/// What an owner says.
+/// The fields of an owner's progress report.
 pub(super) struct Said<'a> {
     pub phase: Phase,
     pub resources: &'a [ResourceReport],
@@ -164,7 +164,7 @@ pub(super) struct Said<'a> {
     pub steps: &'a [ResourceStep],
 }
 
-/// The holder says how far it is: data for people, never authority.
+/// Stores the owner's progress. A report never affects ownership.
 pub(super) fn report(step: &mut Step, package: &PackageName, token: Token, said: &Said) -> Result<Reply, Rejected> {
     let node = current(step, package, token)?.node;
     let wall = step.wall;
@@ -175,7 +175,7 @@ pub(super) fn report(step: &mut Step, package: &PackageName, token: Token, said:
         .map(|r| ResourceReport { name: r.name.clone(), state: r.state, detail: clip(&r.detail) })
         .collect();
     let entry = step.package_mut(package)?;
-    // One that was taken and not answered for is delivered again.
+    // A report is resent if its reply was lost.
     let again = |r: &PhaseReport| {
         r.token == token && r.phase == said.phase && r.resources == resources && r.note == clip(said.note)
     };

@@ -1,4 +1,4 @@
-//! Definitions, and what operators want of packages.
+//! Applies the commands that define, delete, run and stop packages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,8 @@ pub(super) fn store(step: &mut Step, definition: &Package) {
     step.record(Line::new("defined", why).package(name));
 }
 
-/// An owner that is cut off goes on with the definition it knows: one that becomes enforced is not so there.
+/// Records that the current ownership ran unenforced resources. A partitioned owner keeps using the old definition,
+/// even if the new one is enforced.
 fn remember_unenforced(step: &mut Step, definition: &Package) {
     let Some(entry) = step.state.packages.get(&definition.name) else { return };
     let token = entry.last_token;
@@ -85,8 +86,8 @@ fn remember_unenforced(step: &mut Step, definition: &Package) {
     }
 }
 
-/// Nodes still listed keep their eligibility, new ones have not been told to run it; a move to a node that is no
-/// longer listed is called off.
+/// Updates an entry for a new definition. Nodes that are still listed keep their eligibility, and a switchover to a
+/// node that is no longer listed is cancelled.
 fn redefined(step: &Step, mut entry: PackageEntry, definition: &Package, revision: LogIndex) -> PackageEntry {
     let new = if definition.wishes.all_nodes { entry.eligibility_of_new() } else { Eligibility::NotRun };
     let known = |node: &NodeName| entry.eligibility.get(node).cloned().unwrap_or_else(|| new.clone());
@@ -104,7 +105,7 @@ fn redefined(step: &Step, mut entry: PackageEntry, definition: &Package, revisio
     entry
 }
 
-/// Everything that is wrong with a definition in this cluster, each problem on a line of its own.
+/// Validates a definition against the cluster. The error lists all problems, one per line.
 pub(super) fn check_definition(step: &Step, definition: &Package) -> Result<(), Rejected> {
     let name = &definition.name;
     let mut problems = Vec::new();
@@ -183,7 +184,7 @@ fn check_addresses(step: &Step, definition: &Package, problems: &mut Vec<String>
     problems.extend(conflicts(definition, others).iter().map(ToString::to_string));
 }
 
-/// Forgets a package that is halted and owned by nobody.
+/// Deletes a package that is halted and unowned.
 pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex) -> Result<Reply, Rejected> {
     let entry = step.package(package)?;
     if entry.revision != revision {
@@ -256,7 +257,8 @@ pub(super) fn run(step: &mut Step, package: &PackageName, node: Option<&NodeName
     Ok(Reply::Done)
 }
 
-/// `stop`: the owner, a node, or everywhere. With no eligible node left, desired stays running (`view` says halted).
+/// Stops the package on its owner, on one node, or everywhere. Withdrawing the last eligible node leaves `desired` at
+/// `Running`, although `view` shows the package as halted.
 pub(super) fn stop(step: &mut Step, package: &PackageName, scope: &StopScope) -> Result<Reply, Rejected> {
     check_maintenance(step, package)?;
     match scope {
@@ -312,7 +314,7 @@ fn withdraw(step: &mut Step, package: &PackageName, node: &NodeName) -> Result<R
     Ok(Reply::Done)
 }
 
-/// A failed node may be tried again.
+/// Makes a node on which the package failed eligible again.
 pub(super) fn clear_failure(step: &mut Step, package: &PackageName, node: &NodeName) -> Result<Reply, Rejected> {
     check_listed(step, package, node)?;
     let why = wording::failure_cleared(step.state.level, node);
@@ -330,7 +332,7 @@ pub(super) fn clear_failure(step: &mut Step, package: &PackageName, node: &NodeN
     Ok(Reply::Done)
 }
 
-/// Nothing is started, stopped or moved of what somebody works on.
+/// Fails if the package is in maintenance.
 pub(super) fn check_maintenance(step: &Step, package: &PackageName) -> Result<(), Rejected> {
     match step.state.maintenance.of(package) {
         Some(word) => Err(Rejected::Maintenance { package: package.clone(), by: word.by.clone() }),
@@ -346,13 +348,14 @@ fn check_listed(step: &Step, package: &PackageName, node: &NodeName) -> Result<(
 }
 
 impl PackageEntry {
-    /// What a node may that comes into a list of all nodes: the same as the others, if every one was told to run the package.
+    /// The eligibility of a node that is added to an `all_nodes` package: eligible if `run` was issued for every other
+    /// node.
     pub(super) fn eligibility_of_new(&self) -> Eligibility {
         let was_run = self.eligibility.values().all(|eligibility| *eligibility != Eligibility::NotRun);
         if was_run { Eligibility::Eligible } else { Eligibility::NotRun }
     }
 
-    /// Something has changed so that it may be owned. Of a package that is owned nothing is noted.
+    /// Records why an unowned package can now be assigned.
     fn may_be_owned(&mut self, cause: Cause) {
         if self.owner.is_none() {
             self.unowned = Some(cause);

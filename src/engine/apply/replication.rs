@@ -69,7 +69,7 @@ impl Draft<'_> {
             Change::Claim { binding, copy, dataset } => self.claim(*binding, *copy, *dataset),
             Change::Join { node, copy, following, rebuilt } => self.join(*node, *copy, *following, *rebuilt),
             Change::Resume { binding, copy } => self.resume(*binding, *copy),
-            // It is stored outside the `Replication`.
+            // The details are stored outside the `Replication`.
             Change::Describe { .. } => Ok(None),
             Change::Admit { node } => self.admit(*node),
             Change::Drop { node, is_unfit, why } => self.drop_copy(*node, *is_unfit, why),

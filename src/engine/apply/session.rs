@@ -1,4 +1,4 @@
-//! Lives of voters' keepers (rules 9 and 11) and sessions (rules 4 and 5).
+//! Voter incarnations (rules 9 and 11) and sessions (rules 4 and 5).
 
 use super::step::{Line, Step};
 use crate::engine::command::{TTL_MAX, TTL_MIN};
@@ -7,8 +7,8 @@ use crate::engine::state::{Ending, Session, VoterLife};
 use crate::engine::{Incarnation, Level, LogIndex, NodeId, Nonce, Rejected, Reply, SessionId, wording};
 use crate::package::Millis;
 
-/// A voter's keeper began a new life, or forgets its fences. Every entry gives a new incarnation, so that agreements
-/// made before it no longer count (rule 12); a repeated entry costs no more than that.
+/// Starts a new incarnation, because the voter's keeper has restarted or needs to clear its fences. Its earlier
+/// agreements no longer count (rule 12). A duplicate entry is harmless: it only invalidates agreements again.
 pub(super) fn voter_up(step: &mut Step, voter: NodeId, nonce: Nonce) -> Result<Reply, Rejected> {
     let name = step.member(voter)?;
     let incarnation = Incarnation::from(step.index);
@@ -22,10 +22,10 @@ pub(super) fn voter_up(step: &mut Step, voter: NodeId, nonce: Nonce) -> Result<R
     Ok(Reply::Incarnation(incarnation))
 }
 
-/// A keeper asks for a session.
+/// Creates a session for a keeper (rule 4).
 ///
-/// A keeper whose session has lapsed supersedes it with another of the same nonce (rule 8a), so a repeated request is
-/// recognised by its nonce *and* by what it supersedes being gone.
+/// A keeper whose lease has expired supersedes its session using the same nonce (rule 8a). A request is therefore a
+/// duplicate only if the nonce matches *and* the request does not supersede the live session.
 pub(super) fn register(
     step: &mut Step,
     node: NodeId,
@@ -54,7 +54,8 @@ pub(super) fn register(
     if let Some(old) = old {
         supersede(step, old, session, node);
     }
-    // Registered by a keeper that has made sure of it, whether or not there was a session to supersede (rules 4 and 5).
+    // A keeper registers only after it has verified that no resources of earlier sessions remain, even if there is no
+    // session to supersede (rules 4 and 5).
     let clean = wording::keeper_returned(step.state.level, &name);
     super::fence::end_waits(step, node, session, &clean);
     super::owed_stop::registered(step, node);
@@ -69,8 +70,9 @@ pub(super) fn register(
     Ok(Reply::Session(session))
 }
 
-/// Rule 4a: a session that goes on has another lease time. A node asks for it before its keeper asks for longer leases, and after
-/// nothing rests on longer ones any more; whichever of the two comes first voids the other.
+/// Changes the ttl of a live session (rule 4a). A node proposes a longer ttl before its keeper requests it, and a
+/// shorter one once the lease no longer depends on the longer one. `after` lets only one of two concurrent changes
+/// apply.
 pub(super) fn retime(step: &mut Step, session: SessionId, ttl: Millis, after: LogIndex) -> Result<Reply, Rejected> {
     let node = step.live(session)?;
     if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
@@ -96,7 +98,7 @@ pub(super) fn retime(step: &mut Step, session: SessionId, ttl: Millis, after: Lo
     Ok(Reply::Done)
 }
 
-/// Rule 5: the keeper has made sure that nothing of its node's old session is left, so no agreements are needed.
+/// Rule 5: the keeper has verified that no resources of the old session remain, so no agreements are needed.
 fn supersede(step: &mut Step, old: SessionId, new: SessionId, node: NodeId) {
     let name = step.name(node);
     let why = wording::lease_replaced(step.state.level, step.state.name_of(node), old, new);
@@ -108,7 +110,7 @@ fn supersede(step: &mut Step, old: SessionId, new: SessionId, node: NodeId) {
     step.halt_for_good(&owned);
 }
 
-/// A node is about to end (and stops everything, or not), or stays after all.
+/// Records that a node is shutting down, and whether it stops all its packages. `None` cancels the shutdown.
 pub(super) fn say_ending(step: &mut Step, session: SessionId, stops: Option<bool>) -> Result<Reply, Rejected> {
     let node = step.live(session)?;
     let name = step.member(node)?;
@@ -116,7 +118,7 @@ pub(super) fn say_ending(step: &mut Step, session: SessionId, stops: Option<bool
     if let (Some(ending), Some(stops)) = (step.state.ending.get_mut(&session), stops)
         && ending.stops == stops
     {
-        // It says so again, because it takes long.
+        // The node repeats the report during a slow shutdown.
         ending.since = wall;
         return Ok(Reply::Already);
     }

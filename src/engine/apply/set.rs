@@ -1,5 +1,5 @@
-//! Lease sets (rules 14 and 15). The waits before an entry are the proposer's (rules 14 and 17); what can be checked
-//! at a place of the log is checked here.
+//! Adds and retires lease sets (rules 14 and 15). Only conditions on the replicated state are checked here; the
+//! proposer is responsible for the waits of rules 14 and 17.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use crate::engine::command::LEASE_SET_MAX;
 use crate::engine::lease::Fact;
 use crate::engine::{NodeId, Rejected, Reply, SetId, wording};
 
-/// A new lease set: of Raft's voters (rule 14: adding goes Raft first), each of which has been up, beside at most one
-/// other (rule 15).
+/// Adds a lease set. Each member must be a Raft voter that has committed a `VoterUp` (rule 14), and at most one other
+/// set may be unretired (rule 15).
 pub(super) fn add(step: &mut Step, members: &BTreeSet<NodeId>, after: Option<SetId>) -> Result<Reply, Rejected> {
     let newest = step.state.lease_sets.last_key_value().map(|(id, of)| (*id, of.clone()));
     if let Some((id, of)) = &newest
@@ -52,7 +52,7 @@ fn check_members(step: &Step, members: &BTreeSet<NodeId>) -> Result<(), Rejected
     Ok(())
 }
 
-/// Ends an old lease set; the newest one never ends.
+/// Retires a lease set other than the newest.
 pub(super) fn retire(step: &mut Step, set: SetId) -> Result<Reply, Rejected> {
     let newest = step.state.lease_sets.last_key_value().map(|(id, _)| *id);
     if newest.is_none_or(|newest| set >= newest) {

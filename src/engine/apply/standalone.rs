@@ -1,4 +1,4 @@
-//! A node that went on alone comes to know that the others are off, one by one, and that the old cluster is gone.
+//! After force-standalone, records the confirmations that the former members are off and that the old cluster is gone.
 
 use super::step::{Line, Step, clip};
 use crate::engine::fence::FenceAction;
@@ -6,7 +6,8 @@ use crate::engine::standalone::{Confirmation, Standalone};
 use crate::engine::{NodeId, Rejected, Reply, wording};
 use crate::package::NodeName;
 
-/// An operator answers for former members of that name being off. Returns whether there were any.
+/// Records an operator's confirmation that the former members named `name` are off. Returns whether any was
+/// unconfirmed.
 pub(super) fn confirm(step: &mut Step, name: &NodeName) -> bool {
     let found = step.state.standalone.iter().flat_map(Standalone::unconfirmed);
     let found: Vec<NodeId> = found.filter(|(_, former)| former.name == *name).map(|(id, _)| id).collect();
@@ -20,7 +21,7 @@ pub(super) fn confirm(step: &mut Step, name: &NodeName) -> bool {
     !found.is_empty()
 }
 
-/// A fence agent has ended a machine; one that was only restarted may be on again, with its old store.
+/// Called when fencing succeeds. A reboot does not count, because the node may be running again with its old store.
 pub(super) fn fenced(step: &mut Step, node: NodeId, action: FenceAction, why: &str) {
     match action {
         FenceAction::Off => say_off(step, node, why),
@@ -39,7 +40,7 @@ fn say_off(step: &mut Step, node: NodeId, how: &str) {
     }
 }
 
-/// An operator answers for there being nobody else.
+/// Records an operator's confirmation that no unlisted node is active.
 pub(super) fn confirm_unlisted(step: &mut Step) -> Result<Reply, Rejected> {
     let how = wording::unlisted_confirmed(step.state.level, step.by);
     let word = Confirmation { at: step.wall, how: clip(&how) };
@@ -52,7 +53,7 @@ pub(super) fn confirm_unlisted(step: &mut Step) -> Result<Reply, Rejected> {
     Ok(Reply::Done)
 }
 
-/// A former member is only ever switched off: restarted, it would go on under the old cluster.
+/// Refuses to reboot a former member, which would resume as part of the old cluster.
 pub(super) fn check_order(step: &Step, node: NodeId, action: FenceAction) -> Result<(), Rejected> {
     let former = step.state.standalone.as_ref().is_some_and(|standalone| standalone.formers.contains_key(&node));
     match action {
@@ -65,7 +66,7 @@ pub(super) fn check_order(step: &Step, node: NodeId, action: FenceAction) -> Res
     }
 }
 
-/// Refuses to take in who goes by the name of somebody of whom nothing is known.
+/// Refuses a new member that has the name of a former member not yet confirmed off.
 pub(super) fn check_no_former(step: &Step, name: &NodeName) -> Result<(), Rejected> {
     let mut unconfirmed = step.state.standalone.iter().flat_map(Standalone::unconfirmed);
     match unconfirmed.any(|(_, former)| former.name == *name) {
@@ -74,7 +75,7 @@ pub(super) fn check_no_former(step: &Step, name: &NodeName) -> Result<(), Reject
     }
 }
 
-/// Nothing is left of the old cluster, by an operator's word: its members and their devices are forgotten.
+/// Deletes the former members and their fence devices once an operator declares the old cluster gone.
 pub(super) fn end_standalone(step: &mut Step) -> Result<Reply, Rejected> {
     let standalone = step.state.standalone.as_ref().ok_or(Rejected::NotAlone)?;
     if let Some(why) = standalone.wait() {

@@ -1,5 +1,5 @@
-//! One entry being applied: its stamps, its facts for the keepers, its lines in the ledger, and the look-ups that
-//! every command shares.
+//! The context for applying one entry: its index, time and author, the facts and events it produces, and shared
+//! lookups.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::engine::state::{Cause, Desired, Ownership, PackageEntry};
 use crate::engine::{Applied, LogIndex, NodeId, Rejected, Reply, SessionId, State, WallMillis, wording};
 use crate::package::{Millis, NodeName, PackageName};
 
-/// An entry at its place in the log.
+/// An entry that is being applied.
 pub(super) struct Step<'a> {
     pub state: &'a mut State,
     pub index: LogIndex,
@@ -26,7 +26,7 @@ pub(super) struct Step<'a> {
     touched: Vec<Key>,
 }
 
-/// A line of the ledger before it gets its stamps.
+/// An event without its index, time and author.
 pub(super) struct Line {
     pub what: &'static str,
     pub why: Reason,
@@ -64,22 +64,22 @@ impl<'a> Step<'a> {
         Self { state, index, wall: entry.wall, by: &entry.by, rules, facts: Vec::new(), touched: Vec::new() }
     }
 
-    /// It was carried out.
+    /// Finishes a successful entry.
     pub fn applied(self, reply: Reply) -> Applied {
         Applied { reply, facts: self.facts, touched: self.touched }
     }
 
-    /// Keys that were put or taken away.
+    /// Notes keys that were written or deleted.
     pub fn touched(&mut self, keys: Vec<Key>) {
         self.touched.extend(keys);
     }
 
-    /// Something keepers must know.
+    /// Emits a fact for the keepers.
     pub fn fact(&mut self, fact: Fact) {
         self.facts.push(fact);
     }
 
-    /// Writes a line into the ledger.
+    /// Appends an event to the ledger.
     pub fn record(&mut self, line: Line) {
         let event = Event {
             index: self.index,
@@ -101,22 +101,22 @@ impl<'a> Step<'a> {
         self.state.nodes.get(&node).map(|n| n.name.clone())
     }
 
-    /// A node's name.
+    /// A node's name, or an error if it is not a member.
     pub fn member(&self, node: NodeId) -> Result<NodeName, Rejected> {
         self.name(node).ok_or_else(|| Rejected::NoSuchNode { node: node.to_string() })
     }
 
-    /// The member of a name.
+    /// Looks up a member by name.
     pub fn named(&self, name: &NodeName) -> Result<NodeId, Rejected> {
         self.state.node_named(name).ok_or_else(|| Rejected::NoSuchNode { node: name.to_string() })
     }
 
-    /// The node of a name that fencing is about: a member, or a former one.
+    /// Looks up a fencing target, which is a current or former member.
     pub fn to_fence(&self, name: &NodeName) -> Result<NodeId, Rejected> {
         self.state.to_fence(name).ok_or_else(|| Rejected::NoSuchNode { node: name.to_string() })
     }
 
-    /// The name of a node that fencing is about.
+    /// The name of a current or former member.
     pub fn fenced_name(&self, node: NodeId) -> Result<NodeName, Rejected> {
         self.state.member_or_former(node).cloned().ok_or_else(|| Rejected::NoSuchNode { node: node.to_string() })
     }
@@ -135,12 +135,12 @@ impl<'a> Step<'a> {
         found.map(|s| s.node).ok_or(Rejected::SessionNotLive { session })
     }
 
-    /// Checks that a node may be given the package now, and answers its name.
+    /// Checks that the package may be assigned to the node now, and returns the node's name.
     pub fn may_own(&self, package: &PackageName, node: NodeId) -> Result<NodeName, Rejected> {
         let entry = self.package(package)?;
         let name = self.member(node)?;
         let refuse = |why: String| Rejected::NotEligible { package: package.clone(), node: name.clone(), why };
-        // Rule 19: nobody is given anything before everybody else is known to be off.
+        // Rule 19: no package is assigned until all former members are confirmed off.
         if let Some(why) = self.state.standalone_wait() {
             return Err(Rejected::AwaitsFormers { package: package.clone(), why });
         }
@@ -169,9 +169,9 @@ impl<'a> Step<'a> {
         crate::engine::steering::count_ownership(self.state, package);
     }
 
-    /// Packages whose node was lost, and that do not start by themselves then: they wait for `run`.
+    /// Halts those of a lost node's packages that have `autostart` disabled. They then wait for `run`.
     pub fn halt_for_good(&mut self, lost: &[PackageName]) {
-        // What was lost with something that it needs is given away once that runs again.
+        // A package with a dependency that has an owner is not halted: it is assigned once the dependency runs.
         let waits = |name: &&PackageName| {
             let entry = self.state.packages.get(*name);
             entry.is_some_and(|entry| bases(self.state, entry).iter().any(|base| base.owner.is_some()))
@@ -189,12 +189,12 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Something that begins with this entry.
+    /// A [`Cause`] with this entry's timestamp.
     pub fn cause(&self, why: &str) -> Cause {
         Cause { since: self.wall, why: clip(why) }
     }
 
-    /// Removes a session and answers what it owned; those packages are unowned from here on (rule 21), because of `why`.
+    /// Removes a session and returns its packages, which become unowned (rule 21).
     pub fn end_session(&mut self, session: SessionId, why: &str) -> Vec<PackageName> {
         let cause = self.cause(why);
         self.state.ending.remove(&session);
@@ -206,7 +206,7 @@ impl<'a> Step<'a> {
         self.fact(Fact::Expired { session });
         let mut owned = Vec::new();
         for (name, entry) in &mut self.state.packages {
-            // What runs there still is said anew.
+            // The node reports again on any resources that still run.
             node.map(|node| entry.every_node.remove(&node));
             if entry.owner.as_ref().is_some_and(|o| o.session == session) {
                 entry.owner = None;
@@ -219,7 +219,7 @@ impl<'a> Step<'a> {
     }
 }
 
-/// Notes a change of Raft's voters. Membership entries bear no stamps: the wall time is that of the newest event.
+/// Records a change of Raft's voters. Membership entries have no timestamp, so the newest event's is used.
 pub(super) fn record_voters(state: &mut State, index: LogIndex, voters: &BTreeSet<NodeId>) {
     let names: Vec<String> = voters.iter().map(|id| state.name_of(*id)).collect();
     let event = Event {
@@ -237,12 +237,12 @@ pub(super) fn record_voters(state: &mut State, index: LogIndex, voters: &BTreeSe
     state.events.push(event);
 }
 
-/// Names with commas between them.
+/// Joins names with commas.
 pub(super) fn listed<N: std::fmt::Display>(names: impl IntoIterator<Item = N>) -> String {
     names.into_iter().map(|name| format!("{name}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Cuts a text to [`TEXT_MAX_BYTES`] at a character, so that no entry can bloat the state.
+/// Truncates a string to [`TEXT_MAX_BYTES`] at a character boundary, so that no entry can bloat the state.
 pub(crate) fn clip(text: &str) -> String {
     if text.len() <= TEXT_MAX_BYTES {
         return text.to_owned();

@@ -1,4 +1,4 @@
-//! What any reachable state must be like: the properties that the lease rules and I2 lean on.
+//! Properties of every reachable state, on which the lease rules and I2 rely.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use crate::package::PackageName;
 
 type Check = Result<(), Violation>;
 
-/// Checks a state by itself.
+/// Checks the internal consistency of a state.
 ///
 /// # Errors
-/// The first thing that is not as it must be.
+/// The first violation.
 pub fn consistent(state: &State) -> Check {
     lease_sets(state)?;
     sessions(state)?;
@@ -92,7 +92,7 @@ fn owned(state: &State, name: &PackageName, entry: &PackageEntry, owner: &Owners
     must(entry.unowned.is_none(), || format!("'{name}' is owned and says why it is not"))
 }
 
-/// Who waits for a fencing is owned by nobody, and only members are waited for and fenced.
+/// A package that awaits fencing has no owner, and the fencing state refers only to known nodes.
 fn fencing(state: &State) -> Check {
     for (package, awaiting) in &state.awaiting {
         let owner = state.packages.get(package).map(|entry| entry.owner.is_some());
@@ -113,7 +113,7 @@ fn fencing(state: &State) -> Check {
     Ok(())
 }
 
-/// Rule 19: while somebody may act under the old cluster, nobody owns anything here.
+/// Rule 19: no package has an owner while a node of the old cluster may be active.
 fn standalone(state: &State) -> Check {
     let owned = state.packages.iter().find(|(_, entry)| entry.owner.is_some());
     let early = owned.filter(|_| state.standalone_wait().is_some());
@@ -122,7 +122,7 @@ fn standalone(state: &State) -> Check {
     })
 }
 
-/// A key that is coming is the newest and not the only one, and only members go by the keys.
+/// There are at most two keys, a pending key is the newest, and only members have confirmed them.
 fn keys(state: &State) -> Check {
     let (rotation, all) = (&state.rotation, state.datagram_keys());
     let last = all.and_then(|keys| keys.last_key_value()).map(|(id, _)| *id);

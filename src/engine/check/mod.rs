@@ -1,8 +1,8 @@
-//! The invariants of docs/reference/guarantees.md as functions, apart from the code that keeps them: one file each.
+//! Checks for the invariants of docs/reference/guarantees.md, independent of the code that maintains them.
 //!
-//! They read and judge, and repair nothing. Tests and simulations call them after every step.
+//! The checks are read-only. Tests and simulations call them after every step.
 //!
-//! - `one_actor`: I1. `tokens_rise`: I2. `equal_states`: I6. `consistent`: what any state must be like.
+//! `one_actor` checks I1, `tokens_rise` I2, `equal_states` I6, and `consistent` the structure of a single state.
 
 mod consistent;
 mod equal_states;
@@ -14,13 +14,13 @@ pub use equal_states::equal_states;
 pub use one_actor::{ActivityPeriod, one_actor};
 pub use tokens_rise::tokens_rise;
 
-/// What does not hold.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{invariant} does not hold: {what}")]
 pub struct Violation {
-    /// Which invariant, by its name in the design: `I1`.
+    /// The invariant's name, such as `I1`.
     pub invariant: &'static str,
-    /// What was found.
+    /// A description of the violation.
     pub what: String,
 }
 

@@ -4,30 +4,27 @@ use super::{Violation, violated};
 use crate::engine::{NodeId, Token};
 use crate::package::PackageName;
 
-/// A node acted for a package from one instant until before another, in nanoseconds of true time: only an observer
-/// outside the cluster (a simulation, a test) has it.
+/// An interval in which a node acted for a package. Times are nanoseconds on a global clock, which only an external
+/// observer such as the simulation has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActivityPeriod {
-    /// For which package.
     pub package: PackageName,
-    /// Which node.
     pub node: NodeId,
-    /// Under which ownership.
     pub token: Token,
-    /// From this instant.
+    /// Inclusive.
     pub from_ns: u64,
-    /// Until before this one.
+    /// Exclusive.
     pub until_ns: u64,
 }
 
-/// Checks I1 over everything that was ever done.
+/// Checks I1 over a complete history.
 ///
 /// # Errors
 /// The first overlap, with its length.
 pub fn one_actor(periods: &[ActivityPeriod]) -> Result<(), Violation> {
     let mut sorted: Vec<&ActivityPeriod> = periods.iter().filter(|period| period.from_ns < period.until_ns).collect();
     sorted.sort_by(|a, b| (&a.package, a.from_ns, a.until_ns).cmp(&(&b.package, b.from_ns, b.until_ns)));
-    // Of those begun so far, the one that lasts longest, and the one of another node that does.
+    // Of the periods seen so far: the one that ends last, and the one that ends last on any other node.
     let (mut longest, mut other): (Option<&ActivityPeriod>, Option<&ActivityPeriod>) = (None, None);
     for period in sorted {
         if longest.is_some_and(|of| of.package != period.package) {

@@ -13,8 +13,8 @@ pub fn tokens_rise(before: &State, after: &State) -> Result<(), Violation> {
         let held = earlier.and_then(|entry| entry.owner.as_ref()).map(|owner| (owner.token, owner.session));
         if let Some(owner) = &now.owner {
             let same = held == Some((owner.token, owner.session));
-            // Tokens are log indexes: a new one lies beyond every entry before it, also if the package was deleted and
-            // defined again in between.
+            // Tokens derive from log indexes, so a new one exceeds all earlier ones even if the package was deleted and
+            // redefined.
             if !same && owner.token <= before.token_at(before.applied) {
                 let what = format!("'{name}' got token {} although the log was at {}", owner.token, before.applied);
                 return violated("I2", what);

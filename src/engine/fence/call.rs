@@ -1,29 +1,29 @@
-//! What is asked of a fence agent on some node, and what came of it.
+//! Requests to run a fence agent on a node, and their results.
 
 use serde::{Deserialize, Serialize};
 
 use crate::engine::NodeId;
 use crate::engine::output::quoted;
 
-/// What `status` exits with when the machine is on.
+/// The exit code of `status` when the machine is on.
 pub const CODE_ON: i32 = 0;
-/// What `status` exits with when the machine is off.
+/// The exit code of `status` when the machine is off.
 pub const CODE_OFF: i32 = 2;
 
-/// What an agent can be asked to do, beside ending a machine.
+/// The fence agent actions that do not fence the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceVerb {
     /// Switch the machine on.
     On,
-    /// Is the machine on?
+    /// Query the power state.
     Status,
-    /// Is the device there?
+    /// Check that the device responds.
     Monitor,
 }
 
 impl FenceVerb {
-    /// The agent's word for it.
+    /// The action name passed to the fence agent.
     pub fn word(self) -> &'static str {
         match self {
             FenceVerb::On => "on",
@@ -33,49 +33,40 @@ impl FenceVerb {
     }
 }
 
-/// A question that any member may answer by running an agent.
+/// A request that any member can serve by running a fence agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceAsk {
-    /// What does this agent say of itself?
+    /// Fetches an agent's metadata.
     Metadata {
-        /// Its path.
+        /// The agent's path.
         agent: String,
     },
-    /// What does the agent of that node's device say to this?
-    Run {
-        /// Whose device.
-        node: NodeId,
-        /// What to ask.
-        verb: FenceVerb,
-    },
+    /// Runs an action on a node's fence device.
+    Run { node: NodeId, verb: FenceVerb },
 }
 
-/// What came of running an agent.
+/// The result of running a fence agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceSaid {
-    /// It is not installed there.
+    /// The agent is not installed on that node.
     Absent,
-    /// It ended.
+    /// The agent exited.
     Ran {
-        /// Its exit code.
         code: i32,
-        /// The end of what it wrote, or all of it where metadata were asked for; without the device's secrets.
+        /// The end of the output, or all of it for metadata, with the device's secrets masked.
         output: String,
     },
-    /// It did not end by itself, or could not be asked.
-    Failed {
-        /// Why.
-        why: String,
-    },
+    /// The agent was killed or could not be run.
+    Failed { why: String },
 }
 
 impl FenceSaid {
-    /// Nothing if it ended with this code, else why not.
+    /// Checks that the agent exited with code `wanted`.
     ///
     /// # Errors
-    /// In words.
+    /// A message that describes the actual result.
     pub fn expect(&self, action: &str, wanted: i32) -> Result<(), String> {
         match self {
             FenceSaid::Ran { code, .. } if *code == wanted => Ok(()),

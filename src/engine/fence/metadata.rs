@@ -7,9 +7,9 @@ use roxmltree::Document;
 use super::{FenceAction, FenceDevice};
 use crate::package::file::suggest::{choice, nearest};
 
-/// Longest metadata read, in bytes; the longest of an agent known are a tenth of it.
+/// Maximum size of the metadata; about ten times that of the largest known agent.
 pub const METADATA_MAX_BYTES: usize = 256 << 10;
-/// Parameters read at most.
+/// Maximum number of parameters that are parsed.
 const PARAMETERS_MAX: usize = 500;
 const END: &str = "</resource-agent>";
 /// Agents whose "off" leaves the node running. Most of them block a storage path or a switch port.
@@ -49,30 +49,24 @@ fn parse(text: &str) -> Option<Document<'_>> {
     Document::parse(text.get(text.find("<resource-agent")?..text.rfind(END)? + END.len())?).ok()
 }
 
-/// What an agent says of itself.
+/// A fence agent's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// Its parameters.
     pub parameters: Vec<Parameter>,
-    /// Its actions.
     pub actions: BTreeSet<String>,
 }
 
-/// One parameter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameter {
-    /// Its name.
     pub name: String,
-    /// Whether it must be given.
     pub required: bool,
-    /// Its older name, which is still taken.
+    /// A deprecated name that is still accepted.
     pub obsoletes: Option<String>,
-    /// Whether the agent has a value of its own for it.
     pub has_default: bool,
 }
 
 impl Metadata {
-    /// Reads what an agent printed; none when that is no metadata.
+    /// Parses an agent's output; `None` if it is not valid metadata.
     pub fn read(text: &str) -> Option<Self> {
         let document = parse(text)?;
         let mut metadata = Self::default();
@@ -96,7 +90,7 @@ impl Metadata {
         (!metadata.actions.is_empty()).then_some(metadata)
     }
 
-    /// Everything that is wrong with a device for this agent, a sentence each.
+    /// Validates a device against the metadata, and returns one message per problem.
     pub fn problems(&self, device: &FenceDevice) -> Vec<String> {
         let known: Vec<&str> = self.parameters.iter().map(|p| p.name.as_str()).collect();
         let given = |name: &str| device.options.contains_key(name);

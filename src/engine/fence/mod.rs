@@ -1,7 +1,7 @@
-//! External fencing: a node that cannot be trusted to have ended what nothing enforces is switched off from outside.
+//! External fencing: powering off a node whose resources may outlive its lease.
 //!
-//! Only packages with a resource whose end nobody enforces wait for it, and only for nodes that have a fence device. Pure:
-//! who waits for whom, what is under way, and what an agent's metadata asks for.
+//! A package waits for fencing only if it has such a resource and its old owner has a fence device. This module holds
+//! the state and validation, and performs no I/O.
 
 pub mod call;
 pub(crate) mod levels;
@@ -18,25 +18,25 @@ use self::secret::{secrets_of, shown, strike};
 use super::{LogIndex, NodeId, SessionId, State, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 
-/// Options of one device at most.
+/// Maximum number of options per device.
 pub const OPTIONS_MAX: usize = 64;
 /// Longest name or value of an option, and longest path of an agent, in bytes.
 pub const OPTION_MAX_BYTES: usize = 1024;
-/// How long an agent must be given at least for one action: less than any of them needs to start.
+/// Minimum timeout of one action. No fence agent could work with less.
 pub const TIMEOUT_MIN: Millis = Millis::from_secs(1);
-/// How long an agent may take at most for one action.
+/// Maximum timeout of one action.
 pub const TIMEOUT_MAX: Millis = Millis::from_secs(600);
-/// How long an agent may take when nobody says.
+/// Default timeout of one action.
 pub const TIMEOUT_DEFAULT: Millis = Millis::from_secs(60);
 /// Pause after the first attempt that failed; each further one doubles it, up to [`RETRY_MAX`].
 pub const RETRY_FIRST: Millis = Millis::from_secs(5);
 /// Longest pause between two attempts.
 pub const RETRY_MAX: Millis = Millis::from_secs(80);
-/// What ends a node from outside.
+/// How a node is fenced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceAction {
-    /// Off, and `status` says so afterwards.
+    /// Power off, verified with `status`.
     #[default]
     Off,
     /// Off and on again.
@@ -44,7 +44,7 @@ pub enum FenceAction {
 }
 
 impl FenceAction {
-    /// The agent's word for it.
+    /// The action name passed to the fence agent.
     pub fn word(self) -> &'static str {
         match self {
             FenceAction::Off => "off",
@@ -53,36 +53,35 @@ impl FenceAction {
     }
 }
 
-/// How one node is switched off. Its `Debug` shows no secrets.
+/// A node's fence device. Its `Debug` output masks secrets.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceDevice {
     /// The fence agent, an absolute path.
     pub agent: String,
-    /// What it is told, by name.
+    /// The options passed to the agent.
     pub options: BTreeMap<String, String>,
-    /// What it is asked to do.
     pub action: FenceAction,
-    /// How long it may take.
+    /// The timeout of one action.
     pub timeout: Millis,
-    /// Waited before the action.
+    /// The delay before the action.
     #[serde(default)]
     pub delay: Millis,
 }
 
 impl FenceDevice {
-    /// The same without its secrets, to be shown.
+    /// A copy with its secrets masked, for display.
     pub fn masked(&self) -> Self {
         let options = self.options.iter().map(|(name, value)| (name.clone(), shown(name, value))).collect();
         Self { options, ..self.clone() }
     }
 
-    /// A text without this device's secrets.
+    /// Masks this device's secrets in `text`.
     pub fn censor(&self, text: &str) -> String {
         let secrets: Vec<String> = self.options.iter().flat_map(|(name, value)| secrets_of(name, value)).collect();
         strike(text, secrets.iter().map(String::as_str))
     }
 
-    /// Everything about it that no agent could be told, whatever its metadata say.
+    /// The validation errors that do not depend on the agent's metadata.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if !self.agent.starts_with('/') || self.agent.len() > OPTION_MAX_BYTES || self.agent.contains('\0') {
@@ -116,7 +115,7 @@ impl FenceDevice {
         problems
     }
 
-    /// What the agent reads from its standard input.
+    /// The agent's standard input.
     pub fn input(&self, node: &NodeName, action: &str) -> String {
         let options = self.options.iter().map(|(name, value)| format!("{name}={value}\n"));
         let own = [format!("nodename={node}\n"), format!("action={action}\n")];
@@ -137,36 +136,35 @@ impl fmt::Debug for FenceDevice {
 /// A package that has lost its owner and waits until that node is fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Awaiting {
-    /// The node that may still act for it.
+    /// The node that may still run the package.
     pub node: NodeId,
-    /// The session under which it did; whatever proves the end of this one ends the wait.
+    /// The expired session. Any proof that its resources have stopped ends the wait.
     pub session: SessionId,
-    /// Since when.
     pub since: WallMillis,
 }
 
-/// How the fencing of a node stands.
+/// The progress of fencing one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fencing {
     /// The entry that began the last attempt; 0 before the first.
     pub begun: LogIndex,
     /// An operator's order, until it is carried out or has failed.
     pub ordered: Option<FenceAction>,
-    /// Whether that attempt is under way.
+    /// Whether the last attempt is in progress.
     pub under_way: bool,
-    /// Whether an operator's order began that attempt.
+    /// Whether an operator ordered the last attempt.
     #[serde(default)]
     pub by_order: bool,
-    /// When it began or failed.
+    /// When the last attempt began or failed.
     pub since: WallMillis,
-    /// Attempts that failed, one after another; those by order are not counted.
+    /// The number of consecutive failures, excluding attempts that an operator ordered.
     pub failures: u32,
-    /// Why the last one did.
+    /// The error of the last failure.
     pub failure: Option<String>,
 }
 
 impl Fencing {
-    /// How it failed the last time, in words; none if it has not.
+    /// Describes the last failure, if any.
     pub fn failed(&self) -> Option<String> {
         let why = self.failure.as_ref()?;
         Some(match self.failures {
@@ -176,7 +174,7 @@ impl Fencing {
         })
     }
 
-    /// The pause after its last failure.
+    /// The backoff before the next attempt.
     pub fn pause(&self) -> Millis {
         let doublings = self.failures.saturating_sub(1).min(10);
         Millis(RETRY_FIRST.0.saturating_mul(1 << doublings)).min(RETRY_MAX)
@@ -187,25 +185,24 @@ impl Fencing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceOutcome {
-    /// The machine was ended after the attempt began.
+    /// The machine was powered off or rebooted after the attempt began.
     Fenced {
-        /// What was done.
         action: FenceAction,
-        /// Whose agent did it.
+        /// The node that ran the fence agent.
         by: NodeId,
     },
-    /// Nothing is known of the machine.
+    /// The machine's state is unknown.
     Failed {
-        /// What the agents said, without secrets.
+        /// The agents' errors, with secrets masked.
         why: String,
     },
 }
 
 impl State {
-    /// Whether a package of a node whose session ends must wait until that node is fenced: nothing enforces the end of one
-    /// of its resources, there is a device, and no fencing that began after the session did has succeeded already.
+    /// Whether the package must wait for fencing when its owner's session expires: a resource may outlive the lease,
+    /// the node has a fence device, and no attempt that began after the session's registration has succeeded.
     pub fn must_fence(&self, package: &PackageName, node: NodeId, session: SessionId) -> bool {
-        // What the owner runs may be an older definition.
+        // The owner may still run an older definition.
         let unenforced = self.packages.get(package).is_some_and(|entry| {
             let was = self.was_unenforced.get(package) == Some(&entry.last_token);
             was || entry.definition.unenforced().is_some() || self.is_uncontained(package, node)
@@ -225,13 +222,13 @@ impl State {
         self.awaiting.iter().filter(|(_, awaiting)| awaiting.node == node).map(|(package, _)| package).collect()
     }
 
-    /// What is to be done to a node, if it is to be fenced now.
+    /// The action with which the node would be fenced now.
     pub fn fence_action(&self, node: NodeId) -> Option<FenceAction> {
         let device = self.fence_devices.get(&node)?;
         Some(self.fencing.get(&node).and_then(|fencing| fencing.ordered).unwrap_or(device.action))
     }
 
-    /// Why a package waits, in a sentence with the way out; none when it does not.
+    /// If the package awaits fencing, a message with the progress and the remedy.
     pub fn fence_wait(&self, package: &PackageName) -> Option<String> {
         let awaiting = self.awaiting.get(package)?;
         let node = self.name_of(awaiting.node);

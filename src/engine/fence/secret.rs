@@ -1,11 +1,11 @@
-//! What of a fence device is never shown: values of options whose name says so, and credentials within URLs.
+//! Masks the secrets of fence devices: options whose name indicates a secret, and credentials in URLs.
 
 use std::cmp::Reverse;
 use std::ops::Range;
 
-/// What stands where a secret is not shown.
+/// Displayed in place of a secret.
 pub const MASK: &str = "********";
-/// What parts a URL's scheme from whom it names.
+/// Separates a URL's scheme from its authority.
 const MARK: &str = "://";
 
 /// Whether an option's value is never shown.
@@ -14,13 +14,13 @@ pub fn is_secret(option: &str) -> bool {
     crate::package::secret::is_secret_name(option)
 }
 
-/// What of an option's value must not be seen anywhere.
+/// The secrets in an option's value.
 pub fn secrets_of(option: &str, value: &str) -> Vec<String> {
     if is_secret(option) {
         return vec![value.to_owned()];
     }
     let found = url_secrets(value);
-    // An agent may print one as it is written in the URL, or as it is meant.
+    // An agent may print the password percent-encoded or decoded.
     found.into_iter().flat_map(|at| [value[at.clone()].to_owned(), decoded(&value[at])]).collect()
 }
 
@@ -29,8 +29,8 @@ pub fn shown(option: &str, value: &str) -> String {
     if is_secret(option) { MASK.to_owned() } else { without_url_secrets(value) }
 }
 
-/// A text without these secrets, and without those of any URL. The longest go first: one that is part of another must
-/// leave nothing of the other.
+/// Masks `secrets` and all URL passwords in `text`. Longer secrets go first, so that a secret that contains another one
+/// is masked completely.
 pub fn strike<'a>(text: &str, secrets: impl Iterator<Item = &'a str>) -> String {
     let mut secrets: Vec<&str> = secrets.filter(|secret| !secret.is_empty()).collect();
     secrets.sort_by_key(|secret| Reverse(secret.len()));
@@ -40,14 +40,14 @@ pub fn strike<'a>(text: &str, secrets: impl Iterator<Item = &'a str>) -> String 
 
 fn without_url_secrets(text: &str) -> String {
     let mut out = text.to_owned();
-    // From the end, so that what is in front keeps its place.
+    // Replace from the end, so that earlier ranges stay valid.
     for at in url_secrets(text).into_iter().rev() {
         out.replace_range(at, MASK);
     }
     out
 }
 
-/// Where the passwords of the URLs in a text are, in order.
+/// The byte ranges of the URL passwords in `text`, in order.
 fn url_secrets(text: &str) -> Vec<Range<usize>> {
     let mut found: Vec<Range<usize>> = Vec::new();
     for (mark, _) in text.match_indices(MARK) {
@@ -57,15 +57,15 @@ fn url_secrets(text: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// The password of the URL whose [`MARK`] is there. Of `ssh://root@host` nothing is one, of `https://token@host` all
-/// before the host.
+/// The password of the URL whose [`MARK`] is at offset `mark`. `ssh://root@host` has none; in `https://token@host` it
+/// is `token`.
 fn url_secret(text: &str, mark: usize) -> Option<Range<usize>> {
     let start = mark + MARK.len();
     let url = text[start..].split(char::is_whitespace).next()?;
     let authority = url.split(['/', '?', '#']).next()?;
     let user = match authority.rfind('@') {
         Some(end) => &url[..end],
-        // A password in which these were not encoded; what follows a host is a number.
+        // The colon is not followed by a port number, so it starts a password with an unencoded `/`, `?` or `#`.
         None if !authority.split_once(':')?.1.bytes().all(|byte| byte.is_ascii_digit()) => &url[..url.rfind('@')?],
         None => return None,
     };
@@ -78,7 +78,7 @@ fn url_secret(text: &str, mark: usize) -> Option<Range<usize>> {
     (secret < user.len()).then(|| start + secret..start + user.len())
 }
 
-/// A text with its `%41` decoded.
+/// Decodes percent escapes such as `%41`.
 fn decoded(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }

@@ -6,31 +6,25 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// How two values are to stand to each other.
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compare {
-    /// The same.
     #[serde(rename = "=")]
     Equal,
-    /// Not the same.
     #[serde(rename = "!=")]
     NotEqual,
-    /// Smaller.
     #[serde(rename = "<")]
     Less,
-    /// Smaller or the same.
     #[serde(rename = "<=")]
     AtMost,
-    /// Larger.
     #[serde(rename = ">")]
     Greater,
-    /// Larger or the same.
     #[serde(rename = ">=")]
     AtLeast,
 }
 
 impl Compare {
-    /// All of them, with the sign used in commands and JSON.
+    /// All operators, with the sign used in commands and JSON.
     pub const SIGNS: [(&str, Compare); 6] = [
         ("=", Compare::Equal),
         ("!=", Compare::NotEqual),
@@ -40,7 +34,7 @@ impl Compare {
         (">=", Compare::AtLeast),
     ];
 
-    /// Whether it holds for two things in that order.
+    /// Whether `order` satisfies the operator.
     pub fn holds(self, order: Ordering) -> bool {
         match self {
             Compare::Equal => order.is_eq(),
@@ -71,7 +65,7 @@ impl FromStr for Compare {
     }
 }
 
-/// How two values stand to each other: as decimal numbers of any length if both are some, else as bytes.
+/// Compares two values numerically if both are decimal numbers (of any length), and otherwise as bytes.
 pub fn order(left: &[u8], right: &[u8]) -> Ordering {
     match (Decimal::read(left), Decimal::read(right)) {
         (Some(left), Some(right)) => left.cmp(&right),
@@ -79,7 +73,7 @@ pub fn order(left: &[u8], right: &[u8]) -> Ordering {
     }
 }
 
-/// A decimal number without what does not count: leading and trailing zeros, the sign of zero.
+/// A normalized decimal number: no leading or trailing zeros, and no negative zero.
 #[derive(PartialEq, Eq)]
 struct Decimal<'a> {
     negative: bool,
@@ -88,7 +82,7 @@ struct Decimal<'a> {
 }
 
 impl<'a> Decimal<'a> {
-    /// `12`, `-12`, `+12`, `12.50`, `.5`, with spaces and line breaks around it; none if it is no such number.
+    /// Parses forms such as `12`, `-12`, `+12`, `12.50` and `.5`, ignoring surrounding whitespace.
     fn read(bytes: &'a [u8]) -> Option<Self> {
         let bytes = bytes.trim_ascii();
         let (negative, digits) = match bytes.split_first()? {

@@ -5,41 +5,41 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Bytes of a key at most.
+/// Maximum length of a key.
 pub const KEY_MAX_BYTES: usize = 1024;
 
-/// A path: names with `/` between them, such as `app/db/url`. Ordered as its bytes are.
+/// A path of names separated by `/`, such as `app/db/url`. Keys are ordered bytewise.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Key(Arc<str>);
 
-/// Why a key was refused; the text says what to write instead.
+/// An invalid key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{given}' is not a valid key: {why}")]
 pub struct BadKey {
-    /// What was written, cut where it gets long.
+    /// The input, truncated if it is long.
     pub given: String,
-    /// What to write instead.
+    /// The problem and its remedy.
     pub why: String,
 }
 
 impl Key {
-    /// Checks and takes a key. One `/` at its beginning is taken away.
+    /// Validates a key, after removing one leading `/`.
     ///
     /// # Errors
-    /// [`BadKey`] says what a key may be.
+    /// [`BadKey`] names the violated rule.
     pub fn new(given: &str) -> Result<Self, BadKey> {
         let path = given.strip_prefix('/').unwrap_or(given);
         check(path).map_err(|why| BadKey { given: given.chars().take(80).collect(), why })?;
         Ok(Self(path.into()))
     }
 
-    /// Where the keys after this one begin: a space is the least that may follow. It may be a byte longer than a key.
+    /// The immediate successor in key order: a space is the smallest allowed character. The result may exceed the
+    /// length limit by one byte.
     pub(super) fn next(&self) -> Self {
         Self(format!("{self} ").into())
     }
 
-    /// The key as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

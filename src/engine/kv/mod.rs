@@ -1,9 +1,9 @@
-//! The key/value tree: what programs and operators keep beside the packages, in the same replicated state.
+//! A key/value store for programs and operators, which is part of the replicated state.
 //!
-//! - [`key`] and [`value`]: what may be stored. [`range`]: which keys are meant.
-//! - [`compare`]: `=`, `<` and the like; numbers compare as numbers.
-//! - [`txn`]: conditions and changes that are one entry of the log, and what comes of them.
-//! - [`tree`]: the items. [`requests`]: requests that were carried out, so that a repeated one is not carried out again.
+//! - [`key`] and [`value`]: the stored types. [`range`]: key ranges.
+//! - [`compare`]: comparison operators; numbers compare numerically.
+//! - [`txn`]: transactions, each one log entry, and their outcomes.
+//! - [`tree`]: the items. [`requests`]: deduplication of repeated requests.
 
 pub mod compare;
 pub mod key;
@@ -24,14 +24,14 @@ pub use tree::{Item, Tree, check_size};
 pub use txn::{Change, Changed, Condition, Guard, Kept, Outcome, RequestId, Test, Txn, Unmet};
 pub use value::Value;
 
-/// Bytes of a value at most: an entry of the log must hold it.
+/// Maximum size of a value, which must fit into a log entry.
 pub const VALUE_MAX_BYTES: usize = 128 << 10;
-/// Conditions and changes of a transaction at most.
+/// Maximum number of conditions and changes in a transaction.
 pub const TXN_STEPS_MAX: usize = 256;
-/// Bytes of all keys and values of a transaction at most.
+/// Maximum total size of the keys and values that a transaction writes.
 pub const TXN_MAX_BYTES: usize = 192 << 10;
-/// Bytes counted for an item beside its key and its value: what the allocator and the tree's nodes take for it at worst,
-/// half empty ones included (`tests/kv_memory.rs` measures it).
+/// The overhead counted per item: the worst case for the allocator and half-empty tree nodes, as measured by
+/// `tests/kv_memory.rs`.
 pub const ITEM_COST_BYTES: u64 = 256;
-/// Bytes of all items of the tree at most, each with its cost: every member holds them in memory.
+/// Maximum size of the tree, including overhead. Every member holds it in memory.
 pub const TREE_MAX_BYTES: u64 = 256 << 20;

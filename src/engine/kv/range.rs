@@ -1,4 +1,4 @@
-//! Which keys are meant: one, a directory, an interval, all.
+//! Key ranges: a single key, a directory, an interval, or all keys.
 
 use std::ops::Bound;
 
@@ -6,31 +6,30 @@ use serde::{Deserialize, Serialize};
 
 use super::Key;
 
-/// A set of keys that lie side by side.
+/// A contiguous range of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Range {
     /// Every key.
     All,
-    /// What is below a path, and not the path itself.
+    /// The keys below a path, excluding the path itself.
     Below(Key),
-    /// From the first on (itself included), up to the second (itself excluded).
+    /// A half-open interval.
     Between {
-        /// The first; from the beginning when absent.
+        /// Inclusive; `None` is unbounded.
         from: Option<Key>,
-        /// Where it ends; at the end when absent.
+        /// Exclusive; `None` is unbounded.
         to: Option<Key>,
     },
 }
 
 impl Range {
-    /// One key alone.
+    /// The range that contains only `key`.
     pub fn only(key: Key) -> Self {
         let to = Some(key.next());
         Range::Between { from: Some(key), to }
     }
 
-    /// Whether a key is in it.
     pub fn contains(&self, key: &Key) -> bool {
         match self {
             Range::All => true,
@@ -43,7 +42,7 @@ impl Range {
         }
     }
 
-    /// Its bounds as text: keys are ordered as their bytes.
+    /// The bounds as strings, which sort in the same order as keys.
     pub(super) fn bounds(&self) -> (Bound<String>, Bound<String>) {
         let text = |key: &Key| key.as_str().to_owned();
         match self {

@@ -1,4 +1,4 @@
-//! Requests that were carried out, the newest of them: a client that did not hear the answer may ask again.
+//! The outcomes of recent requests, so that a client that missed a reply can retry safely.
 
 use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use super::{Changed, Outcome, RequestId, Txn};
 use crate::engine::codec;
 
-/// Named requests that are remembered. A request repeated after so many others is carried out again.
+/// Maximum number of remembered requests. One that is repeated after this many others is executed again.
 pub const REQUESTS_MAX: usize = 65_536;
-/// Bytes that what is remembered of them may take: fewer are remembered where answers are long.
+/// Memory limit for remembered requests. Fewer are kept if their outcomes are large.
 pub const REQUESTS_MAX_BYTES: u64 = 32 << 20;
-/// Bytes that are counted for a request beside the rest of its answer (`tests/kv_memory.rs` measures what it takes).
+/// The fixed overhead counted per request, as measured by `tests/kv_memory.rs`.
 const REQUEST_COST_BYTES: u64 = 320;
 
-/// What came of the newest named requests.
+/// The outcomes of the most recent requests that had an id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored")]
 pub struct Requests {
@@ -23,24 +23,24 @@ pub struct Requests {
     bytes: u64,
 }
 
-/// As it lies in a snapshot.
+/// The form of [`Requests`] in a snapshot.
 #[derive(Deserialize)]
 struct Stored {
     outcomes: OrdMap<RequestId, Remembered>,
     oldest_first: Vector<RequestId>,
 }
 
-/// What came of a request, and which one it was.
+/// A request's outcome and fingerprint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Remembered {
     #[serde(flatten)]
     outcome: Outcome,
-    /// None where a program remembered it that asked for the name alone.
+    /// `None` if an older version stored the outcome; the id alone then identifies the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     of: Option<Fingerprint>,
 }
 
-/// Tells requests apart that a client gave one name by mistake; it is no proof against one that looks for two alike.
+/// Detects accidental reuse of a request id. It does not resist deliberate collisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Fingerprint {
     crc: u32,
@@ -48,7 +48,7 @@ struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// Of all that a transaction asks for, its name left out: whatever node and route it comes by, it is the same.
+    /// Covers the whole transaction except its id, and is independent of the node and route that received it.
     fn of(txn: &Txn) -> Self {
         let Txn { when, then, otherwise, guard, request: _ } = txn;
         let encoded = codec::encode(&(when, then, otherwise, guard));
@@ -56,7 +56,7 @@ impl Fingerprint {
     }
 }
 
-/// The name was used for another request.
+/// The request id was already used for a different transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NameTaken(pub RequestId);
 
@@ -68,10 +68,10 @@ impl From<Stored> for Requests {
 }
 
 impl Requests {
-    /// What came of this request, if it was carried out.
+    /// The request's outcome, if it was already executed.
     ///
     /// # Errors
-    /// [`NameTaken`] where another one was under its name.
+    /// [`NameTaken`] if a different transaction used the same id.
     pub fn outcome(&self, request: RequestId, txn: &Txn) -> Result<Option<&Outcome>, NameTaken> {
         let Some(remembered) = self.outcomes.get(&request) else { return Ok(None) };
         if remembered.of.is_some_and(|of| of != Fingerprint::of(txn)) {
@@ -80,17 +80,15 @@ impl Requests {
         Ok(Some(&remembered.outcome))
     }
 
-    /// How many are remembered.
     pub fn len(&self) -> usize {
         self.oldest_first.len()
     }
 
-    /// Whether none is.
     pub fn is_empty(&self) -> bool {
         self.oldest_first.is_empty()
     }
 
-    /// A request was carried out. The newest is remembered whatever it takes.
+    /// Stores an outcome and evicts the oldest ones beyond the limits. The newest is always kept.
     pub fn remember(&mut self, request: RequestId, txn: &Txn, outcome: Outcome) {
         self.bytes += cost(&outcome);
         match self.outcomes.insert(request, Remembered { outcome, of: Some(Fingerprint::of(txn)) }) {
@@ -104,7 +102,8 @@ impl Requests {
     }
 }
 
-/// What an outcome is counted as. A value that was found is shared with the tree only until another takes its place.
+/// The memory charged for an outcome. A found value counts in full, because the tree shares it only until it is
+/// overwritten.
 fn cost(outcome: &Outcome) -> u64 {
     let found = outcome
         .unmet

@@ -1,4 +1,4 @@
-//! The tree by itself.
+//! Unit tests of the key/value tree.
 
 use proptest::prelude::*;
 
@@ -184,7 +184,7 @@ fn a_full_tree_takes_no_more_and_stays_as_it_was_but_can_be_emptied() {
     let said = loop {
         index += 1;
         let before = tree.clone();
-        // A transaction that gives and takes: whether it fits is seen at its end.
+        // The limit applies to the result of the whole transaction.
         let changes = vec![put("a/first", ""), put(&format!("k{index:04}"), &value)];
         if let Err(said) = tree.carry_out(&then(changes), LogIndex(index)) {
             assert_eq!(tree, before);

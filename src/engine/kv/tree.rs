@@ -15,11 +15,10 @@ use crate::engine::LogIndex;
 /// A key's value and history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// Its value.
     pub value: Value,
-    /// The entry that made it.
+    /// The index at which the key was created.
     pub created: LogIndex,
-    /// The entry that wrote it last: its revision.
+    /// The index of the last write.
     pub revision: LogIndex,
 }
 
@@ -27,13 +26,12 @@ pub struct Item {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tree {
     items: OrdMap<Key, Item>,
-    /// Of keys and values alone: it is in every snapshot, and the cost of an item is not.
+    /// The size of the keys and values. This field is stored in snapshots, so it excludes the per-item overhead.
     bytes: u64,
     requests: Requests,
 }
 
 impl Tree {
-    /// A key's item.
     pub fn get(&self, key: &Key) -> Option<&Item> {
         self.items.get(key)
     }
@@ -49,17 +47,15 @@ impl Tree {
         some.then(|| self.items.range::<_, str>((by_ref(&from), by_ref(&to)))).into_iter().flatten()
     }
 
-    /// How many items there are.
     pub fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
-    /// Bytes that all items are counted as: their keys and values, and a cost for each.
+    /// The size that counts towards the limit: keys, values and per-item overhead.
     pub fn bytes(&self) -> u64 {
         self.bytes + ITEM_COST_BYTES * self.items.len() as u64
     }
@@ -69,24 +65,24 @@ impl Tree {
         self.requests.len()
     }
 
-    /// What came of the request before, if it was carried out.
+    /// The earlier outcome, if this request was already executed.
     ///
     /// # Errors
-    /// [`NameTaken`] where another request was carried out under its name.
+    /// [`NameTaken`] if a different transaction used the same id.
     pub fn repeated(&self, txn: &Txn) -> Result<Option<&Outcome>, NameTaken> {
         txn.request.map_or(Ok(None), |request| self.requests.outcome(request, txn))
     }
 
-    /// Carries a transaction out, all of it or nothing.
+    /// Executes a transaction atomically. Returns its outcome and the changed keys.
     ///
     /// # Errors
-    /// What makes it too large, for people.
+    /// A message that names the exceeded size limit.
     pub fn carry_out(&mut self, txn: &Txn, index: LogIndex) -> Result<(Outcome, Vec<Key>), String> {
         let put_bytes = check_size(txn)?;
         let unmet = txn.when.iter().enumerate().find_map(|(at, condition)| self.unmet(at, condition));
         let changes = if unmet.is_none() { &txn.then } else { &txn.otherwise };
-        // Only a full tree can refuse. Where it cannot get full nothing is kept to go back to: every node that a copy
-        // shares would be copied when it is changed.
+        // Keep a copy for rollback only if the tree could overflow, because a copy forces every modified tree node to
+        // be cloned.
         let before = (self.bytes() + put_bytes > TREE_MAX_BYTES).then(|| self.clone());
         let mut touched = Vec::new();
         let changed: Vec<Changed> = changes.iter().map(|change| self.change(change, index, &mut touched)).collect();
@@ -98,7 +94,7 @@ impl Tree {
             ));
         }
         let outcome = Outcome { unmet, changed, revision: index };
-        // Where nothing was changed there is nothing that could be done twice.
+        // A transaction without changes is safe to repeat.
         if let Some(request) = txn.request.filter(|_| !changes.is_empty()) {
             self.requests.remember(request, txn, outcome.clone());
         }
@@ -164,10 +160,10 @@ fn by_ref(bound: &Bound<String>) -> Bound<&str> {
     }
 }
 
-/// Checks a transaction by itself and says by how many bytes it lets the tree grow at most, in either case.
+/// Checks a transaction's size limits, and returns an upper bound on the tree's growth in bytes for either branch.
 ///
 /// # Errors
-/// What makes it too large, for people.
+/// A message that names the exceeded limit.
 pub fn check_size(txn: &Txn) -> Result<u64, String> {
     let steps = txn.when.len() + txn.then.len() + txn.otherwise.len();
     if steps > TXN_STEPS_MAX {

@@ -1,4 +1,4 @@
-//! A transaction: conditions, and what is changed if all of them hold and if not. It is one entry of the log.
+//! Transactions: conditions, with one list of changes for success and one for failure. Each is a single log entry.
 
 use std::fmt;
 
@@ -8,34 +8,33 @@ use super::{Compare, Key, Range, Value};
 use crate::engine::{LogIndex, Token};
 use crate::package::PackageName;
 
-/// Conditions and changes, all at one place in the log.
+/// Conditions and changes that are applied atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Txn {
-    /// All of these must hold; evaluated inside the entry.
+    /// The conditions, which are evaluated when the entry is applied.
     pub when: Vec<Condition>,
-    /// Changes if they do, one after another.
+    /// The changes to make, in order, if all conditions hold.
     pub then: Vec<Change>,
-    /// Changes if they do not.
+    /// The changes to make otherwise.
     #[serde(rename = "else")]
     pub otherwise: Vec<Change>,
-    /// Refuse everything unless this is the current owner's word.
+    /// Rejects the transaction unless it comes from the package's current owner.
     pub guard: Option<Guard>,
-    /// Names this request, so that a repeated one is not carried out again.
+    /// Identifies the request, so that a repeat is not executed again.
     pub request: Option<RequestId>,
 }
 
-/// The fencing token of who asks: with an older one nothing is changed (I2).
+/// The caller's fencing token. A stale one prevents all changes (I2).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Guard {
-    /// Whose.
     pub package: PackageName,
-    /// `PKG_TOKEN` of the program that asks.
+    /// The calling program's `PKG_TOKEN`.
     pub token: Token,
 }
 
-/// A client's name for one request; random, so that no two are alike. In hex for people and JSON.
+/// A random request id that the client chooses. It is displayed and serialized in hex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RequestId(pub u128);
@@ -55,11 +54,11 @@ impl From<RequestId> for String {
 impl std::str::FromStr for RequestId {
     type Err = String;
 
-    /// 1 to 32 hexadecimal digits; hyphens, as in a UUID, are passed over.
+    /// Parses 1 to 32 hexadecimal digits, ignoring hyphens as in a UUID.
     fn from_str(given: &str) -> Result<Self, String> {
         let digits: String = given.chars().filter(|c| *c != '-').collect();
         let bad = || format!("'{given}' is not a valid request ID: use 1 to 32 hexadecimal digits, such as a UUID");
-        // The reader of numbers takes a sign too.
+        // `from_str_radix` would also accept a sign.
         let read = digits.bytes().all(|b| b.is_ascii_hexdigit()).then(|| u128::from_str_radix(&digits, 16).ok());
         read.flatten().map(Self).ok_or_else(bad)
     }
@@ -73,95 +72,74 @@ impl TryFrom<String> for RequestId {
     }
 }
 
-/// Something that must hold of a key.
+/// A test on one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// Which key.
     pub key: Key,
-    /// What of it.
     pub test: Test,
 }
 
-/// What must hold of a key.
+/// The predicate of a [`Condition`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Test {
-    /// It has a value.
     Exists,
-    /// It has none.
     Absent,
-    /// Its value compares so with this one. Of a key without a value nothing holds.
+    /// Compares the key's value with the given one. Always false for a missing key.
     Value(Compare, Value),
-    /// The entry that wrote it last; 0 where there is no value.
+    /// Compares the key's revision, which is 0 for a missing key.
     Revision(Compare, LogIndex),
 }
 
-/// One change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Gives a key a value.
-    Put {
-        /// Which key.
-        key: Key,
-        /// Its new value.
-        value: Value,
-    },
-    /// Takes a key away; nothing happens where there is none.
-    Delete {
-        /// Which key.
-        key: Key,
-    },
-    /// Takes all keys of a range away.
-    DeleteRange {
-        /// Which keys.
-        range: Range,
-    },
+    /// Sets a key.
+    Put { key: Key, value: Value },
+    /// Deletes a key if it exists.
+    Delete { key: Key },
+    /// Deletes all keys in a range.
+    DeleteRange { range: Range },
 }
 
-/// What came of a transaction.
+/// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// The first condition that did not hold; none if all did.
     pub unmet: Option<Unmet>,
-    /// What came of each change that was made, in order.
+    /// The result of each executed change, in order.
     pub changed: Vec<Changed>,
-    /// The entry that carried it out: an earlier one if the request was repeated. It is the revision of what was put.
+    /// The index at which the transaction was first executed, and so the revision of the keys it wrote.
     pub revision: LogIndex,
 }
 
 /// A condition that did not hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unmet {
-    /// Its place among the conditions, from 0.
+    /// The condition's position, starting at 0.
     pub at: usize,
-    /// Its key.
     pub key: Key,
-    /// What the key had.
+    /// The key's actual value.
     pub found: Option<Kept>,
 }
 
-/// A value with the entry that wrote it.
+/// A stored value with its revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// The value.
     pub value: Value,
-    /// The entry that wrote it last.
+    /// The index of the last write.
     pub revision: LogIndex,
 }
 
-/// What came of one change.
+/// The result of one change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Changed {
-    /// The key has the value.
+    /// The key was set.
     Put {
-        /// The entry that had written the value before; none where the key is new.
+        /// The previous revision; `None` if the key is new.
         replaced: Option<LogIndex>,
     },
-    /// That many keys are gone.
-    Deleted {
-        /// How many there were.
-        keys: u64,
-    },
+    /// The number of deleted keys.
+    Deleted { keys: u64 },
 }

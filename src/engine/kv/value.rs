@@ -1,4 +1,4 @@
-//! A value: bytes that are shared by the tree, its older copies and answers under way.
+//! Reference-counted values, shared between the tree, its snapshots and replies in flight.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,12 +10,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Value(Arc<[u8]>);
 
 impl Value {
-    /// The bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// As text, where it is some.
+    /// The value as a string, if it is valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok()
     }

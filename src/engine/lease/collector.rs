@@ -1,7 +1,7 @@
-//! Who collects agreements to an expiry: the leader, in practice; anyone may (rule 12).
+//! Collects the voters' agreements to expire a session. Any node may do this (rule 12); in practice the leader does.
 //!
-//! The asking itself is its keeper's. What counts is decided by `apply`; [`Collector::ready`] only says when a proposal
-//! would pass, by the same function.
+//! The node's keeper sends the `Ask` messages. Only `apply` decides whether the agreements suffice;
+//! [`Collector::ready`] uses the same functions to predict that decision.
 
 use std::collections::BTreeMap;
 
@@ -22,23 +22,23 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// The voters are asked from now on; the session's last renewal was heard at `last_heard`.
+    /// Starts collecting at `now`. The session's last renewal was received at `last_heard`.
     pub fn new(session: SessionId, last_heard: VoterTime, now: VoterTime) -> Self {
         let noticed = Millis::from(now.since(last_heard));
         Self { session, noticed, begun: now, latest: now, agreed: BTreeMap::new(), rules: Rules::ALL }
     }
 
-    /// The same under other rules; for tests.
+    /// Replaces the enforced rules, for tests.
     pub fn under(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
 
-    /// Which session.
     pub fn session(&self) -> SessionId {
         self.session
     }
 
-    /// A voter agreed. Only its newest incarnation is kept: an older one can no longer become current.
+    /// Records an agreement. Only a voter's newest incarnation is kept, because an older one can never become current
+    /// again.
     pub fn agreed(&mut self, voter: NodeId, incarnation: Incarnation, now: VoterTime) {
         let newer = self.agreed.get(&voter).is_none_or(|known| incarnation > *known);
         if newer {
@@ -47,7 +47,7 @@ impl Collector {
         }
     }
 
-    /// The agreements to propose, once those that are current make a majority of every unretired lease set.
+    /// The agreements to propose, once those of current incarnations form a majority of every unretired lease set.
     pub fn ready(&self, state: &State) -> Option<Vec<(NodeId, Incarnation)>> {
         let agreed: Vec<(NodeId, Incarnation)> = self.agreed.iter().map(|(voter, life)| (*voter, *life)).collect();
         let current = majority::current(state, &agreed, &self.rules);
@@ -55,7 +55,7 @@ impl Collector {
         Some(agreed.into_iter().filter(|(voter, _)| current.contains(voter)).collect())
     }
 
-    /// Where the time went until the last agreement.
+    /// The failover timings up to the last agreement.
     pub fn timeline(&self) -> Timeline {
         Timeline { noticed: self.noticed, agreed: Millis::from(self.latest.since(self.begun)) }
     }

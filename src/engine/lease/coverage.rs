@@ -11,7 +11,6 @@ use crate::engine::{LogIndex, SessionId};
 /// What an agent tells its keeper about the mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Order {
-    /// The session that it applies to.
     pub session: SessionId,
     /// The last log entry that the agent had applied.
     pub index: LogIndex,
@@ -26,7 +25,6 @@ pub struct Report {
     pub session: SessionId,
     /// The last log entry that the report takes into account.
     pub index: LogIndex,
-    /// What the owner is doing.
     pub stage: Stage,
 }
 

@@ -9,93 +9,75 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{Incarnation, LogIndex, NodeId, Nonce, SessionId, SetId, State};
 use crate::package::Millis;
 
-/// One thing a log entry says that keepers must know.
+/// An effect of a log entry that keepers must know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fact {
-    /// A session began, or has another lease time.
+    /// A session was registered, or its ttl changed.
     Registered {
-        /// Its id.
         session: SessionId,
-        /// Whose.
         node: NodeId,
-        /// Which keeper life.
+        /// Identifies the keeper process.
         nonce: Nonce,
-        /// Its lease time.
         ttl: Millis,
     },
     /// A session ended.
-    Expired {
-        /// Its id.
-        session: SessionId,
-    },
-    /// A lease set began.
-    SetAdded {
-        /// Its id.
-        set: SetId,
-        /// Its members.
-        members: BTreeSet<NodeId>,
-    },
-    /// A lease set ended.
-    SetRetired {
-        /// Its id.
-        set: SetId,
-    },
-    /// A voter's keeper is up.
+    Expired { session: SessionId },
+    /// A lease set was added.
+    SetAdded { set: SetId, members: BTreeSet<NodeId> },
+    /// A lease set was retired.
+    SetRetired { set: SetId },
+    /// A voter has a new incarnation.
     VoterUp {
-        /// Which voter.
         voter: NodeId,
-        /// Which keeper life.
+        /// Identifies the keeper process.
         nonce: Nonce,
-        /// Its new incarnation.
         incarnation: Incarnation,
     },
 }
 
-/// A step from the agent to its keeper: everything up to and including `index` that was not said before.
+/// An update from the agent that extends its keeper's log prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Learn {
-    /// The whole prefix, after attach or a snapshot.
+    /// The whole prefix, sent after the agent attaches or installs a snapshot.
     Whole(Knowledge),
     /// One entry's facts.
     Step {
-        /// The entry.
         index: LogIndex,
-        /// What it says; may be empty.
+        /// May be empty.
         facts: Vec<Fact>,
     },
 }
 
-/// What a keeper knows.
+/// The lease state that results from a prefix of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knowledge {
-    /// The prefix's length.
+    /// The last index of the prefix.
     pub index: LogIndex,
     /// Unretired lease sets.
     pub sets: BTreeMap<SetId, BTreeSet<NodeId>>,
     /// Live sessions and their lease times.
     pub sessions: BTreeMap<SessionId, KnownSession>,
-    /// Current life of each voter's keeper.
+    /// Each voter's current keeper nonce and incarnation.
     pub voters: BTreeMap<NodeId, (Nonce, Incarnation)>,
 }
 
 /// A live session as a keeper knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownSession {
-    /// Whose.
     pub node: NodeId,
-    /// Which keeper life.
+    /// Identifies the keeper process.
     pub nonce: Nonce,
-    /// Its lease time: its holder asks for no longer ones.
+    /// The longest ttl that the holder may request.
     pub ttl: Millis,
-    /// The entry that said so (rule 4a); zero from agents that do not know it.
+    /// The index that set `ttl` (rule 4a); zero from older agents, which do not send it.
     #[serde(default)]
     pub timed: LogIndex,
 }
 
 impl Knowledge {
-    /// The knowledge that a whole state amounts to.
+    /// Extracts the knowledge from the replicated state.
     pub fn of(state: &State) -> Self {
         let sessions = state.sessions.iter();
         Self {
@@ -111,9 +93,9 @@ impl Knowledge {
         }
     }
 
-    /// Takes a step in log order; whatever is not newer than what is known is ignored, and so is an entry that does not
-    /// follow the last one known: what is known must be a prefix of the log (rule 7), and the whole of it follows.
-    /// Returns whether anything was taken.
+    /// Applies an update, and returns whether it was accepted. Stale updates are ignored. So is an entry that would
+    /// leave a gap, because the knowledge must remain a prefix of the log (rule 7); a [`Learn::Whole`] follows in that
+    /// case.
     pub fn learn(&mut self, step: Learn) -> bool {
         match step {
             Learn::Whole(whole) if whole.index > self.index => {
@@ -154,12 +136,12 @@ impl Knowledge {
         self.sets.last_key_value().map(|(id, members)| (*id, members))
     }
 
-    /// Whether the log, as far as known, says that this session has ended (rule 6: a newer one has not).
+    /// Whether the session has ended within the known prefix. A session newer than the prefix has not (rule 6).
     pub fn has_ended(&self, session: SessionId) -> bool {
         session.0 <= self.index.0 && !self.sessions.contains_key(&session)
     }
 
-    /// The incarnation of this life of this voter's keeper, if the log has told of it (rule 9).
+    /// The voter's current incarnation, if it belongs to the keeper process with this nonce (rule 9).
     pub fn incarnation_of(&self, voter: NodeId, nonce: Nonce) -> Option<Incarnation> {
         self.voters.get(&voter).filter(|(known, _)| *known == nonce).map(|(_, incarnation)| *incarnation)
     }
@@ -167,7 +149,7 @@ impl Knowledge {
 
 #[cfg(test)]
 impl Knowledge {
-    /// Learns entries that say nothing, up to one that says this.
+    /// Learns `fact` at `index`, filling the gap with empty entries.
     pub fn learn_at(&mut self, index: LogIndex, fact: Fact) {
         for silent in self.index.0 + 1..index.0 {
             assert!(self.learn(Learn::Step { index: LogIndex(silent), facts: Vec::new() }));
@@ -180,7 +162,7 @@ impl Knowledge {
 mod tests {
     use super::*;
 
-    /// A keeper that begins while its agent applies entries hears of one of them before it is told the whole.
+    /// A keeper that starts while its agent applies entries can receive one of them before the whole prefix.
     #[test]
     fn an_entry_that_does_not_follow_is_not_taken_and_the_whole_that_comes_after_it_is() {
         let mut known = Knowledge::default();

@@ -1,4 +1,4 @@
-//! What a majority is, in one place: of a lease set's members, and of every unretired lease set (rule 12).
+//! The definition of a majority, for one lease set and across all unretired lease sets (rule 12).
 
 use std::collections::BTreeSet;
 
@@ -17,11 +17,11 @@ pub struct Missing {
     pub set: Option<SetId>,
     /// Members that agreed in their current incarnation.
     pub have: usize,
-    /// A majority of it.
+    /// The size of a majority of the set.
     pub needed: usize,
 }
 
-/// The agreements that count at this point of the log: those of current incarnations (rule 12), each voter once.
+/// The voters that agreed in their current incarnation. Only these count (rule 12).
 pub fn current(state: &State, agreed: &[(NodeId, Incarnation)], rules: &Rules) -> BTreeSet<NodeId> {
     let is_current = |voter: &NodeId, incarnation: &Incarnation| {
         !rules.hold(Rule::CurrentIncarnation)
@@ -33,7 +33,7 @@ pub fn current(state: &State, agreed: &[(NodeId, Incarnation)], rules: &Rules) -
 /// Checks that these voters are a majority of every unretired lease set (rule 12).
 ///
 /// # Errors
-/// The first set of which they are none. A state without lease sets has no majorities.
+/// The first set without a majority. The check also fails if there is no lease set.
 pub fn of_every_set(state: &State, voters: &BTreeSet<NodeId>, rules: &Rules) -> Result<(), Missing> {
     let newest = state.lease_sets.last_key_value().ok_or(Missing { set: None, have: 0, needed: 1 })?.0;
     let counted = state.lease_sets.iter().filter(|(set, _)| rules.hold(Rule::EverySet) || *set == newest);

@@ -1,4 +1,4 @@
-//! What keepers say to each other, one datagram each. `net::datagram` authenticates and frames them.
+//! Messages between keepers, one per datagram. `net::datagram` authenticates and frames them.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +9,18 @@ use crate::package::Millis;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Message {
-    /// Holder to voter: extend your promise (rule 6).
+    /// Holder to voter: requests that the voter extend its promise (rule 6).
     Renew {
         /// The holder's session.
         session: SessionId,
-        /// Names the reading of t0 that all copies share (rule 3).
+        /// Identifies the send, and so the t0 that all its copies share (rule 3).
         seq: u64,
-        /// The session's lease time, as registered.
+        /// The requested lease duration, which never exceeds the registered one (rule 4a).
         ttl: Millis,
-        /// The life of the voter's keeper that this is for (rule 6a).
+        /// The nonce of the addressed keeper process (rule 6a).
         life: Nonce,
     },
-    /// Holder to voter: can you hear me? Nothing is promised (rule 8a).
+    /// Holder to voter: tests connectivity without extending the promise (rule 8a).
     Query {
         /// The holder's session.
         session: SessionId,
@@ -29,64 +29,61 @@ pub enum Message {
         /// As in `Renew`.
         life: Nonce,
     },
-    /// Voter to holder, to `Renew` and `Query` alike (rule 6).
+    /// Voter to holder: accepts a `Renew` or `Query` (rule 6).
     Ack {
-        /// The session asked about.
         session: SessionId,
-        /// The seq answered.
+        /// Copied from the request.
         seq: u64,
         /// True when this answers a `Renew` and a promise was made.
         promised: bool,
-        /// Newest lease set the voter knows, and its members.
+        /// The newest lease set that the voter knows.
         set: SetId,
         /// The set's members.
         members: Vec<NodeId>,
     },
-    /// Voter to holder: no.
+    /// Voter to holder: rejects a `Renew` or `Query`.
     Refuse {
-        /// The session asked about.
         session: SessionId,
-        /// The seq answered.
+        /// Copied from the request.
         seq: u64,
-        /// Why not.
         why: Refusal,
     },
-    /// Collector to voter: may this session expire? Parked while the voter's promise runs (rule 10).
+    /// Collector to voter: requests agreement to expire a session. It waits while the voter's promise is valid (rule
+    /// 10).
     Ask {
-        /// Which session.
         session: SessionId,
-        /// Its lease time.
+        /// The session's lease duration. Voters ignore this field and use their own record.
         ttl: Millis,
     },
-    /// Voter to collector: it may; I refuse it from now on in this incarnation (rule 10).
+    /// Voter to collector: agrees to the expiry. The voter refuses the session for the rest of this incarnation (rule
+    /// 10).
     Agreed {
-        /// Which session.
         session: SessionId,
         /// The voter's incarnation.
         incarnation: Incarnation,
     },
-    /// Leader to keeper: which lease set do you know? (rules 16 and 17)
+    /// Leader to keeper: requests the newest lease set that the keeper knows (rules 16 and 17).
     AskSet {
-        /// Matches the answer to the question.
+        /// Matches the reply to the request.
         nonce: Nonce,
     },
-    /// Keeper to leader.
+    /// Keeper to leader: the reply to `AskSet`.
     KnowsSet {
-        /// As asked.
+        /// Copied from the request.
         nonce: Nonce,
         /// Newest lease set known by the keeper.
         set: Option<SetId>,
     },
-    /// Are you there? Proves a path in both directions before a lease set or a join relies on it.
+    /// Tests connectivity in both directions before a lease set or a join relies on it.
     Ping {
-        /// Matches the answer to the question.
+        /// Matches the reply to the request.
         nonce: Nonce,
     },
-    /// I am.
+    /// The reply to `Ping`.
     Pong {
-        /// As asked.
+        /// Copied from the request.
         nonce: Nonce,
-        /// Whether this keeper, as voter, could ack and agree (rule 9).
+        /// Whether the keeper is ready to ack renewals and agree to expiries (rule 9).
         ready: bool,
     },
 }
@@ -95,15 +92,15 @@ pub enum Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// The log says that the session has ended; it is over at the holder at once (rule 6).
+    /// The session has ended in the log. The holder abandons it immediately (rule 6).
     Expired,
-    /// This voter agreed to its expiry in this incarnation.
+    /// The voter has agreed to the session's expiry in this incarnation (rule 10).
     Fenced,
-    /// This voter has not applied its own `VoterUp` yet (rule 9).
+    /// The voter has not applied its own `VoterUp` (rule 9), knows no lease set, or cannot track another session.
     NotReady,
-    /// It was for another life of this voter's keeper (rule 6a).
+    /// The request was addressed to a different keeper process (rule 6a).
     OtherLife {
-        /// The one that there is now.
+        /// The nonce of the current process.
         life: Nonce,
     },
 }

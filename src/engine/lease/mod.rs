@@ -1,13 +1,14 @@
-//! Majority-held leases: the rules of docs/internals/leases.md as three small machines, pure.
+//! The lease protocol of docs/internals/leases.md, as three state machines without I/O.
 //!
-//! The keeper, the simulator and the model run this code. Rule numbers in comments are those of docs/internals/leases.md.
+//! The keeper, the simulator and the model run this code. Comments use that page's rule numbers and terms. In
+//! identifiers, a *life* is one keeper process, identified by its nonce; it continues across in-place upgrades.
 //!
-//! - `message`: what keepers say to each other.
+//! - `holder`: renews a lease. `promiser`: the voter. `collector`: gathers agreements to an expiry.
+//! - `message`: the datagrams between keepers.
 //! - `knowledge`: the prefix of the log that a keeper knows (rule 7).
-//! - `holder`: who holds a lease. `promiser`: a voter. `collector`: who collects agreements to an expiry.
-//! - `reach`: what must be so before a lease set is added (rule 14). `sets`: the wait before one is retired (rule 17).
+//! - `reach`: the preconditions for adding a lease set (rule 14). `sets`: the wait before retiring one (rule 17).
 //! - `coverage`, `extension`: leases that outlast the loss of quorum during maintenance (rules 24 to 27).
-//! - `majority`: what a majority is. `rules`: which rules are in force (all; tests drop one).
+//! - `majority`: quorum checks. `rules`: lets tests disable one rule.
 
 pub mod collector;
 pub mod coverage;

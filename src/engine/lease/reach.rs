@@ -1,5 +1,5 @@
-//! Before a lease set is added (rule 14): what hosts say of the keepers that they reach, how long that counts, and
-//! whether the set to come could work. No place in the log can check this, and safety does not rest on it.
+//! The availability checks before a lease set is added (rule 14), based on the hosts' reports of which keepers they
+//! reach. `apply` cannot repeat these checks, and safety does not depend on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,11 +8,11 @@ use std::time::Duration;
 use super::majority;
 use crate::engine::{NodeId, State, VoterTime};
 
-/// How long a host's word counts, from the question on. Longer than the slowest answer, so that the words of all hosts
-/// meet; short enough that a keeper which has died since is not taken for one that is ready.
+/// How long a host's report is valid, measured from the request. It exceeds the slowest reply, so that all hosts'
+/// reports overlap, yet is short enough that a dead keeper soon stops counting as ready.
 pub const WORD_LASTS: Duration = Duration::from_secs(3);
 
-/// Which keepers each host reached, and which of those said that they are ready.
+/// Which keepers each host reached, and which of those reported that they are ready.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reach {
     words: BTreeMap<NodeId, Word>,
@@ -25,7 +25,7 @@ struct Word {
 }
 
 impl Reach {
-    /// A host answered a question that was put at that time: whom its keeper reached, and who of them is ready.
+    /// Stores a host's reply to the request sent at `asked`. `keepers` maps each reached keeper to its readiness.
     pub fn heard(&mut self, host: NodeId, keepers: BTreeMap<NodeId, bool>, asked: VoterTime) {
         let newer = self.words.get(&host).is_none_or(|word| word.asked <= asked);
         if newer {
@@ -33,7 +33,7 @@ impl Reach {
         }
     }
 
-    /// Forgets what is older than [`WORD_LASTS`].
+    /// Drops reports older than [`WORD_LASTS`].
     pub fn forget_old(&mut self, now: VoterTime) {
         self.words.retain(|_, word| now.since(word.asked) < WORD_LASTS);
     }
@@ -44,45 +44,34 @@ impl Reach {
         each.filter(|(_, ready)| **ready).map(|(id, _)| *id).collect()
     }
 
-    /// Whom each host reached.
+    /// The keepers that each host reached.
     pub fn reached(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
         self.words.iter().map(|(host, word)| (*host, word.keepers.keys().copied().collect())).collect()
     }
 }
 
-/// What keeps a lease set from being added. Its text says what is missing and what to do.
+/// Why a lease set cannot be added yet. The message includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// A member that is in no lease set yet cannot promise.
-    Newcomer {
-        /// Its name.
-        name: String,
-    },
-    /// Too few members can promise.
+    /// A member that is not in the current lease set is not ready.
+    Newcomer { name: String },
+    /// Too few members are ready.
     Majority {
-        /// How many can.
         ready: usize,
-        /// How many must.
         needed: usize,
-        /// Those that cannot.
+        /// The members that are not ready.
         others: Vec<String>,
     },
-    /// A host with a live session reaches too few members that can promise.
+    /// A host with a live session reaches too few ready members.
     Host {
-        /// Its name.
         name: String,
-        /// How many it reaches.
         reached: usize,
-        /// How many it must.
         needed: usize,
         /// Ready members that it does not reach.
         others: Vec<String>,
     },
-    /// A host with a live session has not said whom it reaches.
-    Word {
-        /// Its name.
-        name: String,
-    },
+    /// A host with a live session has not reported which keepers it reaches.
+    Word { name: String },
 }
 
 impl fmt::Display for Missing {
@@ -117,13 +106,17 @@ impl fmt::Display for Missing {
     }
 }
 
-/// Rule 14: a new lease set is proposed only when it could work. Each member that is in no lease set yet is ready, since
-/// one that is dead would only raise the majority that the others must make; a majority of the members are ready; and
-/// every host with a live session reaches a majority of the members, all of them ready. That a member of the set before
-/// is dead does not matter: it was counted there too, and waiting for it would keep a cluster from giving up another.
+/// Rule 14: checks that a new lease set could grant leases.
+///
+/// - Every new member is ready, because a dead one would only raise the required majority.
+/// - A majority of the members is ready.
+/// - Every host with a live session reaches a majority that is ready.
+///
+/// A dead member of the previous set is tolerated: it already counted there, and waiting for it would prevent the
+/// removal of another dead node.
 ///
 /// # Errors
-/// What is missing, the first of these.
+/// The first condition that fails.
 pub fn may_add(
     state: &State,
     members: &BTreeSet<NodeId>,
@@ -179,7 +172,7 @@ mod tests {
         }
     }
 
-    /// Every host reaches every keeper that is ready, and nobody else.
+    /// Calls `may_add` with every host reaching exactly the ready keepers.
     fn ask(state: &State, members: &[u64], ready: &[u64]) -> Result<(), Missing> {
         let ready = nodes(ready);
         let reach = state.sessions.values().map(|session| (session.node, ready.clone())).collect();

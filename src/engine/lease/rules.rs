@@ -1,6 +1,7 @@
-//! Which rules of docs/internals/leases.md are in force: all of them. Tests drop one at a time to show that it is needed.
+//! Switches for the rules of docs/internals/leases.md. Production enforces all of them; tests drop one at a time to
+//! show that it is necessary.
 //!
-//! Nothing outside tests may name [`Rules::without`]; `tests/lease_model/seeded.rs` reads the sources and holds that.
+//! Only tests may use [`Rules::without`]. `tests/lease_model/seeded.rs` scans the sources to enforce this.
 
 /// A rule that a test can drop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,30 +12,32 @@ pub enum Rule {
     SendTime,
     /// Rule 6: a voter refuses a session that the log has ended. Dropped: only its own fences make it refuse.
     LogRefuse,
-    /// Rule 6a: a voter takes only seqs larger than any it has taken of the session. Dropped: it takes each again and again.
+    /// Rule 6a: a voter accepts only a seq that exceeds the session's earlier ones. Dropped: it accepts replays.
     TakenOnce,
-    /// Rule 6a: a voter takes only what was sent to this life of its keeper. Dropped: to any.
+    /// Rule 6a: a voter accepts only requests addressed to the current keeper process. Dropped: it ignores the nonce.
     ThisLife,
     /// Rule 8: the newest lease set in any ack counts. Dropped: the first one does.
     NewestSet,
     /// Rule 8a: without a majority's acks for ttl/4 a holder only queries, and once T has passed it never renews again.
-    /// Dropped: it renews for ever.
+    /// Dropped: it renews indefinitely.
     QueryMode,
-    /// Rule 9: a voter acks only after its own `VoterUp`. Dropped: from its start (it cannot agree without an incarnation).
+    /// Rule 9: a voter acks only after its own `VoterUp`. Dropped: it acks from startup, but still needs an incarnation
+    /// to agree.
     VoterUpFirst,
-    /// Rule 10: a voter agrees once its promise has run out. Dropped: at once.
+    /// Rule 10: a voter agrees only once its promise has expired. Dropped: it ignores the promise.
     PromiseLapsed,
-    /// Rule 10: a voter agrees once it has been up for the session's ttl. Dropped: at once.
+    /// Rule 10: a voter agrees only once it has been up for the session's ttl. Dropped: it ignores its uptime.
     UpForTtl,
-    /// Rule 10: a voter refuses what it agreed to expire. Dropped: it goes on acking.
+    /// Rule 10: a voter refuses a session that it has agreed to expire. Dropped: it keeps acking.
     Fence,
     /// Rule 12: only agreements of current incarnations count. Dropped: all count.
     CurrentIncarnation,
-    /// Rule 12: a majority of every unretired lease set must agree. Dropped: of the newest.
+    /// Rule 12: a majority of every unretired lease set must agree. Dropped: only the newest set counts.
     EverySet,
-    /// Rule 17: an old lease set is retired ttl_max after a majority of its keepers knew a newer one. Dropped: at once.
+    /// Rule 17: an old lease set is retired ttl_max after a majority of it has confirmed a newer one. Dropped: there is
+    /// no wait.
     RetireWait,
-    /// Rule 20: the keeper refuses a released token. Dropped: it forgets.
+    /// Rule 20: the keeper refuses a released token. Dropped: it does not remember releases.
     ReleasedToken,
 }
 
@@ -58,7 +61,7 @@ impl Rule {
         Self::ReleasedToken,
     ];
 
-    /// The rule of that name.
+    /// Looks up a rule by its variant name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|rule| format!("{rule:?}") == name)
     }

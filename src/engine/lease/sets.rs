@@ -1,4 +1,4 @@
-//! Before an old lease set is retired (rule 17): the proposer's wait, which no place in the log can check.
+//! The wait before an old lease set is retired (rule 17). The proposer must enforce it, because `apply` cannot.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,15 @@ use super::{Rule, Rules, majority};
 use crate::engine::{NodeId, SetId, State, VoterTime};
 use crate::package::Millis;
 
-/// The wait before an old lease set is retired (rule 17): a majority of its keepers have confirmed a newer one to this
-/// leader itself, and then the longest lease time has passed. A new leader starts over with a new value.
+/// Tracks the wait of rule 17: a majority of the old set confirms a newer set directly to this leader, and then the
+/// longest ttl passes. A new leader must start over with a new `Retirement`.
 #[derive(Clone, Debug)]
 pub struct Retirement {
     old: SetId,
     newer: SetId,
-    /// Who knows the newer set, and when it first said so.
+    /// When each keeper first confirmed the newer set.
     confirmed: BTreeMap<NodeId, VoterTime>,
-    /// Since when sessions have been watched.
+    /// The first call of [`Retirement::due`], from which on sessions have been observed.
     watched: Option<VoterTime>,
     /// The largest lease time of any session seen live since then.
     ttl_max: Millis,
@@ -22,13 +22,12 @@ pub struct Retirement {
 }
 
 impl Retirement {
-    /// Nothing has been confirmed yet.
     pub fn new(old: SetId, newer: SetId) -> Self {
         let (confirmed, watched, ttl_max) = (BTreeMap::new(), None, Millis(0));
         Self { old, newer, confirmed, watched, ttl_max, rules: Rules::ALL }
     }
 
-    /// The same under other rules; for tests.
+    /// Replaces the enforced rules, for tests.
     pub fn under(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
@@ -38,20 +37,20 @@ impl Retirement {
         self.old
     }
 
-    /// The set that must be known.
+    /// The set that the keepers must confirm.
     pub fn newer(&self) -> SetId {
         self.newer
     }
 
-    /// A keeper said which newest lease set it knows (rule 16).
+    /// Records the newest lease set that a keeper reports (rule 16).
     pub fn confirm(&mut self, keeper: NodeId, knows: SetId, now: VoterTime) {
         if knows >= self.newer {
             self.confirmed.entry(keeper).or_insert(now);
         }
     }
 
-    /// Whether the old set may be retired now. Call it at every turn: it watches which sessions are live, and the wait
-    /// is never counted from before its first call.
+    /// Whether the old set may be retired now. Call it on every iteration, because it tracks the ttls of live sessions.
+    /// The wait never starts before the first call.
     pub fn due(&mut self, state: &State, now: VoterTime) -> bool {
         let watched = *self.watched.get_or_insert(now);
         let longest = state.sessions.values().map(|session| session.ttl).max().unwrap_or_default();

@@ -26,7 +26,7 @@ impl Choice {
     /// The alerts for the events after an entry. Earlier events determine which incidents are open.
     pub(crate) fn alerts<'e>(&self, events: impl Iterator<Item = &'e Event>, after: LogIndex) -> Vec<Alert> {
         let mut alerts = Vec::new();
-        // An open incident keeps its urgency, so each severity has its own.
+        // The severity of an open incident cannot change, so each severity gets its own incident.
         let mut open: BTreeMap<String, BTreeSet<Severity>> = BTreeMap::new();
         let mut unavailable = BTreeSet::new();
         let mut node_lost_at = None;
@@ -40,7 +40,7 @@ impl Choice {
                 _ => {}
             }
             let resolves = match kind {
-                // A package can be running and still serve nobody.
+                // A package can be running and still serve no client.
                 "running" => !unavailable.contains(&event.package),
                 "stopped" => event.node.is_none(),
                 "deleted" | "session" | "removed" => true,

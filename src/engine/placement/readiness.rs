@@ -31,7 +31,7 @@ pub struct Probed {
     pub(crate) revision: LogIndex,
     /// Why a probe was inconclusive.
     pub(crate) unknown: Option<String>,
-    /// It would delay a failover, but neither a start nor a switchover.
+    /// A failed check of the fence device. It would delay a failover, but neither a start nor a switchover.
     pub(crate) fence_failure: Option<String>,
 }
 

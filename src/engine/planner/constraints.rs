@@ -10,13 +10,13 @@ use crate::engine::state::{Ownership, PackageEntry, Phase, State};
 use crate::engine::{Command, NodeId, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 
-/// Nothing is moved by a wish before it has been where it is for so long.
+/// The minimum time that a package stays on a node before a failback.
 const RESTS: Millis = Millis(60_000);
-/// Minutes of a day, and how many milliseconds one has.
+/// Minutes per day.
 const DAY: u64 = 24 * 60;
 const MINUTE_MS: u64 = 60_000;
 
-/// What an operator has said for a time that is over counts no more.
+/// Ends maintenance and drains whose period has expired.
 pub(super) fn end_directives(state: &State, seen: &Observations, plan: &mut Plan) {
     for (scope, word) in state.worked_on().into_iter().filter(|(_, word)| word.is_over(seen.wall)) {
         let why = format!("the maintenance period that {} set for {scope} has expired", word.by);
@@ -30,10 +30,10 @@ pub(super) fn end_directives(state: &State, seen: &Observations, plan: &mut Plan
     }
 }
 
-/// Packages go back to a node that stands before their own in the list, where they wish to and it has been well for long enough.
+/// Moves packages with automatic failback to a more preferred node once it has been healthy for long enough.
 pub(super) fn go_home(draft: &mut Draft<'_>, plan: &mut Plan) {
     let minute = u16::try_from(draft.seen.wall.0 / MINUTE_MS % DAY).unwrap_or_default();
-    // What runs with another goes where that goes.
+    // A package with a `with` dependency follows that package instead.
     let is_open = |entry: &PackageEntry| {
         entry.definition.wishes.failback.is_open(minute) && entry.definition.wishes.with.is_empty()
     };
@@ -58,7 +58,7 @@ pub(super) fn go_home(draft: &mut Draft<'_>, plan: &mut Plan) {
     }
 }
 
-/// The owner of a package that has run there for a while and is to stay.
+/// The owner, if the package is running, has been there for [`RESTS`], and is not about to leave.
 fn resting(entry: &PackageEntry, now: WallMillis) -> Option<&Ownership> {
     let runs = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
     entry.owner.as_ref().filter(|owner| {
@@ -66,7 +66,8 @@ fn resting(entry: &PackageEntry, now: WallMillis) -> Option<&Ownership> {
     })
 }
 
-/// Whether a node has been well for as long as the package wishes, and has not failed it since it was told to run.
+/// Whether the node has been healthy for `failback_after`, with no failure of the package or its companions in that
+/// time.
 fn is_proven(draft: &Draft<'_>, entry: &PackageEntry, to: &Candidate) -> bool {
     let (state, now, after) = (draft.state, draft.seen.wall, entry.definition.wishes.failback_after);
     let well = |since: Option<WallMillis>| since.is_some_and(|since| is_over(after, since, now));
@@ -81,8 +82,8 @@ fn is_proven(draft: &Draft<'_>, entry: &PackageEntry, to: &Candidate) -> bool {
     to.unreached.is_none() && local && !failed && well(state.well_since.get(&to.node).copied())
 }
 
-/// Has less important packages stop where one has no room that could run there; answers which do, in words, if any does or is
-/// about to.
+/// Preempts less important packages on a node where `entry` could otherwise run. Returns a note that names the stopping
+/// packages, or `None` if preemption would not help.
 pub(super) fn make_room<'s>(
     draft: &mut Draft<'s>,
     entry: &'s PackageEntry,
@@ -97,7 +98,7 @@ pub(super) fn make_room<'s>(
         let is_ready = draft.preflight().can_start(entry, node).is_ok();
         Some((ruled, node, in_the_way(draft, entry, node).filter(|_| is_ready)?))
     });
-    // Where the least important ones have to go, and the fewest.
+    // Prefer the node whose victims have the lowest priority, and then the one with the fewest.
     let cost = |(_, _, victims): &(_, _, Vec<(&PackageName, _)>)| {
         (victims.iter().map(|(name, _)| priority(name)).max(), victims.len())
     };
@@ -108,7 +109,7 @@ pub(super) fn make_room<'s>(
         [one] => format!("{one} is stopping"),
         [..] => format!("{} are stopping", names.join(", ")),
     };
-    // Until they have stopped they are in everybody else's way.
+    // The victims keep their capacity until they have stopped.
     for (name, owner) in victims {
         if owner.gives_way.is_some() || owner.moving_to.is_some() {
             continue;
@@ -126,8 +127,8 @@ fn state_priority(state: &State, name: &PackageName) -> i32 {
     state.packages.get(name).map_or(0, |entry| priority(state, entry))
 }
 
-/// The fewest packages of lower priority without which there is room on a node, the least important first; none where that is
-/// not enough.
+/// A minimal set of lower-priority packages that must stop for `entry` to fit on `node`, least important first. Returns
+/// `None` if stopping all of them is not enough.
 fn in_the_way<'s>(
     draft: &Draft<'s>,
     entry: &PackageEntry,
@@ -140,7 +141,7 @@ fn in_the_way<'s>(
         rank(other) < rank(entry) && draft.state.maintenance.of(name).is_none()
     };
     let mut there: Vec<_> = without.others(own).filter(yields).collect();
-    // Whoever stops anyway is in nobody's way: nobody else has to stop instead.
+    // Packages that are leaving anyway free their capacity without preemption.
     there.retain(|(name, other)| {
         let leaves = is_leaving(draft.state, other);
         if leaves {
@@ -158,7 +159,7 @@ fn in_the_way<'s>(
         victims.push((name, other));
     }
     without.bears(entry, capacities).ok()?;
-    // One that was chosen early may not be in the way after all.
+    // Later victims may have made an earlier one unnecessary.
     let mut needed = Vec::new();
     for (name, other) in victims {
         without.put(other);

@@ -1,4 +1,4 @@
-//! What the planner answers: decisions, each with the sentence that explains it.
+//! The planner's output: decisions, each with an explanation.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,114 +8,99 @@ use crate::engine::fence::FenceAction;
 use crate::engine::{Command, LogIndex, NodeId, SessionId, SetId};
 use crate::package::PackageName;
 
-/// Decisions in the order in which they should be carried out, and what was left undone and why.
+/// The decisions in execution order, and the reasons for any actions that are blocked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// What to do.
     pub decisions: Vec<Decision>,
-    /// What is not done, for `why` and `status`.
+    /// Why packages cannot be placed, for `why` and `status`.
     pub notes: Vec<Note>,
-    /// What a change under way, of the members or of the datagrams' key, waits for.
+    /// The blocked step of a membership change, key rotation or level change.
     pub waits: Option<Waits>,
 }
 
-/// What a change under way waits for.
+/// Why a change in progress is blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waits {
-    /// Its step.
     pub step: ChangeStep,
-    /// The sentence for people: what is missing and what to do.
+    /// The cause and the remedy, for the operator.
     pub why: String,
 }
 
-/// The steps of such a change that may have to wait.
+/// The steps at which a change can be blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeStep {
-    /// What a node owns that is being removed moves away.
+    /// Moving packages off a node that is being removed.
     Drain,
-    /// Raft's own change of members.
+    /// The Raft membership change.
     Raft,
-    /// The next lease set (rule 14).
+    /// Adding the next lease set (rule 14).
     Add,
-    /// The end of the one before (rule 17).
+    /// Retiring the previous lease set (rule 17).
     Retire,
-    /// That everybody accepts the new key of the datagrams.
+    /// Waiting until all keepers accept the new datagram key.
     UseKey,
-    /// That nobody seals with an older one.
+    /// Waiting until no keeper signs with an older key.
     DropKeys,
-    /// That every member runs a program that is new enough.
+    /// Waiting until every member is upgraded.
     Level,
 }
 
-/// One decision.
+/// An action and its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// What to do.
     pub step: Step,
-    /// The sentence the operator reads.
+    /// The explanation for the operator.
     pub why: String,
 }
 
 /// Why a package stays as it is although it should run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// Which one.
     pub package: PackageName,
-    /// The sentence.
     pub why: String,
 }
 
-/// Something the leader can do.
+/// An action of the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Put a command into the log.
     Propose(Command),
-    /// Ask the voters to let a silent session expire (rule 10).
+    /// Ask the voters to let an unresponsive session expire (rule 10).
     Collect(SessionId),
-    /// Take a joined node into Raft as a learner.
-    AddLearner {
-        /// Who.
-        node: NodeId,
-        /// Where it answers.
-        address: SocketAddr,
-    },
+    /// Add a joined node to Raft as a learner.
+    AddLearner { node: NodeId, address: SocketAddr },
     /// Give a learner that has caught up a vote in Raft.
     Promote(NodeId),
-    /// Take a node that is being removed out of Raft, vote and all.
+    /// Remove a voter or learner from Raft.
     Remove(NodeId),
-    /// End a change of voters that an earlier leader began and did not live to end: until then a majority of the old
-    /// voters is needed too, and no other change can begin.
+    /// Complete a change of voters that a previous leader left unfinished. Until then, quorum also requires a majority
+    /// of the old voters, and no other change can begin.
     FinishChange,
-    /// Have another voter lead.
+    /// Transfer leadership to another voter.
     StepDown,
-    /// Make a new key of the datagrams and put it into the log.
-    AddKey {
-        /// Its id.
-        id: u32,
-    },
-    /// Find out which of these keepers are ready, and whom the hosts reach of them (rule 14).
+    /// Generate and propose a new datagram key.
+    AddKey { id: u32 },
+    /// Ask the hosts which of these keepers they reach, and which are ready (rule 14).
     AskReach {
-        /// The members of the set to come.
+        /// The members of the planned lease set.
         members: BTreeSet<NodeId>,
-        /// The nodes with a live session, which must reach a majority of them, and the members themselves.
+        /// The nodes to ask: the members, and all nodes with a live session.
         hosts: BTreeSet<NodeId>,
     },
-    /// Fence a node: put the attempt into the log, run the agent on the first of these that has it, say how it ended.
+    /// Fence a node: commit the attempt, run the fence agent on the first executor that has it, and commit the outcome.
     Fence {
-        /// Which node.
         node: NodeId,
-        /// How.
         action: FenceAction,
-        /// The attempt before.
+        /// The index that started the previous attempt.
         after: LogIndex,
-        /// Who may run the agent, in this order; never the node itself.
+        /// The nodes that may run the fence agent, in order; never the target itself.
         executors: Vec<NodeId>,
     },
     /// Collect confirmations of the newest set from the old set's keepers, then wait (rule 17).
     Confirm {
         /// The set to be retired.
         old: SetId,
-        /// The set that must be known.
+        /// The set that the keepers must confirm.
         newer: SetId,
         /// The old set's members.
         keepers: BTreeSet<NodeId>,

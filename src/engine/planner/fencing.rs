@@ -1,4 +1,4 @@
-//! Nodes that something waits for are fenced: one attempt at a time each, with a pause after one that failed.
+//! Schedules fencing: one attempt per node at a time, with backoff after a failure.
 
 use super::{Decision, Observations, Plan, Step};
 use crate::engine::fence::Fencing;
@@ -7,8 +7,7 @@ use crate::engine::retry::is_over;
 use crate::engine::{NodeId, State};
 use crate::package::{Millis, PackageName};
 
-/// What an attempt may take beyond its device's own timeout before another leader takes it for lost: the delay, and the
-/// question whether the machine is off now.
+/// How long an attempt may exceed its time limit before another leader considers it lost.
 const LOST_AFTER: Millis = Millis::from_secs(30);
 
 /// Begins every attempt that is due.
@@ -29,7 +28,7 @@ pub(super) fn fence(state: &State, seen: &Observations, plan: &mut Plan) {
 
 fn is_due(limit: Millis, fencing: &Fencing, seen: &Observations) -> bool {
     let pause = if fencing.under_way {
-        // Another leader's, of which nothing has been heard: it may still be at it.
+        // A previous leader's attempt has no result yet and may still be running.
         Millis(limit.0 + LOST_AFTER.0)
     } else if fencing.failures > 0 && fencing.ordered.is_none() {
         fencing.pause()
@@ -39,8 +38,8 @@ fn is_due(limit: Millis, fencing: &Fencing, seen: &Observations) -> bool {
     is_over(pause, fencing.since, seen.wall)
 }
 
-/// Who may run the agent: whoever is there, but never the node itself. This node first, then by the number of failures
-/// another one, because a way to the device may be broken from one node only.
+/// The nodes that may run the fence agent: all that are up, except the target. The leader comes first, and each failure
+/// rotates the order, because the device may be unreachable from only one node.
 fn executors(state: &State, seen: &Observations, node: NodeId) -> Vec<NodeId> {
     let mut there: Vec<NodeId> = state.present(&seen.away()).into_iter().filter(|id| *id != node).collect();
     there.sort_by_key(|id| (Some(*id) != seen.me, *id));

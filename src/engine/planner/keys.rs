@@ -1,10 +1,10 @@
-//! The key of the datagrams' MAC is replaced step by step, each once the one before is known (`engine::keys`).
+//! Advances the rotation of the datagram key, once the keepers have confirmed each step (`engine::keys`).
 
 use super::{ChangeStep, Decision, Plan, Step, Waits};
 use crate::engine::keys::KeyStep;
 use crate::engine::{Command, State};
 
-/// The next step of a replacement, if one is due and nobody is waited for.
+/// Plans the next step of a rotation, or notes which keepers it waits for.
 pub(super) fn rotate(state: &State, plan: &mut Plan) {
     let (wait, step, why) = match state.key_step() {
         None => return,

@@ -1,4 +1,4 @@
-//! The cluster's level rises once every member has said that it can read more.
+//! Raises the cluster level once every member supports a higher one.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use super::{ChangeStep, Decision, Observations, Plan, Step, Waits};
 use crate::engine::level::ProgramVersion;
 use crate::engine::{Command, Level, NodeId, State};
 
-/// Raises the level to what all members can read, or says who holds it back. A member that is down counts with its last
-/// word; one that has said nothing yet holds it back too.
+/// Raises the level to the lowest one that the members report, or notes which members prevent that. A member that is
+/// down counts with its last report; one that has never reported blocks the change.
 pub(super) fn raise(state: &State, seen: &Observations, plan: &mut Plan) {
     let all = lowest(state, &seen.programs);
     if let Some(to) = all.filter(|level| *level > state.level) {
@@ -24,12 +24,12 @@ fn lowest(state: &State, programs: &BTreeMap<NodeId, ProgramVersion>) -> Option<
     each.collect::<Option<Vec<_>>>()?.into_iter().min()
 }
 
-/// Who runs too old a program for the rest, in a sentence.
+/// A message that names the members with an outdated version.
 fn behind(state: &State, seen: &Observations) -> Option<String> {
     let newest = seen.programs.values().map(|program| program.level).max()?.max(state.level);
     let holds_back = |node: &&NodeId| match seen.programs.get(node) {
         Some(program) => program.level < newest,
-        // It may be down: what is written already it has known how to read.
+        // The node may just be down, and it supported the current level.
         None => state.level < newest,
     };
     let names: Vec<String> = state.nodes.keys().filter(holds_back).map(|node| named(state, seen, *node)).collect();

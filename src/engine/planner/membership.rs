@@ -1,8 +1,9 @@
-//! Joined nodes become learners, then voters; lease sets follow voters, one step at a time (rules 14, 15 and 17). Nodes that
-//! are being removed give away what they own first; then they leave the lease sets, then Raft, then the state.
+//! Plans membership changes. A joined node becomes a learner, then a Raft voter, then a member of a lease set (rules
+//! 14, 15 and 17). A node that is being removed first hands over its packages, then leaves the lease sets, Raft and the
+//! state.
 //!
-//! A step is decided only when the step before it is complete, so that at any time the state alone says where a change
-//! stands, and a new leader goes on from there.
+//! Each step is planned only once the previous one is complete. The state alone therefore determines the progress, and
+//! a new leader can continue from it.
 //!
 //! A removal takes the node's votes last, so a stalled removal costs no redundancy.
 
@@ -31,7 +32,7 @@ pub(super) fn follow(state: &State, seen: &Observations, plan: &mut Plan) {
     plan.decisions.extend(add_learners(state, seen));
 }
 
-/// What a change under way waits for, as an operator must know it if it lasts.
+/// Explains to the operator what a membership change is waiting for.
 fn waits(state: &State, seen: &Observations) -> Option<Waits> {
     let names = |of: &BTreeSet<NodeId>| of.iter().map(|id| state.name_of(*id)).collect::<Vec<_>>().join(", ");
     let (step, why) = match lease_sets(state) {
@@ -63,7 +64,7 @@ fn waits(state: &State, seen: &Observations) -> Option<Waits> {
     Some(Waits { step, why })
 }
 
-/// What keeps nodes that are being removed from being given up.
+/// Describes the packages that block the removal of nodes.
 fn draining(state: &State, seen: &Observations) -> Option<Waits> {
     let owned = state.packages.iter().filter_map(|(package, entry)| {
         let owner = entry.owner.as_ref().filter(|owner| state.leaving.contains(&owner.node))?;
@@ -95,9 +96,9 @@ fn draining(state: &State, seen: &Observations) -> Option<Waits> {
 }
 
 enum Sets {
-    /// One set, and it is the voters that are to stay.
+    /// There is one set, and it equals the remaining voters.
     Current,
-    /// None, or one that is not.
+    /// There is no set, or it differs from the remaining voters.
     Behind,
     /// Two are unretired.
     Two { old: SetId, newer: SetId },
@@ -112,8 +113,8 @@ fn lease_sets(state: &State) -> Sets {
     }
 }
 
-/// A leader that is being removed, or has no vote any more, must not go on leading: it would take itself out of Raft and
-/// still keep the voters from electing.
+/// A leader that is being removed or has lost its vote must step down. Otherwise it would leave Raft and still prevent
+/// the voters from electing a successor.
 fn step_down(state: &State, seen: &Observations) -> Option<Decision> {
     let me = seen.me?;
     let others = state.raft_voters.difference(&state.leaving).any(|id| *id != me);
@@ -123,16 +124,16 @@ fn step_down(state: &State, seen: &Observations) -> Option<Decision> {
     (others && leaves).then(|| Decision { step: Step::StepDown, why: why() })
 }
 
-/// What a witness leads waits for the line to it with every entry.
+/// Transfers leadership away from a witness, because every entry would have to cross the link to it.
 fn witness_leads(state: &State, seen: &Observations) -> Option<Decision> {
     let is_witness = |id: &NodeId| state.nodes.get(id).is_some_and(|node| node.witness);
     let me = seen.me.filter(is_witness)?;
-    // What a lost node had moves first: the next leader would have to begin anew with that.
+    // Finish a pending failover first, because the next leader would have to restart it.
     let is_lost = |id: &NodeId| *id != me && state.session_of(*id).is_some() && !seen.answering.contains(id);
     if state.raft_voters.iter().any(is_lost) {
         return None;
     }
-    // One whose keeper is not heard would hand back.
+    // A node with an unresponsive keeper would transfer leadership back.
     let (present, staying) = (state.present(&seen.silent), staying(state));
     let fit = |id: &&NodeId| !is_witness(id) && present.contains(id) && seen.answering.contains(id);
     let other = staying.iter().find(fit)?;
@@ -140,14 +141,14 @@ fn witness_leads(state: &State, seen: &Observations) -> Option<Decision> {
     Some(Decision { step: Step::StepDown, why })
 }
 
-/// A change of voters has two steps, and its leader may be gone between them.
+/// A change of voters takes two steps, and the leader may have failed between them.
 fn finish(seen: &Observations) -> Option<Decision> {
     let why = "a previous leader left a Raft membership change unfinished".to_owned();
     seen.raft_half_changed.then_some(Decision { step: Step::FinishChange, why })
 }
 
-/// Raft's voters without those that are to be given up now. Nodes that are being removed keep their votes for as long as
-/// they own anything: so a removal that cannot go on has taken nothing away.
+/// Raft's voters, except those that are ready for removal. A node keeps its votes while it owns packages, so that a
+/// stalled removal costs no redundancy.
 fn staying(state: &State) -> BTreeSet<NodeId> {
     state.raft_voters.iter().filter(|id| !given_up(state, **id)).copied().collect()
 }
@@ -156,7 +157,7 @@ fn given_up(state: &State, node: NodeId) -> bool {
     state.leaving.contains(&node) && state.is_idle(node)
 }
 
-/// Rule 14: a node that is removed is in no lease set any more before Raft lets it go; then it is forgotten.
+/// Rule 14: once a node is in no lease set, removes it from Raft and then from the state.
 fn remove(state: &State, seen: &Observations) -> Option<Decision> {
     if seen.raft_changing {
         return None;
@@ -181,7 +182,7 @@ fn retire(state: &State, seen: &Observations, old: SetId, newer: SetId) -> Decis
     Decision { step: Step::Confirm { old, newer, keepers }, why }
 }
 
-/// Rule 14: a node that joins votes in Raft first; then a lease set, when it could work.
+/// Rule 14: proposes a lease set of the remaining Raft voters, once it could grant leases.
 fn next_set(state: &State, seen: &Observations) -> Option<Decision> {
     let members = &staying(state);
     if seen.raft_changing || members.is_empty() {
@@ -196,7 +197,7 @@ fn next_set(state: &State, seen: &Observations) -> Option<Decision> {
             Some(Decision { step: Step::Propose(command), why: why.to_owned() })
         }
         Err(_) => {
-            // Members are asked too: in a new cluster no host has a session yet, and somebody must find them ready.
+            // Ask the members too: in a new cluster no host has a session, so no other node would report them as ready.
             let hosts = state.sessions.values().map(|s| s.node).chain(members.iter().copied()).collect();
             let why = "the new lease voters must be ready and reachable first".to_owned();
             Some(Decision { step: Step::AskReach { members: members.clone(), hosts }, why })
@@ -204,8 +205,8 @@ fn next_set(state: &State, seen: &Observations) -> Option<Decision> {
     }
 }
 
-/// With lease sets at rest and every voter there, one caught-up learner becomes a voter. With a voter down, another one
-/// would only raise the majority that the rest must make, and no lease set could follow.
+/// Promotes one caught-up learner, provided that the lease sets are current and all voters are up. With a voter down, a
+/// promotion would only raise the required majority, and no lease set could follow.
 fn grow(state: &State, seen: &Observations) -> Option<Decision> {
     if seen.raft_changing || !staying(state).is_subset(&state.present(&seen.away())) {
         return None;

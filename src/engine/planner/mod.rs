@@ -1,12 +1,12 @@
-//! The leader's decisions: state and observations in, decisions with reasons out. Pure, and so repeatable by an operator.
+//! Computes the leader's decisions from the state and its observations. It is pure, so operators can preview decisions.
 //!
-//! Decisions are commands (refused by `apply` if the state has moved) or steps that only the leader can take. The
-//! planner holds nothing between two calls: what it waits for comes back as an observation.
+//! A decision is a command, which `apply` rejects if it has become stale, or a step that only the leader can take. The
+//! planner is stateless: the results of its steps come back as observations.
 //!
 //! - `membership`: joined nodes become voters, lease sets follow voters (rules 14, 15, 17).
-//! - `fencing`: nodes that packages wait for are switched off from outside.
-//! - `keys`: the key of the datagrams is replaced. `level`: what all members can read is written from then on.
-//! - `packages`: silent sessions expire, packages without an owner get one.
+//! - `fencing`: fences the nodes that packages wait for.
+//! - `keys`: rotates the datagram key. `level`: raises the cluster level.
+//! - `packages`: expires unresponsive sessions, and moves and assigns packages. `constraints`: failback and preemption.
 //! - `companions`: a package moves when one that must run with it fails on its node.
 
 mod companions;
@@ -33,30 +33,30 @@ use super::state::{Desired, PackageEntry, State};
 use super::{Incarnation, NodeId, SessionId, SetId, WallMillis};
 use crate::package::{Millis, PackageName};
 
-/// How long a failed start keeps a node out of a package where failures are not counted yet.
+/// How long a failure makes a node ineligible at level 1, where failures are not counted.
 const FAILURE_LASTS: Millis = Millis(10 * 60 * 1000);
-/// How long the word counts that a node is about to end.
+/// How long a shutdown announcement is valid.
 const ENDING_LASTS: Millis = Millis(2 * 60 * 1000);
 
-/// What the leader knows beside the state.
+/// The leader's local observations, which are not in the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
-    /// The leader's wall clock; used only for pauses after failures and the like, which are no matter of safety.
+    /// The leader's wall clock. It is used only for backoff and similar delays, on which safety does not depend.
     pub wall: WallMillis,
-    /// Sessions whose renewals this node has not heard for a while.
+    /// Sessions from which this node has received no recent renewal.
     pub silent: BTreeSet<SessionId>,
-    /// Sessions so new that their silence could not have shown.
+    /// Sessions that are too new for a failure to have been detected.
     pub arriving: BTreeSet<SessionId>,
-    /// The newest session that was looked at for all this; none where every one was.
+    /// The newest session that these observations cover; `None` if they cover all.
     pub newest: Option<SessionId>,
-    /// This node's own, if it has no lease.
+    /// This node's own session, if it has no lease.
     pub unleased: BTreeSet<SessionId>,
-    /// The word of a keeper about its interfaces is so new that others may be about to say the same of theirs.
+    /// A keeper has just reported on its interfaces, and others may be about to report the same change.
     pub links_settle: bool,
-    /// Nodes whose agents have answered this one lately, whether their keepers are heard or not.
+    /// Nodes whose agents have responded recently, regardless of their keepers.
     pub answering: BTreeSet<NodeId>,
-    /// This node is in no lease set: nobody renews with it, so that every session seems silent to it. It still asks the
-    /// voters about each, who know better, but does not rule a node out for its silence.
+    /// This node is in no lease set, so it receives no renewals and every session appears in `silent`. It still asks
+    /// the voters to expire each one, but rules a node out only once they agree.
     pub deaf: bool,
     /// Expiries that enough voters agreed to.
     pub agreed: BTreeMap<SessionId, Agreement>,
@@ -64,15 +64,15 @@ pub struct Observations {
     pub learners: BTreeSet<NodeId>,
     /// Learners whose log is close behind the leader's.
     pub caught_up: BTreeSet<NodeId>,
-    /// Whether a membership change of Raft is under way.
+    /// A Raft membership change is in progress.
     pub raft_changing: bool,
-    /// It is, and nobody is at it: this leader did not begin it, or its attempt has ended.
+    /// That change is abandoned: this leader did not begin it, or its attempt has ended.
     pub raft_half_changed: bool,
-    /// Keepers that answered that they can ack and agree.
+    /// Keepers that reported being ready (rule 9).
     pub ready: BTreeSet<NodeId>,
     /// Which keepers each node's keeper has reached.
     pub reach: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// What members' agents said of their programs; of one that is down, its last word.
+    /// The version that each member's agent last reported.
     pub programs: BTreeMap<NodeId, ProgramVersion>,
     /// This node, which runs fence agents itself where it can.
     pub me: Option<NodeId>,
@@ -85,25 +85,25 @@ pub struct Observations {
 /// Enough voters agreed that a session may expire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Agreement {
-    /// Who, in which incarnation.
+    /// The voters, each with its incarnation.
     pub agreed: Vec<(NodeId, Incarnation)>,
-    /// When what was noticed.
+    /// The failover timings so far.
     pub timeline: Timeline,
 }
 
 impl Observations {
-    /// Sessions whose nodes are not to be counted on.
+    /// The sessions whose nodes are presumed down.
     fn away(&self) -> BTreeSet<SessionId> {
         if self.deaf { self.agreed.keys().copied().collect() } else { self.silent.clone() }
     }
 
-    /// Sessions that must not be given anything.
+    /// The sessions that must not receive packages.
     fn barred(&self) -> Barred {
         Barred::new(self.newest, &self.arriving, &self.unleased, &self.away())
     }
 }
 
-/// Decides. The order of decisions is the order in which they should be carried out.
+/// Plans the leader's next actions, in execution order.
 pub fn plan(state: &State, seen: &Observations) -> Plan {
     let mut plan = Plan::default();
     if state.cluster.is_some() {
@@ -124,14 +124,14 @@ pub fn plan(state: &State, seen: &Observations) -> Plan {
     plan
 }
 
-/// What is decided about packages, while it is: each decision sees the earlier ones.
+/// The working state for planning packages, through which each decision accounts for the earlier ones.
 struct Draft<'s> {
     state: &'s State,
     seen: &'s Observations,
     barred: Barred,
     occupancy: Occupancy<'s>,
-    /// Packages that should run and that nobody works on, the most important first, none before what it needs; of equals the ones
-    /// that need most, for which it is hardest to find room.
+    /// The packages that should run and are not in maintenance. They are ordered by descending priority, then with
+    /// dependencies first, then by descending `needs`, because large packages are the hardest to place.
     wanted: Vec<(&'s PackageName, &'s PackageEntry)>,
 }
 
@@ -150,7 +150,7 @@ impl<'s> Draft<'s> {
         place_among(self.state, entry, &self.barred, &self.occupancy)
     }
 
-    /// The check for a move that the planner makes of its own accord.
+    /// The preflight check for automatic moves, which are subject to backoff.
     fn preflight(&self) -> Preflight<'_, 's> {
         Preflight { state: self.state, barred: &self.barred, backoff_at: Some(self.seen.wall) }
     }
@@ -160,7 +160,8 @@ impl<'s> Draft<'s> {
         stays(self.state, node).is_ok() && self.preflight().check(entry, node, &self.occupancy, None).is_ok()
     }
 
-    /// What waits for others that are on their way has its place already: nobody less important takes it meanwhile.
+    /// Reserves a node for a package whose dependencies all have one, so that no less important package takes the
+    /// capacity.
     fn reserve(&mut self, entry: &'s PackageEntry) {
         if bases(self.state, entry).iter().any(|base| self.occupancy.seat(&base.definition.name).is_none()) {
             return;

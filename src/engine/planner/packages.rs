@@ -1,5 +1,4 @@
-//! Silent sessions expire and what they owned moves; what cannot stay where it is moves away; packages without an owner get
-//! one.
+//! Expires unresponsive sessions, moves packages off unsuitable nodes, and assigns unowned packages.
 //!
 //! A newly registered keeper receives no packages until it answers a probe or the failure detection time has passed.
 
@@ -21,22 +20,22 @@ use crate::package::{Millis, NodeName, PackageName, Preference};
 
 /// Longer than a node takes to change its verdict on a `ping` address.
 const PINGS_SETTLE: Millis = Millis::from_secs(4);
-/// By how much what runs on every node may be well earlier on another node than on the preferred one, or on the owner.
+/// How long the preferred node or the owner is awaited after every-node resources became healthy on another node.
 const QUICKER_BY: Millis = Millis(1000);
 
-/// How long after the end of its session a node is waited for that may come back with the others.
+/// How long placement waits for a node to return after its session has ended.
 const RETURNS_WITHIN: Millis = Millis(5_000);
 
 /// A package that has had no owner for this long is waiting for a place, and no longer failing over.
 const WAITING_AFTER: Millis = Millis(5_000);
 
-/// How many packages at least have to leave nodes for want of answers, and within which time, before others wait.
+/// Moves off unreachable nodes are suspended only if at least this many happened within [`BRAKE`].
 const BRAKE_MIN: usize = 4;
 const BRAKE: Millis = Millis(60_000);
 const BRAKED: &str = "more than half of all packages moved within a minute because their nodes could not serve \
      clients, which suggests a network fault; such moves are suspended for up to a minute";
 
-/// A session that is silent is asked about; once enough voters agreed it expires, and its packages move in that entry.
+/// Collects agreements for each unresponsive session, and then proposes its expiry together with the takeovers.
 pub(super) fn expire_silent(draft: &mut Draft<'_>, plan: &mut Plan) {
     let (state, seen) = (draft.state, draft.seen);
     for (session, of) in state.sessions.iter().filter(|(id, _)| seen.silent.contains(*id) && !state.keeps_running(**id))
@@ -57,12 +56,12 @@ pub(super) fn expire_silent(draft: &mut Draft<'_>, plan: &mut Plan) {
     }
 }
 
-/// The port of a node whose datagrams alone do not come.
+/// The port of an unresponsive node whose agent still responds, so that only its datagrams are missing.
 fn unheard_port(state: &State, seen: &Observations, node: NodeId) -> Option<u16> {
     state.nodes.get(&node).filter(|_| seen.answering.contains(&node)).map(|member| member.address.port())
 }
 
-/// That a node's keeper is not heard.
+/// Describes a node whose keeper is unresponsive.
 fn silence(state: &State, seen: &Observations, node: NodeId) -> String {
     let name = state.name_of(node);
     unheard_port(state, seen, node).map_or_else(|| format!("{name} is unresponsive"), |port| unheard(&name, port))
@@ -75,7 +74,7 @@ fn takeovers(draft: &mut Draft<'_>, session: SessionId) -> Vec<Takeover> {
         .filter_map(|(name, entry)| {
             let owner = entry.owner.as_ref().filter(|o| o.session == session)?;
             draft.occupancy.take(name);
-            // It is given away by itself once its node is fenced.
+            // The package is assigned separately once its node is fenced.
             if state.must_fence(name, owner.node, session) {
                 return None;
             }
@@ -95,7 +94,7 @@ fn takeovers(draft: &mut Draft<'_>, session: SessionId) -> Vec<Takeover> {
         .collect()
 }
 
-/// What cannot stay where it is moves away, as an operator would move it. A silent owner loses it when its session expires.
+/// Plans switchovers for packages that cannot stay on their owner. Unresponsive owners are handled by expiry instead.
 pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
     let (state, seen) = (draft.state, draft.seen);
     let mut moved = BTreeSet::new();
@@ -104,7 +103,7 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
         let Some(owner) = entry.owner.as_ref().filter(|owner| draft.barred.get(owner.session).is_none()) else {
             continue;
         };
-        // What runs with another stops before that moves, and follows it.
+        // A dependent stops before its base moves, and is placed afterwards.
         let stops =
             || lack(state, entry).is_some() || bases(state, entry).iter().any(|b| moved.contains(&b.definition.name));
         let follows = !entry.definition.wishes.with.is_empty() || stops();
@@ -138,7 +137,8 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
             false => !is_voluntary || state.unready(name, to.node).is_none(),
         };
         let Some(to) = candidates.iter().find(passes) else {
-            // From level 3 on, a drain stops no other package. Before that, only for one that nothing else can hold back.
+            // From level 3 on, a drain preempts no other package. Before that, it does so only for a package without
+            // dependents.
             let may_preempt = !is_drained || (state.level < Level::THIRD && entry.needed_by.is_empty());
             if may_preempt && matches!(away, Away::Leaves(_)) {
                 make_room(draft, entry, &placement, plan);
@@ -166,8 +166,8 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
     }
 }
 
-/// Packages that cannot stay beside more important ones on their node, since one of them has another definition or the node another
-/// capacity; each with what is in its way.
+/// The packages that no longer fit alongside more important ones after a change of definition or capacity, each with
+/// the violated constraint.
 fn crowded<'s>(draft: &Draft<'s>) -> BTreeMap<&'s PackageName, Obstacle> {
     let mut beside: BTreeMap<NodeId, Load<'s>> = BTreeMap::new();
     let mut found = BTreeMap::new();
@@ -186,8 +186,8 @@ fn crowded<'s>(draft: &Draft<'s>) -> BTreeMap<&'s PackageName, Obstacle> {
     found
 }
 
-/// Whether so many packages have left nodes lately because clients got no answer there that it looks like the network: where it
-/// flaps, moving after it only adds to the outage.
+/// Whether so many packages have recently left unreachable nodes that a network fault is likely. On a flapping network,
+/// further moves only prolong the outage.
 fn is_braked(draft: &Draft<'_>) -> bool {
     let has_fled = |entry: &PackageEntry| {
         let owner = entry.owner.as_ref();
@@ -208,9 +208,9 @@ fn stays_despite_ping(state: &State, entry: &PackageEntry, [owner, next]: [NodeI
 
 /// Why a package is to leave its owner.
 enum Away {
-    /// The owner does not stay.
+    /// The owner is being vacated, or the package no longer fits there.
     Leaves(Obstacle),
-    /// Clients get no answer there; it leaves only for a node where they do.
+    /// The owner cannot serve clients. The package moves only to a node that can.
     Unreached(String),
 }
 
@@ -220,7 +220,7 @@ fn why_away(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<Aw
     leaves.or_else(|| together.into_iter().find_map(|one| unreached(state, one, owner.node)).map(Away::Unreached))
 }
 
-/// Who said that it is about to end and is still there takes part again.
+/// Cancels the shutdown announcements of nodes that are still up after [`ENDING_LASTS`].
 pub(super) fn keep_who_stays(state: &State, seen: &Observations, plan: &mut Plan) {
     for (session, ending) in &state.ending {
         if is_over(ENDING_LASTS, ending.since, seen.wall) {
@@ -231,10 +231,10 @@ pub(super) fn keep_who_stays(state: &State, seen: &Observations, plan: &mut Plan
     }
 }
 
-/// Gives every package that should run and has no owner to its preferred eligible node, or says why it cannot.
+/// Assigns each unowned package that should run to its best eligible node, or notes why it cannot.
 ///
-/// Those that have to leave their owner are given a place with them, each in its turn, and whoever is to go where one of them
-/// still is waits for that. So who goes where does not depend on who stops first.
+/// Packages that are leaving their owner get a reservation in the same pass, and a package waits if its target is still
+/// occupied by one of them. The placement therefore does not depend on the order in which packages stop.
 pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
     let (state, seen) = (draft.state, draft.seen);
     let mut present = draft.occupancy.clone();
@@ -305,8 +305,8 @@ fn yields_to_switchover(draft: &Draft<'_>, entry: &PackageEntry, node: NodeId) -
         && is_reserved(state, entry, node, &draft.occupancy, now)
 }
 
-/// The node for which a package waits because in a moment it may be the better one: one that stands earlier in the list, or, for a
-/// package that wishes to be spread, any that has only just come up or may be about to.
+/// A node that is worth waiting for because it may soon be the better choice: one that is listed earlier or, with
+/// balanced placement, any that has just come up or may be about to return.
 fn awaited<'p>(draft: &Draft<'_>, entry: &PackageEntry, placement: &'p Placement) -> Option<&'p NodeName> {
     if entry.definition.wishes.placement == Preference::Listed {
         return placement.awaited(&entry.definition.nodes);
@@ -322,8 +322,8 @@ fn awaited<'p>(draft: &Draft<'_>, entry: &PackageEntry, placement: &'p Placement
     placement.ruled_out.iter().find(comes).map(|ruled| &ruled.name)
 }
 
-/// The node for which a package waits because what runs on every node is starting there for the first time: as long as that may
-/// take where it is well nowhere yet, and for a moment where a less preferred node was quicker.
+/// A node that is worth waiting for because its every-node resources are starting for the first time. The wait lasts
+/// for their start timeout if no node is healthy, and is brief if a less preferred node already is.
 fn coming<'p>(entry: &PackageEntry, placement: &'p Placement, now: WallMillis) -> Option<&'p NodeName> {
     let coming = placement.candidates.iter().find(|candidate| candidate.is_coming)?;
     let rank = |candidate: &Candidate| entry.definition.nodes.iter().position(|name| *name == candidate.name);
@@ -334,7 +334,7 @@ fn coming<'p>(entry: &PackageEntry, placement: &'p Placement, now: WallMillis) -
     is_waited_for.then_some(&coming.name)
 }
 
-/// Whether what runs on every node is well there so lately that a node which started it at the same time may follow.
+/// Whether the every-node resources on `node` became healthy so recently that other nodes may be about to follow.
 fn is_just_well(entry: &PackageEntry, node: NodeId, now: WallMillis) -> bool {
     entry.every_node.get(&node).is_some_and(|report| !is_over(QUICKER_BY, report.since, now))
 }
@@ -355,8 +355,8 @@ fn assign(name: &PackageName, entry: &PackageEntry, to: &Candidate) -> Decision 
     Decision { step: Step::Propose(command), why: said }
 }
 
-/// A node that failed may be tried again after its pause; where failures are not counted yet, after ten minutes. One that was
-/// not counted, because it is from before that, is tried at once.
+/// Makes failed nodes eligible again after their backoff, or after ten minutes at level 1. A failure that predates
+/// level 2 has no count, and is cleared immediately after the upgrade.
 pub(super) fn forget_old_failures(state: &State, seen: &Observations, plan: &mut Plan) {
     let uncounted = if state.level >= Level::SECOND { Millis(0) } else { FAILURE_LASTS };
     for (package, entry) in &state.packages {

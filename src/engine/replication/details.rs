@@ -38,7 +38,7 @@ pub struct Guidance {
     /// The current ownership, and whether the last primary is about to resume under it (R13).
     pub(crate) token: Option<Token>,
     pub(crate) is_resuming: bool,
-    /// While it is, the WAL of each other running in-sync copy; none until that copy has reported it.
+    /// While resuming, the WAL end of each other running in-sync copy; `None` until that copy has reported it.
     pub(crate) standby_wal: Vec<Option<WalEnd>>,
 }
 

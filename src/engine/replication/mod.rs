@@ -213,7 +213,7 @@ impl<'s> Group<'s> {
         self.state.session_of(node).is_some()
     }
 
-    /// Whether the data may be on a node that is no member. Force-standalone forgets the other nodes and their copies.
+    /// Whether the data may be on a node that is not a member. Force-standalone drops the other nodes and their copies.
     fn lacks_nodes(self) -> bool {
         self.state.standalone.is_some() || self.listed().count() < self.entry.definition.nodes.len()
     }

@@ -249,7 +249,8 @@ fn withdraw(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> 
     Some(Change::Drop { node: me, is_unfit: true, why: why.to_owned() })
 }
 
-/// Only a candidate is judged: any other replica catches up from the primary.
+/// Whether the copy is below the floor. Only a promotion candidate is checked; any other replica catches up from the
+/// primary.
 fn is_reverted(group: Group<'_>, seen: &Observation) -> bool {
     let is_behind = |positions: &Positions| positions.is_replay_idle && positions.current < group.stored.floor;
     seen.binding.is_some()

@@ -13,9 +13,7 @@ use crate::engine::{LogIndex, Token};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Observation {
-    /// What the service does.
     pub role: Role,
-    /// What is on disk.
     pub content: Content,
     /// The port on which it serves replicas, if the driver knows it.
     pub port: Option<u16>,
@@ -41,7 +39,7 @@ pub struct Observation {
     pub problem: Option<String>,
 }
 
-/// What a service does.
+/// The replication role of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -63,12 +61,14 @@ pub enum Content {
     /// Not inspected yet.
     #[default]
     Unknown,
-    /// Nothing.
     Empty,
     /// Files that are not a usable copy.
     Damaged,
     /// A copy of `dataset`. It has no `id` until pkgctl has taken it over.
-    Data { dataset: u64, id: Option<CopyId> },
+    Data {
+        dataset: u64,
+        id: Option<CopyId>,
+    },
 }
 
 impl Content {
@@ -122,9 +122,7 @@ pub struct Follower {
 /// The part of an observation that is stored in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
-    /// What the service does.
     pub role: Role,
-    /// What is on disk.
     pub content: Content,
     /// The port on which it serves replicas.
     pub port: Option<u16>,

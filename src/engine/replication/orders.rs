@@ -14,7 +14,7 @@ use crate::package::{NodeName, PackageName};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Orders {
-    /// The revision that they follow from.
+    /// The revision from which the orders derive.
     pub revision: LogIndex,
     /// The state of the copy; none if the log does not know it, in which case its data must not be touched.
     pub state: Option<SyncState>,
@@ -45,7 +45,6 @@ pub struct Orders {
 pub struct Upstream {
     /// The entry of its claim.
     pub claim: LogIndex,
-    /// Its name.
     pub node: NodeName,
     /// Its own address, never the floating one.
     pub address: IpAddr,
@@ -56,7 +55,6 @@ pub struct Upstream {
 /// A copy in the wait set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its node.
     pub node: NodeName,
     /// The copy that the log names.
     pub id: CopyId,

@@ -11,9 +11,7 @@ use crate::package::{NodeName, PackageName};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ReplicaView {
-    /// The package.
     pub package: PackageName,
-    /// The node.
     pub node: NodeName,
     /// `primary`, `replica` or `stopped`.
     pub role: Role,

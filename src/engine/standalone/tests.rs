@@ -1,4 +1,4 @@
-//! What is left of a state with which a node goes on alone.
+//! The state that results from force-standalone.
 
 use super::*;
 use crate::engine::apply::tests::{Log, alone, p1};

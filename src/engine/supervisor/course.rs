@@ -1,4 +1,4 @@
-//! What a package's resources have been through: which came up or went down, when, and how long it took.
+//! Records when a package's resources started, stopped or failed, and how long each transition took.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::engine::event::{ResourceStep, StepEnd};
 use crate::engine::state::ResourceState;
 use crate::package::{Millis, ResourceName};
 
-/// A resource's way from one state into another, on this node's clock.
+/// A completed state transition of a resource, timed on this node's clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turn {
     name: ResourceName,
@@ -18,25 +18,25 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// As it is told now.
+    /// Converts the transition for a report that is sent at `now`.
     pub fn told(&self, now: VoterTime) -> ResourceStep {
         let (ago, took) = (Millis::from(now.since(self.at)), Millis::from(self.took));
         ResourceStep { name: self.name.clone(), end: self.end, ago, took }
     }
 }
 
-/// Follows the states of resources, and keeps their turns until somebody is told.
+/// Tracks the states of resources, and buffers their transitions until they are reported.
 #[derive(Clone, Debug, Default)]
 pub struct Course {
-    /// The state that each was in last, and since when.
+    /// Each resource's last state, and when it entered that state.
     seen: BTreeMap<ResourceName, (ResourceState, VoterTime)>,
-    /// Those that go down for what checks have found.
+    /// The resources that are being stopped because their health checks failed.
     ill: BTreeSet<ResourceName>,
     turns: Vec<Turn>,
 }
 
 impl Course {
-    /// Looks at how they are now; what checks have found has been so since the first that failed.
+    /// Records the transitions to the current states. A health failure is dated from the first failed check.
     pub fn look<'a>(
         &mut self,
         states: impl Iterator<Item = (&'a ResourceName, ResourceState, Option<VoterTime>)>,
@@ -75,18 +75,18 @@ impl Course {
         }
     }
 
-    /// The turns since somebody was told last.
+    /// The transitions that have not been reported yet.
     pub fn turns(&self) -> &[Turn] {
         &self.turns
     }
 
-    /// The same, for whoever tells of them.
+    /// Removes and returns the unreported transitions.
     pub fn take(&mut self) -> Vec<Turn> {
         std::mem::take(&mut self.turns)
     }
 }
 
-/// What a change of state comes to; none while it is under way.
+/// The outcome of a state change; `None` if the transition is still in progress.
 fn end(before: ResourceState, after: ResourceState) -> Option<StepEnd> {
     match (before, after) {
         (_, ResourceState::Up) => Some(StepEnd::Up),
@@ -95,7 +95,7 @@ fn end(before: ResourceState, after: ResourceState) -> Option<StepEnd> {
         (ResourceState::Up | ResourceState::Starting, ResourceState::Down | ResourceState::Dying) => {
             Some(StepEnd::Failed)
         }
-        // It was started again before anybody looked.
+        // The resource failed and was restarted between two observations.
         (ResourceState::Up, ResourceState::Starting) => Some(StepEnd::Failed),
         (_, ResourceState::Starting | ResourceState::Stopping | ResourceState::Down | ResourceState::Dying) => None,
     }

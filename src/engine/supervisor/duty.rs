@@ -1,4 +1,4 @@
-//! What the replicated state wants of this node for one package.
+//! Derives from the replicated state what a node must do with a package.
 
 use std::sync::Arc;
 
@@ -9,48 +9,41 @@ use crate::engine::state::{Desired, Eligibility, PackageEntry, State};
 use crate::engine::{LogIndex, NodeId, SessionId, Token};
 use crate::package::{NodeName, On, Package, Resource};
 
-/// What the replicated state wants of this node for one package.
+/// The goal that the replicated state sets for one supervisor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Duty {
-    /// It is not this node's.
+    /// The package does not belong on this node.
     #[default]
     None,
-    /// Bring it up and keep it up.
+    /// Start the resources and keep them running.
     Own {
-        /// The ownership.
         token: Token,
-        /// Its session.
         session: SessionId,
-        /// What to run.
         definition: Arc<Package>,
-        /// Somebody works on it: it is watched, and nothing of it is started or stopped.
+        /// The package is in maintenance: its resources are monitored but not started or stopped.
         hands_off: bool,
     },
-    /// Take it down and release it.
+    /// Stop the resources and release the package.
     Yield {
-        /// The ownership.
         token: Token,
-        /// Its session.
         session: SessionId,
-        /// What runs.
         definition: Arc<Package>,
-        /// Why, for people.
+        /// The reason, for the operator.
         why: String,
     },
 }
 
-/// What a duty follows from. It is compared at every look at the replicated state; the duty itself is made only when it has
-/// changed.
+/// A cheap summary of the inputs to a [`Duty`]. The agent compares it whenever it reads the state, and rebuilds the
+/// duty only if it has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grounds {
-    /// The ownership.
     pub token: Token,
     session: SessionId,
     /// The entry that stored the definition.
     revision: LogIndex,
     /// The package has to leave this node.
     yields: bool,
-    /// Somebody works on it.
+    /// The package is in maintenance.
     hands_off: bool,
     stage: Stage,
     /// The package uses a provider, and is being switched over from another node.
@@ -58,7 +51,7 @@ pub struct Grounds {
 }
 
 impl Grounds {
-    /// Those of the duty of `node` whose keeper holds `session`, for one package; none where it has none.
+    /// The summary for the owner's resources; `None` unless `session` owns the package.
     pub fn of(state: &State, node: NodeId, session: SessionId, entry: &PackageEntry) -> Option<Self> {
         let owner = entry.owner.as_ref().filter(|o| o.session == session)?;
         let yields = reason_to_yield(state, node, entry).is_some();
@@ -70,7 +63,7 @@ impl Grounds {
         Some(Self { token: owner.token, session, revision: entry.revision, yields, hands_off, stage, can_return })
     }
 
-    /// The same for what runs on every node of the package's list; none where it has nothing of the kind there.
+    /// The summary for the every-node resources; `None` if the package has none or does not list `node`.
     pub fn everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Option<Self> {
         let name = &state.nodes.get(&node)?.name;
         entry.definition.on(On::EveryNode).next()?;
@@ -94,12 +87,12 @@ impl Grounds {
         self.stage
     }
 
-    /// Whether it is to be taken down.
+    /// Whether the resources must be stopped.
     pub fn yields(self) -> bool {
         self.yields
     }
 
-    /// The same where the package has to leave this node for another reason too, or not.
+    /// A copy that also requires a stop if `yields` is true.
     pub fn or_yields(self, yields: bool) -> Self {
         Self { yields: self.yields || yields, ..self }
     }
@@ -115,7 +108,7 @@ pub fn duty(state: &State, node: NodeId, session: SessionId, entry: &PackageEntr
     }
 }
 
-/// The same for what runs on every node of the package's list: under no ownership, whoever has one.
+/// The duty of `node` for the package's every-node resources, which need no ownership.
 pub fn duty_everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Duty {
     let (Some(_), Some(member)) = (Grounds::everywhere(state, node, entry), state.nodes.get(&node)) else {
         return Duty::None;
@@ -128,8 +121,8 @@ pub fn duty_everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Dut
     }
 }
 
-/// Only an operator keeps it from a node, that the package itself has failed there says nothing of it; and it stays until the
-/// package has left.
+/// Why the every-node resources must not run on `node`. Only an operator's action stops them, not a failure of the
+/// package there, and they keep running while the node owns the package.
 fn why_not_here(state: &State, node: NodeId, entry: &PackageEntry, name: &NodeName) -> Option<String> {
     if entry.owner.as_ref().is_some_and(|owner| owner.node == node) {
         return None;
@@ -155,12 +148,12 @@ fn is_worked_on(state: &State, entry: &PackageEntry) -> bool {
     state.maintenance.of(&entry.definition.name).is_some()
 }
 
-/// It stops once nothing is there any more that needs it.
+/// [`reason_to_stop`], deferred until the package's dependents have stopped.
 fn reason_to_yield(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
     reason_to_stop(state, node, entry).filter(|_| stops_first(state, entry).is_none())
 }
 
-/// Why its owner has to stop it, for its own sake or for what it needs.
+/// Why the owner must stop the package, including because of unmet dependencies.
 pub fn reason_to_stop(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
     let parted =
         || parted(state, entry, node).map(|base| format!("it must run with '{base}', which is not on this node"));
@@ -168,7 +161,7 @@ pub fn reason_to_stop(state: &State, node: NodeId, entry: &PackageEntry) -> Opti
     reason_to_leave(state, node, entry).or_else(lacks)
 }
 
-/// Why it has to leave its owner, whatever it needs and is needed by.
+/// Why the package must leave its owner, ignoring dependencies and dependents.
 pub fn reason_to_leave(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
     match entry.desired {
         Desired::Halted => return Some("the package was stopped everywhere".to_owned()),

@@ -1,29 +1,29 @@
-//! How a program ended by itself, and what that says of how it was started.
+//! Describes the unexpected exit of a program, and detects programs that daemonize.
 
 use std::fmt;
 
-/// What a program is to do that ended well, but not because anybody asked it to.
+/// The advice for a program that exits successfully without being stopped.
 const REMEDY: &str = "a program must stay in the foreground: add its foreground option (`-f`, `--foreground`, `--nodaemon`; nginx: \
      `-g 'daemon off;'`)";
 
-/// How a program ended by itself.
+/// The unexpected exit of a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// In words: `exit code 1`, `signal 9`.
+    /// A description such as `exit code 1` or `signal 9`.
     pub how: String,
-    /// With exit code 0: it has done what it was there for.
+    /// The exit code was 0.
     pub is_well: bool,
-    /// What it had started ran on.
+    /// Child processes kept running.
     pub left_others: bool,
 }
 
 impl Ended {
-    /// Whether it has put itself into the background, which it will do each time.
+    /// Whether the program has daemonized, which it would do again after a restart.
     pub(super) fn is_in_background(&self) -> bool {
         self.is_well && self.left_others
     }
 
-    /// What its definition lacks, if its end shows that. `soon`: it ended soon after its start.
+    /// Advice on the definition, if the exit suggests a mistake in it. `soon` means that it closely followed the start.
     pub(super) fn remedy(&self, soon: bool) -> Option<&'static str> {
         (self.is_in_background() || self.is_well && soon).then_some(REMEDY)
     }

@@ -1,7 +1,7 @@
-//! When a resource is asked how it is, and what its answers come to. Pure.
+//! Schedules health checks and evaluates their results. Pure.
 //!
-//! A start ends when the first check passes: what comes after the resource can rely on it. From then on a check that fails
-//! is one of a row, and only the whole row means that the resource is ill.
+//! A start is complete only when the first check passes, so that later resources can rely on it. After that, a resource
+//! becomes unhealthy only after the configured number of consecutive failures.
 
 use std::time::Duration;
 
@@ -12,70 +12,64 @@ use crate::engine::{Token, VoterTime};
 use crate::package::kind::Hold;
 use crate::package::{Millis, ResourceName};
 
-/// Time from a check that failed to the next, as long as none has passed; it doubles, up to the check's own.
+/// The initial retry interval until the first check passes. It doubles, up to the check's own interval.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Time to the next check after one of which nothing can be said.
+/// The retry interval after an inconclusive check.
 const AGAIN_SOON: Duration = Duration::from_millis(500);
 
-/// What a check has come to.
+/// The result of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// As it should be.
+    /// The check passed.
     Well,
-    /// Not as it should be, or no answer in time.
-    Ill {
-        /// What was seen.
-        why: String,
-    },
-    /// Nothing of it runs, for certain.
-    Gone {
-        /// What was seen.
-        why: String,
-    },
-    /// The machine stood still meanwhile: a late answer says nothing of the resource.
+    /// The check failed or timed out.
+    Ill { why: String },
+    /// The resource is definitely not running.
+    Gone { why: String },
+    /// Inconclusive: the machine stalled during the check, so a late response proves nothing.
     Unknown,
 }
 
-/// How a resource is, as far as it was asked.
+/// The health check state of one resource.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Health {
-    /// It is being asked.
+    /// A check is in progress.
     is_asked: bool,
-    /// Not to be asked before.
+    /// When the next check is due.
     next_at: Option<VoterTime>,
-    /// Checks in a row that failed.
+    /// The number of consecutive failed checks.
     failed: u32,
-    /// When the first of them did.
+    /// The time of the first of those failures.
     failing_since: Option<VoterTime>,
-    /// What the last one saw that failed; none once one has passed.
+    /// The error of the last failed check; cleared when one passes.
     seen: Option<String>,
-    /// The last check found nothing of it. For a provider: the traffic was not redirected to this node.
+    /// The last check found the resource not running. For a provider: the traffic was not redirected to this node.
     pub(super) is_gone: bool,
-    /// It has to pass its first check by then.
+    /// The time by which the first check must pass.
     trial_ends: Option<VoterTime>,
-    /// The row is full: it is to be stopped and started again.
+    /// The failure threshold was reached, and the resource must be restarted.
     pub(super) is_ill: bool,
-    /// It is to go down for what checks have found since then.
+    /// Set if failed checks require a stop: the time of the first failure.
     pub(super) ill_since: Option<VoterTime>,
     /// Checks that must still pass before a changed check is known to work.
     unverified: u8,
 }
 
 impl Health {
-    /// Its start is done but for the first check.
+    /// Starts waiting for the first successful check, which completes the start.
     pub(super) fn begin_trial(&mut self, until: VoterTime) {
         *self = Self { trial_ends: Some(until), ..Self::default() };
     }
 
-    /// It is being stopped, so its first check is no longer awaited.
+    /// Stops waiting for the first check, because the resource is being stopped.
     pub(super) fn end_trial(&mut self) {
         self.trial_ends = None;
     }
 
-    /// The definition has another check, or none.
+    /// Called when a new definition changes or removes the check.
     pub(super) fn replace_check(&mut self, has_check: bool, now: VoterTime) {
         if has_check {
-            // An answer that is on its way belongs to the previous check.
+            // A pending result belongs to the previous check.
             (self.unverified, self.failed, self.next_at) = (1 + u8::from(self.is_asked), 0, Some(now));
         } else {
             *self = Self { is_ill: self.is_ill, ..Self::default() };
@@ -86,12 +80,12 @@ impl Health {
         self.unverified == 0
     }
 
-    /// Whether its first check is waited for.
+    /// Whether the first check has yet to pass.
     pub(super) fn is_on_trial(&self) -> bool {
         self.trial_ends.is_some()
     }
 
-    /// When something is due.
+    /// The times of the next check and of the first check's deadline.
     pub(super) fn wakes(&self) -> impl Iterator<Item = VoterTime> {
         self.next_at.filter(|_| !self.is_asked && !self.is_ill).into_iter().chain(self.trial_ends)
     }
@@ -130,7 +124,7 @@ impl Slot {
         })
     }
 
-    /// What there is to show: how it runs, and what is wrong with it.
+    /// The detail to report, including any pending health problem.
     pub(super) fn shown(&self) -> String {
         match &self.health.seen {
             Some(seen) if self.resource.uses_provider() => seen.clone(),
@@ -141,19 +135,19 @@ impl Slot {
 }
 
 impl Work {
-    /// When its resources are to be asked, or have to have answered.
+    /// The times at which checks are due or must have passed.
     pub(super) fn asks(&self) -> impl Iterator<Item = VoterTime> {
         self.slots.iter().filter(|slot| slot.resource.check.is_some()).flat_map(|slot| slot.health.wakes())
     }
 
-    /// The next resource that is to be asked how it is.
+    /// Begins the next check that is due.
     fn ask(&mut self, now: VoterTime) -> Option<Action> {
         let slot = self.slots.iter_mut().find(|slot| slot.is_to_be_asked(now))?;
         slot.health.is_asked = true;
         Some(Action::Check { resource: slot.resource.clone(), token: self.token, session: self.session })
     }
 
-    /// The stop that is owed to a resource that is to be started again because it was ill.
+    /// Stops an unhealthy resource so that it can be restarted.
     pub(super) fn stop_ill(&mut self) -> Option<Action> {
         let slot = self.slots.iter_mut().find(|slot| slot.health.is_ill)?;
         slot.state = ResourceState::Stopping;
@@ -168,20 +162,20 @@ impl Supervisor {
         slots.any(|slot| slot.resource.name == *name && (slot.health.is_on_trial() || !slot.health.is_verified()))
     }
 
-    /// What is asked how it is: whatever is up, or nearly, and is to stay.
+    /// The work whose resources are checked: that of the current ownership, unless it is stopping or has failed.
     pub(super) fn asked(&self) -> Option<&Work> {
         let Duty::Own { token, .. } = &self.duty else { return None };
         let stays = |work: &&Work| work.giving_up.is_none() && matches!(work.phase, Phase::Starting | Phase::Running);
         self.work.as_ref().filter(|work| work.token == *token && work.update.failure.is_none()).filter(stays)
     }
 
-    /// The next question that is due.
+    /// The next check that is due.
     pub(super) fn ask(&mut self, now: VoterTime) -> Option<Action> {
         self.asked()?;
         self.work.as_mut()?.ask(now)
     }
 
-    /// A check has ended.
+    /// Processes the result of a check.
     pub(super) fn checked(&mut self, name: &ResourceName, token: Token, finding: Finding, now: VoterTime) {
         let Some(work) = self.work.as_mut().filter(|work| work.token == token) else { return };
         let Some(slot) = work.slots.iter_mut().find(|slot| slot.resource.name == *name) else { return };
@@ -217,7 +211,7 @@ impl Supervisor {
                 let pause = FIRST_PAUSE * 2_u32.saturating_pow(slot.health.failed.min(16));
                 slot.health.next_at = Some(now + pause.min(check.every.duration()));
                 slot.health.failed += 1;
-                // Most need a moment; what takes longer is said, once.
+                // Most services need a moment to become healthy, so only a longer wait is reported, once.
                 if slot.health.failed == SAID_AFTER && !slot.is_manual {
                     let note = format!("{name} has started but is not healthy yet: {why}");
                     self.reports.push(work.report(note));
@@ -252,7 +246,7 @@ impl Supervisor {
         if work.update.is_starting() || work.update.failure.is_some() {
             return work.give_up(said, &mut self.reports);
         }
-        // What others lie on cannot be taken from under them.
+        // Storage and addresses cannot be restarted while other resources use them.
         let may_restart =
             matches!(slot.resource.kind.hold(), Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_));
         match slot.may_restart(now).filter(|_| may_restart) {
@@ -270,5 +264,5 @@ impl Supervisor {
     }
 }
 
-/// Checks that fail before the first one has passed, after which that is said.
+/// The number of failed checks after which a slow start is reported.
 const SAID_AFTER: u32 = 4;

@@ -1,19 +1,20 @@
-//! How one package goes up and down on one node: inputs in, one action out. Pure.
+//! The state machine that starts, monitors and stops one package on one node. It turns inputs into actions and performs
+//! no I/O.
 //!
-//! The leader decides who owns a package; the owner's supervisor decides how it gets there: resources start in order
-//! and stop in reverse, a program that ends is restarted in place within its window, after a pause if it keeps ending, a
-//! start that fails hands the package back, a stop that fails holds it here. Deadlines belong to the keeper; this machine
-//! only works within them.
+//! The leader chooses the owner, and the owner's supervisor does the rest. Resources start in order and stop in
+//! reverse. A program that exits is restarted in place up to its limit, with backoff. A failed start releases the
+//! package, and a failed stop holds it on this node. Lease deadlines are enforced by the keeper.
 //!
-//! A package runs once everything is up *and* its programs are known to stay: each has had a good run (`restarts`). Nothing
-//! waits for that but the word `running`. What has a `check` is up once that has passed, and asked on from then on (`health`).
+//! A package is reported as `running` once all resources are up *and* its programs have stayed up for a minimum time
+//! (`restarts`). That wait delays only the report. A resource with a `check` is up once the check passes, and is then
+//! checked periodically (`health`).
 //!
-//! What runs on every node of a package's list has a supervisor of its own there: the same machine without an ownership. It never
-//! gives up, and has nothing to release.
+//! Every-node resources have a separate supervisor on each node. It has no ownership to release, and retries
+//! indefinitely.
 //!
-//! One action is under way at a time, and beside it the openings of addresses: an address that is set is asked for on
-//! the network for a while before it may answer, and what comes after it in the order starts meanwhile. An outcome, an
-//! exit, a lapse or a new duty comes back as an [`Input`], and [`Supervisor::next`] says what to do now.
+//! Only one start, stop or release is in progress at a time; checks and *openings* run concurrently. Opening an address
+//! means probing the network for conflicts before it may carry traffic, and later resources start meanwhile. Results,
+//! exits, lapses and new duties arrive as an [`Input`], and [`Supervisor::next`] returns the next action.
 //!
 //! A release first stops every resource (rule 20), because a previous agent's start may still be in progress. A start
 //! that a lease rule refuses is not a failure.
@@ -46,162 +47,86 @@ use super::{SessionId, Token, VoterTime};
 use crate::package::kind::Hold;
 use crate::package::{On, Package, Resource, ResourceName};
 
-/// What happened.
+/// An event for the supervisor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// What the replicated state wants of this node.
+    /// A new goal from the replicated state.
     Duty(Duty),
-    /// The keeper's inventory when the agent attached: what of that ownership is up already. Follows the first
-    /// duty, before the first [`Supervisor::next`].
+    /// The resources that the keeper was already running when the agent attached. It must follow the first duty and
+    /// precede the first [`Supervisor::next`].
     Adopt {
-        /// The ownership it runs under.
         token: Token,
-        /// Which resources are up.
         up: BTreeSet<ResourceName>,
-        /// How far the log has it under this ownership; none if nothing was reported yet.
+        /// The phase last reported under this ownership, if any.
         said: Option<Phase>,
     },
-    /// The action under way has ended.
+    /// The start, stop or release in progress has finished.
     Settled(Settled),
-    /// The start under way waits for something that may still come.
-    Waits {
-        /// Which resource.
-        resource: ResourceName,
-        /// Under which ownership.
-        token: Token,
-        /// For what.
-        why: String,
-    },
+    /// The start in progress is waiting for a prerequisite, such as a device.
+    Waits { resource: ResourceName, token: Token, why: String },
     /// An [`Action::Open`] has ended.
-    Opened {
-        /// Which resource.
-        resource: ResourceName,
-        /// Under which ownership.
-        token: Token,
-        /// How.
-        settled: Settled,
-    },
-    /// A program ended by itself.
-    Exited {
-        /// Which resource.
-        resource: ResourceName,
-        /// Under which ownership.
-        token: Token,
-        /// How.
-        ended: Ended,
-    },
+    Opened { resource: ResourceName, token: Token, settled: Settled },
+    /// A program exited unexpectedly.
+    Exited { resource: ResourceName, token: Token, ended: Ended },
     /// An [`Action::Check`] has ended.
-    Checked {
-        /// Which resource.
-        resource: ResourceName,
-        /// Under which ownership.
-        token: Token,
-        /// What it has come to.
-        finding: Finding,
-    },
-    /// The lease ended and took this resource down; or somebody else on the node has.
-    Lapsed {
-        /// Which resource.
-        resource: ResourceName,
-        /// Under which ownership.
-        token: Token,
-        /// What ended it.
-        why: String,
-    },
-    /// The session is over: everything under it is down.
-    SessionOver {
-        /// Which one.
-        session: SessionId,
-    },
-    /// Time passed; asked for by [`Supervisor::wake`].
+    Checked { resource: ResourceName, token: Token, finding: Finding },
+    /// The resource was stopped by the lease deadline, or from outside pkgctl.
+    Lapsed { resource: ResourceName, token: Token, why: String },
+    /// The session has ended, and all its resources are down.
+    SessionOver { session: SessionId },
+    /// The time returned by [`Supervisor::wake`] has come.
     Tick,
 }
 
-/// How an action ended.
+/// The result of an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settled {
-    /// Well.
     Done {
-        /// What to show for it: `pid 4711`.
+        /// Text for the status, such as `pid 4711`.
         detail: String,
     },
-    /// It has failed.
     Failed {
-        /// Why.
         why: String,
     },
-    /// It was refused by a rule: there is no lease to act under now.
+    /// A lease rule forbids the action at present.
     Refused {
-        /// Which rule.
         why: String,
     },
 }
 
-/// What to do now.
+/// An operation that the caller must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Start this resource under this ownership.
-    Start {
-        /// Which one, as defined.
-        resource: Resource,
-        /// The ownership.
-        token: Token,
-        /// Its session.
-        session: SessionId,
-    },
-    /// End the start of this resource, beside whatever else is under way. Answered by [`Input::Opened`].
-    Open {
-        /// Which one, as defined.
-        resource: Resource,
-        /// The ownership.
-        token: Token,
-        /// Its session.
-        session: SessionId,
-    },
-    /// Ask this resource how it is, beside whatever else is under way. Answered by [`Input::Checked`].
-    Check {
-        /// Which one, as defined.
-        resource: Resource,
-        /// The ownership.
-        token: Token,
-        /// Its session.
-        session: SessionId,
-    },
-    /// Stop this resource in good order.
+    Start { resource: Resource, token: Token, session: SessionId },
+    /// Complete the start of this resource, concurrently with other actions. The result is [`Input::Opened`].
+    Open { resource: Resource, token: Token, session: SessionId },
+    /// Run this resource's health check, concurrently with other actions. The result is [`Input::Checked`].
+    Check { resource: Resource, token: Token, session: SessionId },
+    /// Stop this resource gracefully.
     Stop {
-        /// Which one, as defined when it was started.
+        /// The resource as it was defined when it started.
         resource: Resource,
-        /// The ownership.
         token: Token,
-        /// Its session.
         session: SessionId,
     },
     /// Have the keeper record the token, then put the release into the log (rules 20 and 21).
-    Release {
-        /// The ownership.
-        token: Token,
-        /// Its session.
-        session: SessionId,
-        /// How it ended.
-        outcome: ReleaseOutcome,
-    },
+    Release { token: Token, session: SessionId, outcome: ReleaseOutcome },
 }
 
-/// A change worth telling the cluster.
+/// A change of status to report to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Under which ownership.
     pub token: Token,
-    /// How far.
     pub phase: Phase,
     /// Each resource, in start order.
     pub resources: Vec<ResourceReport>,
-    /// What changed.
+    /// A description of the change.
     pub note: String,
 }
 
 impl Report {
-    /// As a line of a log, where nothing else says the phase: `stopping: n1 was disabled by root`.
+    /// The report as a log line, with the phase where the note does not imply it: `stopping: n1 was disabled by root`.
     pub fn line(&self) -> String {
         match self.phase {
             Phase::Starting | Phase::Running => self.note.clone(),
@@ -210,24 +135,24 @@ impl Report {
     }
 }
 
-/// How long a failed stop waits before it is tried again.
+/// The delay before a failed stop is retried.
 pub const STOP_RETRY: Duration = Duration::from_secs(2);
 
-/// How long a refused start, or a resource whose guard lapsed, waits for word of its session.
+/// The delay before a start is retried after a refusal or lapse. It lets the end of the session be reported first.
 pub const REFUSED_RETRY: Duration = Duration::from_millis(100);
 
-/// How long starts are refused before another node is tried: a lease that has not begun by then may never.
+/// How long starts may be refused before another node is tried, because the lease may never be granted.
 pub const REFUSED_MAX: Duration = Duration::from_secs(5);
 
-/// How often a filesystem that was lost is mounted again here, before another node is tried.
+/// How often lost storage is restarted in place before another node is tried.
 const LOSSES_MAX: u32 = 3;
-/// The window in which that is counted.
+/// The window for [`LOSSES_MAX`].
 const LOSSES_WITHIN: Duration = Duration::from_secs(600);
 
-/// The window in which restarts of what runs on every node are counted; nothing limits them.
+/// The window in which restarts of every-node resources are counted. They have no limit.
 const COUNTED_WITHIN: Duration = Duration::from_secs(600);
 
-/// One package on this node.
+/// Supervises one package on this node.
 #[derive(Clone, Debug, Default)]
 pub struct Supervisor {
     duty: Duty,
@@ -236,16 +161,17 @@ pub struct Supervisor {
     can_return: bool,
     /// The every-node resources on this node are down.
     is_local_service_down: bool,
-    /// The ownership being worked on; none when nothing of the package is here.
+    /// The supervised ownership and its resources, if there is one.
     work: Option<Work>,
-    /// An action is under way.
+    /// The start, stop or release in progress.
     busy: Option<Busy>,
-    /// The end of the resource that is being started, heard before the word that it had started: the two come by
-    /// different ways. It counts once the start is known.
+    /// An exit or lapse of the starting resource that arrived before the start's result, which uses a different
+    /// channel. It is processed once the start completes.
     early: Option<Early>,
-    /// A start is due, and was not allowed yet.
+    /// A start is due but the caller has not allowed it yet.
     held_back: bool,
-    /// Starts of what runs on every node, which nobody else would start after a failure.
+    /// The backoff for failed starts of every-node resources, which are retried here because no other node can take
+    /// over.
     attempts: Restarts,
     reports: Vec<Report>,
 }
@@ -254,7 +180,7 @@ pub struct Supervisor {
 enum Busy {
     Starting {
         name: ResourceName,
-        /// It counts as failed then.
+        /// The start fails at this time.
         until: VoterTime,
     },
     Stopping(ResourceName),
@@ -275,15 +201,15 @@ struct Work {
     definition: Package,
     slots: Vec<Slot>,
     phase: Phase,
-    /// It was said that everything is up, before it is known to stay.
+    /// "All resources are up" has been reported, although the minimum uptime may not have passed.
     is_up_told: bool,
-    /// Why it is going down, when it is; decides the release.
+    /// Set once the ownership must end: the outcome that the release will report.
     giving_up: Option<ReleaseOutcome>,
     retry_at: Option<VoterTime>,
-    /// Since when no start was allowed.
+    /// Since when starts have been refused.
     refused_since: Option<VoterTime>,
     released: bool,
-    /// Somebody works on it: it is watched, and nothing of it is started, nor stopped for what it has come to.
+    /// The package is in maintenance: resources are monitored, but neither started nor stopped after a failure.
     hands_off: bool,
     /// Health ports and routes stay closed, because the every-node resources are down.
     withholds_advertisements: bool,
@@ -295,10 +221,10 @@ struct Slot {
     resource: Resource,
     state: ResourceState,
     detail: String,
-    /// Its start has laid the ground and is to be ended.
+    /// The first part of the start is done, and an [`Action::Open`] must complete it.
     opening: Option<Opening>,
     restarts: Restarts,
-    /// It was lost while the session lives, and something of it may be left, to which a stop is owed.
+    /// The storage was lost while the session may be live. Parts of it may remain, so it still requires a stop.
     lost: Option<Lost>,
     health: Health,
     /// The operator starts and stops it until maintenance ends.
@@ -307,7 +233,7 @@ struct Slot {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lost {
-    /// Not said yet: it may be that the session is over.
+    /// Not reported yet, because the cause may be the end of the session.
     Untold,
     Told,
 }
@@ -315,14 +241,14 @@ enum Lost {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Opening {
     Due,
-    /// It counts as failed then.
+    /// The opening fails at `until`.
     UnderWay {
         until: VoterTime,
     },
 }
 
 impl Supervisor {
-    /// Takes what happened.
+    /// Processes an input.
     pub fn handle(&mut self, input: Input, now: VoterTime) {
         match input {
             Input::Duty(duty) => self.take(duty),
@@ -345,7 +271,7 @@ impl Supervisor {
         self.work.as_ref().map_or(&[], |work| &work.definition.resources)
     }
 
-    /// The resources taken to be up, with the ownership they are up under.
+    /// The resources that are believed to be up, with their token.
     pub fn up(&self) -> Vec<(ResourceName, Token)> {
         let up = |work: &Work| {
             let slots = work.slots.iter().filter(|slot| slot.is_up());
@@ -354,12 +280,12 @@ impl Supervisor {
         self.work.as_ref().map(up).unwrap_or_default()
     }
 
-    /// What to do now; none while an action is under way or nothing is due. To be called until it has nothing.
+    /// The next action, if one is due and can begin. Call it until it returns `None`.
     pub fn next(&mut self, now: VoterTime) -> Option<Action> {
         self.next_within(now, true)
     }
 
-    /// The same where a start may have to wait for others: its time to come up counts from when it may begin.
+    /// Like [`Self::next`], but defers starts unless `may_start`. A start's timeout begins only when it is returned.
     pub fn next_within(&mut self, now: VoterTime, may_start: bool) -> Option<Action> {
         self.held_back = false;
         self.end_overdue(now);
@@ -394,19 +320,19 @@ impl Supervisor {
                 return None;
             }
             let action = work.next(&self.duty, now, &mut self.reports);
-            // What runs on every node has no release: its duty may be taken up anew at once.
+            // Every-node resources have no release, so their duty can begin again immediately.
             if action.is_some() || !work.is_over(&self.duty) {
                 return action;
             }
         }
     }
 
-    /// Whether a start is due that was not allowed yet.
+    /// Whether a start is due but was deferred by [`Self::next_within`].
     pub fn is_held_back(&self) -> bool {
         self.held_back
     }
 
-    /// When to be called with [`Input::Tick`] at the latest.
+    /// The time by which the caller must deliver [`Input::Tick`].
     pub fn wake(&self) -> Option<VoterTime> {
         let start = match &self.busy {
             Some(Busy::Starting { until, .. }) => Some(*until),
@@ -416,18 +342,18 @@ impl Supervisor {
         start.into_iter().chain(work).min()
     }
 
-    /// Changes to tell the cluster, oldest first; each is handed out once.
+    /// Removes and returns the pending reports, oldest first.
     pub fn reports(&mut self) -> Vec<Report> {
         std::mem::take(&mut self.reports)
     }
 
-    /// How each resource is, as it is reported; and since when checks have failed, of one that goes down for it.
+    /// Each resource's reported state and, if failed checks require its stop, the time of the first failure.
     pub fn states(&self) -> impl Iterator<Item = (&ResourceName, ResourceState, Option<VoterTime>)> {
         let slots = self.work.iter().flat_map(|work| &work.slots);
         slots.map(|slot| (&slot.resource.name, slot.reported_state(), slot.health.ill_since))
     }
 
-    /// Whether nothing of the package is here and nothing is under way.
+    /// Whether no resources are supervised and no action is in progress.
     pub fn is_idle(&self) -> bool {
         self.work.is_none() && self.busy.is_none()
     }
@@ -459,7 +385,7 @@ impl Supervisor {
                 self.attempts.is_up(work.retry_at.unwrap_or(now));
                 Some(work)
             }
-            // Nothing is known to be up, but a start may be under way at the keeper that an earlier agent asked for.
+            // No resource is known to be up, but the keeper may still be executing a previous agent's start.
             Duty::Yield { token, session, definition, .. } => {
                 let mut work = Work::new(*token, *session, definition.as_ref().clone(), Phase::Stopping);
                 work.owe_stops();
@@ -490,8 +416,8 @@ impl Work {
         }
     }
 
-    /// Whatever is not known to be up may yet be on its way: it is owed a stop before anything is released. To stop what
-    /// is not there costs nothing.
+    /// Marks every resource as possibly starting, so that it is stopped before the release. Stopping a resource that is
+    /// not running is harmless.
     fn owe_stops(&mut self) {
         for slot in self.slots.iter_mut().filter(|slot| !slot.may_be_up()) {
             slot.state = ResourceState::Starting;
@@ -499,13 +425,13 @@ impl Work {
         }
     }
 
-    /// Whether it is what runs on every node, under no ownership.
+    /// Whether this supervises every-node resources, which have no ownership.
     fn is_everywhere(&self) -> bool {
         self.session == SessionId::NONE
     }
 
-    /// Something of it is not up any more, and is started again. What runs on every node is said to run only once it stays
-    /// again: others go by that.
+    /// Called when a resource is about to restart. Every-node resources leave `Running` until they are stable again,
+    /// because placement relies on that phase.
     fn is_unsettled(&mut self) {
         if self.is_everywhere() && self.phase == Phase::Running {
             (self.phase, self.is_up_told) = (Phase::Starting, true);
@@ -536,7 +462,7 @@ impl Slot {
         ResourceReport { name: self.resource.name.clone(), state: self.reported_state(), detail: self.shown() }
     }
 
-    /// One that is ill is started again, and nothing else is said of it before it is up.
+    /// An unhealthy resource is reported as starting until its restart is complete.
     fn reported_state(&self) -> ResourceState {
         if self.is_manual && self.state == ResourceState::Starting {
             return ResourceState::Down;
@@ -555,12 +481,12 @@ impl Slot {
         }
     }
 
-    /// Whether its start is due, and not under way.
+    /// Whether the resource needs a start that is not yet in progress.
     fn is_to_be_started(&self) -> bool {
         !self.is_up() && self.opening.is_none() && !self.health.is_on_trial()
     }
 
-    /// Whether something of it may still be there, so that a stop is owed.
+    /// Whether any part of the resource may be active, so that it requires a stop.
     fn may_be_up(&self) -> bool {
         match self.state {
             ResourceState::Down => self.lost.is_some(),
@@ -572,7 +498,6 @@ impl Slot {
         }
     }
 
-    /// Whether programs lie on it.
     fn is_storage(&self) -> bool {
         match self.resource.kind.hold() {
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => true,
@@ -580,7 +505,7 @@ impl Slot {
         }
     }
 
-    /// Whether its start only lays the ground, and an [`Action::Open`] ends it.
+    /// Whether the start must be completed by an [`Action::Open`].
     fn opens(&self) -> bool {
         match self.resource.kind.hold() {
             Hold::Address(_) => true,
@@ -596,7 +521,7 @@ impl Slot {
         }
     }
 
-    /// The pause before it is restarted in place, if that is allowed.
+    /// Counts a restart in place and returns its backoff; `None` if no restart is allowed.
     fn may_restart(&mut self, now: VoterTime) -> Option<Duration> {
         if self.resource.on == On::EveryNode {
             return self.restarts.allow(u32::MAX, COUNTED_WITHIN, now);

@@ -1,4 +1,4 @@
-//! The steps themselves: what each input changes, and which action is due.
+//! The supervisor's transitions: the effect of each input, and the choice of the next action.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::package::kind::Hold;
 use crate::package::text::same_resources;
 use crate::package::{Millis, Package, ResourceName};
 
-/// What is said of what goes wrong while somebody works on the package.
+/// Appended to reports of problems during maintenance.
 pub(super) const HANDS_OFF: &str = "no action is taken because the package is in maintenance";
 
 impl Supervisor {
@@ -34,7 +34,7 @@ impl Supervisor {
         work.hands_off = matches!(self.duty, Duty::Own { hands_off: true, .. });
         for slot in work.slots.iter_mut().filter(|s| up.contains(&s.resource.name)) {
             slot.detail = "found running".to_owned();
-            // Its first check may not have passed yet: only a package that ran has had them all.
+            // The first check is known to have passed only if the package was reported as running.
             match slot.resource.check {
                 // During maintenance, a unit's leash is open even if the operator has stopped the unit.
                 Some(_) if work.hands_off && slot.resource.kind.hold().unit().is_some() => {
@@ -48,7 +48,7 @@ impl Supervisor {
                 Some(_) | None => slot.state = ResourceState::Up,
             }
         }
-        // What an earlier agent did not live to say is said once everything is up.
+        // If the previous agent did not report `Running`, this one does so once all resources are up.
         if said != Some(Phase::Running) || !work.slots.iter().all(Slot::is_up) {
             work.phase = Phase::Starting;
         }
@@ -100,7 +100,7 @@ impl Supervisor {
         }
     }
 
-    /// What a start waits for is shown, or it would look as if nothing happened.
+    /// Reports what a start is waiting for, so that it does not appear to hang.
     pub(super) fn waits(&mut self, name: &ResourceName, token: Token, why: &str) {
         if !self.is_starting(name) {
             return;
@@ -110,10 +110,10 @@ impl Supervisor {
         self.reports.push(work.report(format!("{name}: {why}")));
     }
 
-    /// The address has been asked for on the network, and nobody, or somebody, has claimed it.
+    /// Processes the result of an opening, such as an address's conflict probe.
     pub(super) fn opened(&mut self, name: &ResourceName, token: Token, settled: Settled, now: VoterTime) {
         let Some(work) = self.work.as_mut().filter(|w| w.token == token) else { return };
-        // One that is being stopped, or has lapsed, is not being opened any more.
+        // Ignore the result if the resource has since been stopped or has lapsed.
         if !work.slots.iter().any(|s| s.resource.name == *name && s.opening_until().is_some()) {
             return;
         }
@@ -135,7 +135,8 @@ impl Supervisor {
         }
     }
 
-    /// What did not start within its time has failed; what of it may be up is stopped like everything else.
+    /// Fails the starts, openings and first checks that have timed out. Their resources are then stopped like any
+    /// other.
     pub(super) fn end_overdue(&mut self, now: VoterTime) {
         let Some(work) = &self.work else { return };
         let why = |slot: &Slot| {
@@ -192,14 +193,14 @@ impl Supervisor {
         }
     }
 
-    /// A pause that is over is asked for by no [`Supervisor::wake`] any more.
+    /// Clears elapsed timers, so that [`Supervisor::wake`] no longer returns them.
     pub(super) fn end_pauses(&mut self, now: VoterTime) {
         let slots = self.work.iter_mut().flat_map(|work| &mut work.slots);
         slots.for_each(|slot| slot.restarts.end_pause(now));
         self.work.iter_mut().for_each(|work| work.update.wake = work.update.wake.filter(|at| now < *at));
     }
 
-    /// Whether this resource is being started, so that what is heard of its end is ahead of the start's own word.
+    /// Whether the result of this resource's start is still pending.
     fn is_starting(&self, name: &ResourceName) -> bool {
         match &self.busy {
             Some(Busy::Starting { name: starting, .. }) => starting == name,
@@ -228,7 +229,7 @@ impl Supervisor {
         if work.hands_off {
             return self.reports.push(work.report(format!("{name} terminated with {ended}; {HANDS_OFF}")));
         }
-        // The copy was demoted for a planned restart, which is no failure.
+        // The copy was demoted for a planned restart, which is not a failure.
         if slot.resource.is_replicated() && slot.resource.on.is_owner() && ended.is_well {
             (work.phase, work.is_up_told) = (Phase::Starting, false);
             slot.detail = "waiting for the copy to restart".to_owned();
@@ -248,7 +249,7 @@ impl Supervisor {
                 format!("it keeps exiting soon after starting and will be restarted in place in {pause}")
             };
             work.is_unsettled();
-            // Once is enough.
+            // Give the advice only once.
             let remedy = if count == 1 { remedy } else { String::new() };
             let note =
                 format!("{name} terminated with {ended}; {what} (restart {count} in the restart window){remedy}");
@@ -259,22 +260,23 @@ impl Supervisor {
         }
     }
 
-    /// A start was refused by a rule (no lease ahead, another session): no failure of the resource, so no mark on the
-    /// node. Either the session is over, which is about to be said, or it comes back and the start is tried again; if neither
-    /// comes, somebody else is to have the package.
+    /// Handles a refusal by a lease rule (no valid lease, or another session), which is not a failure of the resource.
+    /// Either the end of the session is reported shortly, or the lease returns and a retry succeeds. After
+    /// [`REFUSED_MAX`] without either, the package is released.
     pub(super) fn refused(&mut self, why: String, now: VoterTime) {
         let Some(busy) = self.busy.take() else { return };
         let Some(work) = self.work.as_mut() else { return };
         match busy {
             Busy::Starting { name, .. } => work.refused(&name, why, now, &mut self.reports),
-            // What may be up stays owed a stop; the stop or release is asked again.
+            // The resource may still be up, so the stop or release is retried.
             Busy::Stopping(_) | Busy::Releasing => {}
         }
         work.retry_at = Some(now + REFUSED_RETRY);
     }
 
-    /// Ended by its deadline, by the guard, or by somebody who unmounted it. If the session lives on (another nft transaction held up the guard), it
-    /// comes back by a full start; a short wait lets the end of the session be said first.
+    /// Handles a resource that was stopped by its deadline, the guard or an external unmount. If the session is still
+    /// live, for example because another nft transaction delayed the guard, the resource gets a full start. A short
+    /// delay lets the end of the session be reported first.
     pub(super) fn lapsed(&mut self, name: &ResourceName, token: Token, why: String, now: VoterTime) {
         let starting = self.is_starting(name);
         let Some(work) = self.work.as_mut().filter(|w| w.token == token) else { return };
@@ -291,7 +293,8 @@ impl Supervisor {
 
     pub(super) fn session_over(&mut self, session: SessionId) {
         if self.work.as_ref().is_some_and(|w| w.session == session) {
-            // Ended by the kernel; the log has ended the ownership or will. Late outcomes find no work and are dropped.
+            // The kernel has stopped the resources, and the log has ended the ownership or will. Late results are
+            // dropped.
             self.work = None;
             self.busy = None;
             self.duty = Duty::None;
@@ -309,7 +312,7 @@ impl Work {
         }
     }
 
-    /// An address answers: it is up, but for a first check.
+    /// Marks an opened resource as up, or as awaiting its first check.
     fn is_open(&mut self, name: &ResourceName, detail: String) {
         let Some(slot) = self.slots.iter_mut().find(|s| s.resource.name == *name) else { return };
         let until = slot.opening_until().filter(|_| slot.resource.check.is_some());
@@ -336,7 +339,8 @@ impl Work {
         }
     }
 
-    /// What is left of something that was lost may keep it from being started again: who does is said.
+    /// Handles a refused start. If remains of lost storage prevent it, the cause is reported and there is no time
+    /// limit.
     fn refused(&mut self, name: &ResourceName, why: String, now: VoterTime, reports: &mut Vec<Report>) {
         let is_lost = self.slots.iter().any(|slot| slot.resource.name == *name && slot.lost.is_some());
         let is_news = self.slots.iter().any(|slot| slot.resource.name == *name && slot.detail != why);
@@ -354,8 +358,8 @@ impl Work {
         }
     }
 
-    /// Says that something was lost, once it is clear that the session lives, and counts it. False if it was lost too often to be
-    /// tried here again.
+    /// Reports and counts a loss of storage, once the session is known to be live. Returns false if the restart limit
+    /// is reached.
     fn take_up_loss(&mut self, index: usize, now: VoterTime, reports: &mut Vec<Report>) -> bool {
         let slot = &mut self.slots[index];
         if slot.lost != Some(Lost::Untold) {
@@ -376,7 +380,7 @@ impl Work {
         }
     }
 
-    /// A resource that came back while the package ran.
+    /// Reports a resource that has come up while the package is already running.
     pub(super) fn tell_if_again(&self, name: &ResourceName, reports: &mut Vec<Report>) {
         let up = self.slots.iter().any(|s| s.resource.name == *name && s.is_up());
         if up && self.phase == Phase::Running {
@@ -385,7 +389,7 @@ impl Work {
         }
     }
 
-    /// When there is something to do without an input.
+    /// The times at which work is due without any input.
     pub(super) fn wakes(&self) -> impl Iterator<Item = VoterTime> {
         let slots = self.slots.iter().flat_map(|s| s.opening_until().into_iter().chain(s.restarts.pause_ends()));
         let waits =
@@ -406,7 +410,7 @@ impl Work {
         reports.push(self.report(reason));
     }
 
-    /// Whether this ownership is over for the replicated state too, so that nothing is left to do for it.
+    /// Whether no work remains: the resources are down, and the ownership has also ended in the replicated state.
     pub(super) fn is_over(&self, duty: &Duty) -> bool {
         if self.is_everywhere() {
             return self.released;
@@ -433,7 +437,7 @@ impl Work {
         }
     }
 
-    /// Whether what is due next is the start of a resource, and nothing that should not wait.
+    /// Whether the next action is a start that may be deferred, with no more urgent action due.
     pub(super) fn starts_next(&self, duty: &Duty, now: VoterTime) -> bool {
         let Duty::Own { token, definition, .. } = duty else { return false };
         let goes_up = *token == self.token && self.giving_up.is_none() && !self.released && !self.hands_off;
@@ -468,7 +472,7 @@ impl Work {
         }
         let is_due = |slot: &Slot| slot.is_to_be_started() && !self.is_withheld(slot);
         if let Some(index) = self.slots.iter().take(limit.unwrap_or(usize::MAX)).position(is_due) {
-            // What comes next relies on all before it.
+            // A resource may rely on all earlier ones.
             let waits_for_service = self.slots[index].resource.is_advertisement() && !self.is_serving();
             if waits_for_service || self.slots[..index].iter().any(|slot| slot.health.is_on_trial()) {
                 return None;
@@ -502,7 +506,7 @@ impl Work {
         None
     }
 
-    /// It was on its way down, and is to run here after all.
+    /// Returns to `Starting` if a stop was cancelled.
     fn turn_back(&mut self, reports: &mut Vec<Report>) {
         match self.phase {
             Phase::Starting | Phase::Running => {}
@@ -514,7 +518,7 @@ impl Work {
         }
     }
 
-    /// When every program will be known to stay; none if nothing is to be waited for.
+    /// When all programs will have reached their minimum uptime; `None` if there is none to wait for.
     pub(super) fn stays_at(&self) -> Option<VoterTime> {
         self.slots.iter().filter_map(|slot| slot.restarts.is_good_at()).max()
     }
@@ -535,7 +539,7 @@ impl Work {
             self.released = true;
             return None;
         }
-        // From here on the keeper refuses this token, so the ownership can only end, whatever is wanted by now.
+        // From here on the keeper refuses this token, so the ownership must end even if the duty changes.
         let outcome = self.giving_up.get_or_insert(ReleaseOutcome::Stopped).clone();
         Some(Action::Release { token: self.token, session: self.session, outcome })
     }

@@ -1,43 +1,41 @@
-//! Restarts in place: a sliding window, so that old ones are forgotten, and pauses, so that a program that ends again
-//! and again does not keep the node and the log busy with it.
+//! Limits restarts in place with a sliding window, and backs off so that a crash loop does not flood the node and the
+//! log.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::engine::VoterTime;
 
-/// A program that has run for less had no good run; nor had one that ran no longer than the last pause.
+/// The minimum uptime of a stable run. To reset the backoff, a run must also last as long as the previous pause.
 pub(super) const GOOD_RUN: Duration = Duration::from_secs(1);
-/// The pause before the second restart in a row without a good run between; doubled before each further one.
+/// The pause before the second restart without a stable run. It doubles with each further one.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Times of recent restarts; never more than the limit it is asked about.
+/// The recent restarts of one resource. No more are stored than the limit passed to `allow`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Restarts {
     at: VecDeque<VoterTime>,
-    /// When it came up last; none while that is not known, as of one that was found running.
+    /// When the resource last came up; `None` if that is unknown, as for an adopted one.
     up_since: Option<VoterTime>,
-    /// The last pause, zero included; none after a good run.
+    /// The last pause, which may be zero; `None` before the first restart.
     pause: Option<Duration>,
-    /// No restart before that.
+    /// The end of the current pause.
     not_before: Option<VoterTime>,
 }
 
 impl Restarts {
-    /// The resource is up.
     pub(super) fn is_up(&mut self, now: VoterTime) {
         self.up_since = Some(now);
     }
 
-    /// When it will have had a good run; none if that is not known.
+    /// When the resource will have been up for [`GOOD_RUN`], if its start time is known.
     pub(super) fn is_good_at(&self) -> Option<VoterTime> {
         self.up_since.map(|since| since + GOOD_RUN)
     }
 
-    /// It ended by itself. Answers the pause before the restart that is counted now, zero as a rule; none if no more are
-    /// allowed.
+    /// Counts a restart and returns the pause before it, which is usually zero. Returns `None` if the limit is reached.
     pub(super) fn allow(&mut self, limit: u32, window: Duration, now: VoterTime) -> Option<Duration> {
         while self.at.front().is_some_and(|t| now.since(*t) > window) {
             self.at.pop_front();
@@ -57,17 +55,17 @@ impl Restarts {
         Some(pause)
     }
 
-    /// Until when it is not restarted.
+    /// The end of the current pause, if any.
     pub(super) fn pause_ends(&self) -> Option<VoterTime> {
         self.not_before
     }
 
-    /// Forgets a pause that is over.
+    /// Clears the pause if it has elapsed.
     pub(super) fn end_pause(&mut self, now: VoterTime) {
         self.not_before.take_if(|at| *at <= now);
     }
 
-    /// How many are within the window.
+    /// The number of restarts within the window.
     pub(super) fn count(&self) -> usize {
         self.at.len()
     }

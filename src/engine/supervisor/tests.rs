@@ -94,7 +94,7 @@ impl Bench {
         }
     }
 
-    /// The address may answer.
+    /// Completes the opening of the address.
     fn opened(&mut self) {
         self.open_ends(Settled::Done { detail: String::new() });
     }
@@ -103,14 +103,14 @@ impl Bench {
         self.give(Input::Opened { resource: name("ip"), token: TOKEN, settled });
     }
 
-    /// The start of the address, up to the first thing that goes on beside its opening.
+    /// Starts the address and leaves its opening in progress.
     fn set_address(&mut self) {
         assert_eq!(self.due(), "start ip");
         self.done();
         assert_eq!(self.due(), "open ip");
     }
 
-    /// Carries out every action until no rotation is pending; openings end at once.
+    /// Completes every action until none is due, and returns them, except for openings.
     fn settle(&mut self) -> Vec<String> {
         let mut actions = vec![];
         loop {
@@ -135,7 +135,7 @@ impl Bench {
         self.give(Input::Exited { resource: name("web"), token: TOKEN, ended });
     }
 
-    /// The time passes after which its programs are known to stay.
+    /// Advances the clock by the minimum uptime.
     fn stays(&mut self) {
         self.runs_for(GOOD_RUN);
         assert_eq!(self.due(), "nothing");
@@ -150,7 +150,7 @@ impl Bench {
         self.supervisor.reports().pop().map(|r| r.note).unwrap_or_default()
     }
 
-    /// How long the program that has just ended is not restarted.
+    /// Restarts the program that has just exited, and returns the backoff.
     fn pause(&mut self) -> Duration {
         let mut pause = Duration::ZERO;
         if self.due() == "nothing" {
@@ -528,7 +528,7 @@ fn a_failed_stop_holds_the_package_and_is_tried_again_before_any_release() {
     bench.give(Input::Settled(Settled::Failed { why: "it hangs".into() }));
     let held = bench.supervisor.reports().pop().unwrap();
     assert_eq!(held.phase, Phase::Held);
-    // What it says stands behind that word.
+    // Only the log line has the phase as a prefix.
     assert!(held.note.starts_with("web did not stop: it hangs"), "{}", held.note);
     assert!(held.line().starts_with("held: web did not stop: it hangs"), "{}", held.line());
     assert_eq!(bench.due(), "nothing");
@@ -613,7 +613,7 @@ fn a_lapse_of_the_guard_alone_brings_the_address_back_by_a_full_start() {
     assert_eq!(bench.settle(), ["start ip"]);
 }
 
-/// A package whose program lies on a filesystem.
+/// A package whose program uses a filesystem.
 fn mounted() -> Arc<Package> {
     let filesystem = FilesystemResource {
         device: "/dev/x".into(),
@@ -628,7 +628,7 @@ fn mounted() -> Arc<Package> {
     Arc::new(package)
 }
 
-/// Somebody unmounts it, and with it the program ends.
+/// Simulates an external unmount, which also kills the program.
 fn lose(bench: &mut Bench) {
     bench.supervisor.reports();
     for gone in ["data", "web"] {

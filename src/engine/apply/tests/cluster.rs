@@ -93,7 +93,7 @@ fn a_witness_is_in_no_packages_list_and_is_given_nothing() {
     let definition = package("p2", "10.0.0.101", &[0, 3]);
     let refused = log.refused(Command::DefinePackage { definition, replaces: None });
     assert!(refused.to_string().contains("lists n4, a witness"), "{refused}");
-    // A name that a package lists may have come back as a witness's.
+    // A listed node may have rejoined as a witness.
     log.run();
     let returned = log.nodes[1];
     log.state.nodes.get_mut(&returned).unwrap().witness = true;

@@ -1,4 +1,4 @@
-//! What nodes say of what runs on every one of them.
+//! Reports on every-node resources.
 
 use super::*;
 use crate::engine::everywhere::{LocalHealth, LocalReport, condition};

@@ -1,4 +1,4 @@
-//! External fencing in the log: who must wait, and what ends the wait.
+//! Fencing: which packages must wait for it, and what ends the wait.
 
 use super::*;
 use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, LeveledDevice, TIMEOUT_DEFAULT};
@@ -10,7 +10,7 @@ fn device() -> FenceDevice {
     FenceDevice { agent, options, action: FenceAction::Off, timeout: TIMEOUT_DEFAULT, delay: Millis(0) }
 }
 
-/// Node 0 has a device, and package p1 of its ended session waits.
+/// Node 0 has a fence device, its session has expired, and p1 awaits fencing.
 fn waiting() -> (Log, SessionId) {
     let mut log = Log::three();
     log.run();
@@ -24,7 +24,7 @@ fn waiting() -> (Log, SessionId) {
     (log, session)
 }
 
-/// Package p1 gets a filesystem whose end nothing enforces, or loses it again.
+/// Redefines p1 with or without an unfenced filesystem.
 fn redefine(log: &mut Log, unenforced: bool) {
     let mut definition = package("p1", "10.0.0.100", &[0, 1]);
     if unenforced {
@@ -53,7 +53,7 @@ fn an_owner_that_takes_over_during_an_update_is_fenced_for_the_previous_definiti
     assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
 }
 
-/// Node 0 has a device and owns p1, which has such a filesystem.
+/// Node 0 has a fence device and owns p1, which has an unfenced filesystem.
 fn unenforced() -> (Log, Token) {
     let mut log = Log::three();
     redefine(&mut log, true);
@@ -113,7 +113,7 @@ fn a_definition_that_becomes_enforced_does_not_free_what_runs_under_the_older_on
     redefine(&mut log, false);
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
     assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
-    // The next ownership knows nothing but the new one.
+    // The next ownership runs only the new definition.
     log.release(0, token, ReleaseOutcome::Stopped);
     let token = log.assign(0);
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
@@ -269,7 +269,7 @@ fn an_order_that_fails_is_no_attempt_of_those_made_by_themselves() {
     log.say(begin(&log));
     assert_eq!(fail(&mut log).failures, 1);
     assert!(log.state.fence_wait(&p1()).unwrap().contains("attempt 1 failed: no route"));
-    // Ordered while another attempt is under way: what comes of that one is not the order's.
+    // The order arrives during an automatic attempt, whose failure must not consume it.
     log.say(begin(&log));
     log.say(order());
     let automatic = fail(&mut log);

@@ -1,4 +1,4 @@
-//! The key of the datagrams is replaced without anybody sealing with what another may not accept.
+//! Key rotation: no keeper sends with a key that another may not accept yet.
 
 use super::*;
 use crate::engine::event::TEXT_MAX_BYTES;
@@ -17,7 +17,7 @@ fn ids(log: &Log) -> Vec<u32> {
     log.state.datagram_keys().unwrap().keys().copied().collect()
 }
 
-/// A cluster of three with a new key on its way.
+/// Three nodes with a key that is added but not yet in use.
 fn coming() -> Log {
     let mut log = Log::three();
     assert_eq!(log.say(Command::RotateKey), Reply::Done);
@@ -138,7 +138,7 @@ fn who_joins_or_restarts_while_a_key_is_replaced_is_waited_for_once_it_has_a_ses
     have(&mut log, 3);
     assert_eq!(log.say(Command::UseKey { id: 2 }), Reply::Done);
 
-    // Each has the key that is used; then the keeper of n2 begins a new life, about which nobody knows anything yet.
+    // All keepers confirm the active key. Then n2's keeper restarts and must confirm it again.
     (0..4).for_each(|at| assert_eq!(have(&mut log, at), Reply::Done));
     let (node, nonce, supersedes) = (log.nodes[1], Nonce(50), Some(log.sessions[1]));
     assert!(matches!(log.say(Command::VoterUp { voter: node, nonce }), Reply::Incarnation(_)));

@@ -1,4 +1,4 @@
-//! The key/value tree as commands see it: guards, repetition, and what a keeper never hears of.
+//! Key/value commands: guards, repeated requests, and the absence of facts and events.
 
 use super::*;
 use crate::engine::kv::{Change, Changed, Guard, Key, Outcome, RequestId, Txn};

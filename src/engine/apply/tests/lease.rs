@@ -1,4 +1,4 @@
-//! Voters' lives, sessions, lease sets, expiries: rules 4, 5, 9, 11, 12, 14, 15.
+//! Voter incarnations, sessions, lease sets and expiries: rules 4, 5, 9, 11, 12, 14 and 15.
 
 use super::*;
 use crate::engine::lease::{Fact, Knowledge, Learn};
@@ -199,7 +199,7 @@ fn a_lease_time_changes_by_the_first_entry_after_the_one_that_gave_it() {
     assert_eq!(log.state.sessions[&session].ttl, Millis(4000));
     let after = log.state.timed(session);
     assert!(after > own);
-    // The word that a shorter one is asked for, which crossed that.
+    // A concurrent request for a shorter ttl is now stale.
     assert!(matches!(log.say(retime(400, own)), Reply::Rejected(Rejected::Invalid(_))));
     assert_eq!(log.say(retime(400, after)), Reply::Done);
     assert!(matches!(log.say(retime(1, log.state.timed(session))), Reply::Rejected(Rejected::Invalid(_))));

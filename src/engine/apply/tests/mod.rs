@@ -1,4 +1,4 @@
-//! Tests of `apply`, a file per group of commands, over one small cluster whose log they write.
+//! Tests of `apply`, with one file per group of commands, and the three-node fixture that they share.
 
 mod cluster;
 mod containment;
@@ -203,7 +203,7 @@ impl Log {
         })
     }
 
-    /// Expires the session of `at`, agreed by the others, with takeovers as given.
+    /// The command that expires the session of node `at`, with the agreement of `voters`.
     pub fn expire(&self, at: usize, voters: &[usize], moves: Vec<Takeover>) -> Command {
         let agreed = voters.iter().map(|v| (self.nodes[*v], self.lives[*v])).collect();
         Command::ExpireSession { session: self.sessions[at], agreed, moves, timeline: Timeline::default() }

@@ -1,4 +1,4 @@
-//! What nodes say of their machines.
+//! Nodes' reports on their watchdog, HTTP address and interfaces, and the cluster level.
 
 use super::*;
 use crate::engine::event::TEXT_MAX_BYTES;

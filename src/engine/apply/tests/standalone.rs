@@ -1,11 +1,11 @@
-//! A node that went on alone: nothing is granted before everybody else is known to be off, by whatever word.
+//! After force-standalone, no command assigns a package until all other nodes are confirmed off.
 
 use super::*;
 use crate::engine::check;
 use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, TIMEOUT_DEFAULT};
 use crate::engine::standalone::{Alone, go_standalone};
 
-/// What chance and an operator add.
+/// The random values and operator input that force-standalone needs.
 pub(crate) fn alone() -> Alone {
     Alone {
         cluster: ClusterId(0x0700),
@@ -18,7 +18,7 @@ pub(crate) fn alone() -> Alone {
     }
 }
 
-/// The first node of that log after it went on alone, with a session and a lease set of its own.
+/// The first node's log after force-standalone, with a new session and lease set.
 pub(super) fn gone_standalone(of: &Log) -> Log {
     let state = go_standalone(&of.state, of.nodes[0], alone()).unwrap();
     assert_eq!(check::consistent(&state), Ok(()));
@@ -34,7 +34,7 @@ pub(super) fn gone_standalone(of: &Log) -> Log {
     log
 }
 
-/// Of three nodes, of which the second owned p1 and had a device.
+/// The standalone survivor of three nodes. The second one owned p1 and had a fence device.
 fn one_of_three() -> Log {
     let mut log = Log::three();
     log.run();
@@ -93,7 +93,7 @@ fn no_other_way_to_a_grant_is_open_before_that() {
     let mut log = one_of_three();
     log.say(Command::RunPackage { package: p1(), node: None });
     assert!(why_not(&mut log).contains("n2, n3"));
-    // A second member, which joins after it was confirmed; moves, releases and expiries give nothing either.
+    // A confirmed node rejoins. The package can still be neither assigned nor moved.
     log.say(confirm(1));
     log.say(Command::IssueToken { digest: digest(3), expires: WallMillis(u64::MAX) });
     let join = Command::AddNode { node: new_node(1), token: digest(3), request: Nonce(9) };

@@ -12,7 +12,7 @@ use crate::engine::operator::{ClientName, Grant, Role};
 use crate::engine::state::{ResourceReport, ResourceState, Watchdog};
 use crate::engine::{check, codec};
 
-/// Small numbers hit what exists; the largest ones look for overflows.
+/// Small numbers match existing ids; large ones probe for overflows.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![8 => 0..30u64, 1 => Just(u64::MAX), 1 => any::<u64>()]
 }

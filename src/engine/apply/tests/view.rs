@@ -1,4 +1,4 @@
-//! What `status` says of a package as its log goes on.
+//! The status of a package as log entries are applied.
 
 use super::*;
 use crate::engine::codec;
@@ -120,7 +120,7 @@ fn a_lost_owner_shows_as_failing_over_with_the_reason() {
     assert!(headline.starts_with("failing over: session"), "{headline}");
 }
 
-/// State, reason and since, with the ledger as it is and with one that has forgotten everything.
+/// Returns the headline and its start time, and checks that an empty ledger gives the same view.
 fn told(log: &Log) -> (String, Option<u64>) {
     let mut forgetful = log.state.clone();
     forgetful.events = Ledger::default();

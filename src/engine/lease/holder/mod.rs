@@ -1,7 +1,7 @@
-//! Who holds a lease: sends renewals, counts acks, and knows until when it may act (rules 1, 3, 6, 6a, 8, 8a).
+//! The lease holder: sends renewals, counts acks, and computes the lease deadline T (rules 1, 3, 6, 6a, 8 and 8a).
 //!
-//! Time comes in as [`HolderTime`]. The driver reads its clock right before [`Holder::poll`] and hands the copies to
-//! sockets only afterwards, so the reading passed in is t0 of all copies of a seq (rule 3).
+//! The caller must read its [`HolderTime`] just before [`Holder::poll`], and send the returned messages only
+//! afterwards. That reading is then a valid t0 for all copies of a seq (rule 3).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,42 +13,42 @@ use crate::engine::profile::lease_length;
 use crate::engine::{HolderTime, NodeId, Nonce, SessionId, SetId};
 use crate::package::Millis;
 
-/// Sends remembered at most; older ones are forgotten first, and their acks then count for nothing.
+/// Maximum number of sends that are remembered. The oldest is evicted first, and its acks are then ignored.
 pub const SENDS_MAX: usize = 256;
 
-/// Why a session is over at its holder. It is never renewed again.
+/// Why a holder has abandoned its session, which it never renews again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// T has passed (rule 8a).
     Lapsed,
-    /// The log has ended it, as a voter's refusal (rule 6) or this keeper's own prefix of the log says.
+    /// The session has ended in the log, according to a voter's refusal (rule 6) or this keeper's own log prefix.
     Expired,
 }
 
-/// One session of this keeper's life. A new session is a new `Holder`.
+/// The lease state of one session. Each new session gets a new `Holder`.
 #[derive(Clone, Debug)]
 pub struct Holder {
     session: SessionId,
-    /// What it asks for.
+    /// The ttl that renewals request.
     ttl: Millis,
-    /// What it asked for before, if that was longer, and until when a lease may rest on that.
+    /// A longer ttl that was requested earlier, and the time until which the lease may depend on it (rule 4a).
     longer: Option<(Millis, HolderTime)>,
     renew_every: Duration,
     rules: Rules,
     next_send: HolderTime,
     last_seq: u64,
     sends: VecDeque<Send>,
-    /// Whom a message was ever sent to; nobody else's answer counts, which also bounds the maps below.
+    /// Every voter that was sent a message. Replies from other nodes are ignored, which also bounds the maps below.
     asked: BTreeSet<NodeId>,
-    /// Per voter: which life of its keeper a refusal named, and the t0 that it answered (rule 6a).
+    /// Per voter: the t0 of the send that it refused, and the keeper nonce that it returned (rule 6a).
     lives: BTreeMap<NodeId, (HolderTime, Nonce)>,
-    /// n* and members(n*).
+    /// n* and members(n*): the newest lease set in any ack (rule 8).
     newest: Option<(SetId, BTreeSet<NodeId>)>,
-    /// Per voter: until when its promises carry a lease, by the latest t0 that it promised on and what was asked for then.
+    /// Per voter: the latest t0 + L among its acked renewals, where L derives from the ttl requested at that t0.
     promised: BTreeMap<NodeId, HolderTime>,
-    /// Per voter: the latest t0 it answered at all.
+    /// Per voter: the t0 of the latest renewal or query that it acked.
     answered: BTreeMap<NodeId, HolderTime>,
-    /// The latest t0 that a majority answered at all, or the start (rule 8a).
+    /// The latest t0 up to which a majority has acked renewals or queries; initially the creation time (rule 8a).
     heard: HolderTime,
     /// The end of the lease that the voters granted.
     deadline: Option<HolderTime>,
@@ -61,12 +61,12 @@ struct Send {
     seq: u64,
     t0: HolderTime,
     renew: bool,
-    /// Of the lease that it asks for.
+    /// The lease length L at the time of the send (rule 1).
     length: Duration,
 }
 
 impl Holder {
-    /// A session that was just registered; the first renewals are due at once.
+    /// Creates the holder of a newly registered session. The first renewal is due immediately.
     pub fn new(session: SessionId, ttl: Millis, renew_every: Duration, now: HolderTime) -> Self {
         Self {
             session,
@@ -89,7 +89,8 @@ impl Holder {
         }
     }
 
-    /// The same session in a program that goes on where another one has stopped: its lease stands, and is renewed at once.
+    /// Restores the deadline and the last seq after an in-place upgrade. The lease stays valid and is renewed
+    /// immediately.
     pub fn resumed(self, deadline: Option<HolderTime>, last_seq: u64) -> Self {
         Self { deadline, last_seq, ..self }
     }
@@ -123,18 +124,18 @@ impl Holder {
         self.deadline.filter(|_| self.ending.is_none())
     }
 
-    /// Asks for leases of that length from the next renewal on. The one that is held stays as long as it is.
+    /// Requests `ttl` from the next renewal on. The current deadline does not change.
     pub fn ask_for(&mut self, ttl: Millis, renew_every: Duration, now: HolderTime) {
         if ttl < self.ttl {
             let until = now + self.length();
-            // A still longer one may have been asked for shortly before.
+            // An even longer ttl may have been requested shortly before.
             self.longer = Some((self.bound(now), self.longer.map_or(until, |(_, last)| until.max(last))));
         }
         (self.ttl, self.renew_every) = (ttl, renew_every);
         self.next_send = self.next_send.min(now + renew_every);
     }
 
-    /// The longest lease time on which what is held may rest (rule 4a).
+    /// The longest ttl on which the lease may still depend (rule 4a).
     pub fn bound(&self, now: HolderTime) -> Millis {
         let longer = self.longer.filter(|(_, until)| now < *until).map(|(ttl, _)| ttl);
         longer.unwrap_or_default().max(self.ttl)
@@ -145,44 +146,43 @@ impl Holder {
         self.last_seq
     }
 
-    /// The same under other rules; for tests.
+    /// Replaces the enforced rules, for tests.
     pub fn under(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
 
-    /// Its session.
     pub fn session(&self) -> SessionId {
         self.session
     }
 
-    /// Its lease time.
+    /// The ttl that renewals request.
     pub fn ttl(&self) -> Millis {
         self.ttl
     }
 
-    /// T: by then everything is down already. None before the first majority, and once the session is over. While
-    /// the session lasts it never decreases.
+    /// T, the time by which all leased resources must have stopped. It is `None` until a majority first acks, and once
+    /// the session is over. In between it never decreases.
     pub fn deadline(&self) -> Option<HolderTime> {
         self.deadline.max(self.extension.until).filter(|_| self.ending.is_none())
     }
 
-    /// Whether something may act under this session now.
+    /// Whether the lease is valid at `now`.
     pub fn holds(&self, now: HolderTime) -> bool {
         self.deadline().is_some_and(|deadline| now < deadline)
     }
 
-    /// Why the session is over, if it is: take everything down, then register a session that supersedes it (rule 5).
+    /// Why the session is over, if it is. The caller must then stop its resources and register a successor (rule 5).
     pub fn ending(&self) -> Option<Ending> {
         self.ending
     }
 
-    /// Whether the session is over, as of the last call that brought a time or a message.
+    /// Whether the session was over at the last call of [`Holder::poll`] or [`Holder::receive`].
     pub fn over(&self) -> bool {
         self.ending.is_some()
     }
 
-    /// What to send now, and to whom: a `Renew`, or a `Query` when a majority has not been heard for ttl/4 (rule 8a).
-    /// Empty until [`Holder::next_wake`].
+    /// Returns the messages to send now, with their recipients: a `Renew`, or a `Query` after ttl/4 without acks from a
+    /// majority (rule 8a). The result is empty before [`Holder::next_wake`].
     pub fn poll(&mut self, now: HolderTime, knowledge: &Knowledge) -> Vec<(NodeId, Message)> {
         self.lapse(now);
         if self.ending.is_none() && knowledge.has_ended(self.session) {
@@ -204,14 +204,14 @@ impl Holder {
         targets.into_iter().map(|to| (to, message(self.life_of(to, knowledge)))).collect()
     }
 
-    /// Which life of a voter's keeper is to take this (rule 6a): the one that it named itself, or else the log. A wrong
-    /// one costs a refusal, which names the right one.
+    /// The keeper nonce to address (rule 6a): the one that the voter last returned, or else the one in the log. A wrong
+    /// nonce only costs a refusal, which carries the right one.
     fn life_of(&self, voter: NodeId, knowledge: &Knowledge) -> Nonce {
         let named = self.lives.get(&voter).map(|(_, life)| *life);
         named.or_else(|| knowledge.voters.get(&voter).map(|(life, _)| *life)).unwrap_or_default()
     }
 
-    /// Takes a voter's answer. Returns whether T moved or the session ended.
+    /// Processes a voter's reply. Returns whether the granted deadline advanced or the session ended.
     pub fn receive(&mut self, now: HolderTime, from: NodeId, message: &Message) -> bool {
         let before = (self.deadline, self.ending);
         self.lapse(now);
@@ -245,7 +245,7 @@ impl Holder {
         open.then(|| lapse.map_or(self.next_send, |deadline| deadline.min(self.next_send)))
     }
 
-    /// Rule 8a: once T has passed, nothing renews this session; a late ack must not carry it on either.
+    /// Rule 8a: ends the session once T has passed, so that not even a late ack can revive it.
     fn lapse(&mut self, now: HolderTime) {
         let passed = self.deadline().is_some_and(|deadline| now >= deadline);
         if self.ending.is_none() && passed && self.rules.hold(Rule::QueryMode) {
@@ -253,11 +253,12 @@ impl Holder {
         }
     }
 
+    /// Rule 8a: whether no majority has acked a send from the last ttl/4.
     fn querying(&self, now: HolderTime) -> bool {
         self.rules.hold(Rule::QueryMode) && now.since(self.heard) > self.ttl.duration() / 4
     }
 
-    /// A seq is the reading of t0 itself, so that no two sends of a keeper's life share one.
+    /// Records a send and returns its seq. The seq derives from t0, so it is unique across a keeper process's sessions.
     fn remember(&mut self, now: HolderTime, renew: bool) -> u64 {
         let seq = now.0.max(self.last_seq + 1);
         self.last_seq = seq;
@@ -269,7 +270,7 @@ impl Holder {
         seq
     }
 
-    /// Every voter of every set known, and whoever the acks name.
+    /// The members of all known lease sets, including the newest one reported in an ack.
     fn targets(&self, knowledge: &Knowledge) -> BTreeSet<NodeId> {
         let named = self.newest.iter().flat_map(|(_, members)| members);
         knowledge.sets.values().flatten().chain(named).copied().collect()
@@ -310,12 +311,13 @@ impl Holder {
         match why {
             Refusal::OtherLife { life } => self.meet(now, from, seq, life),
             Refusal::Expired => self.ending = Some(Ending::Expired),
-            // One voter's fence or start is no majority's: the others may hold the lease up.
+            // These refusals concern one voter only; the others may still form a majority.
             Refusal::Fenced | Refusal::NotReady => {}
         }
     }
 
-    /// A voter has named its life: the next renewal, due now, is for that one. An older word does not count.
+    /// Stores the nonce that a voter returned, and renews immediately if it is new (rule 6a). A refusal of an older
+    /// send does not override that of a newer one.
     fn meet(&mut self, now: HolderTime, voter: NodeId, seq: u64, life: Nonce) {
         let Some(send) = self.sends.iter().find(|send| send.seq == seq).copied() else { return };
         let known = self.lives.get(&voter);
@@ -328,7 +330,7 @@ impl Holder {
         self.lives.insert(voter, (send.t0, life));
     }
 
-    /// Rule 1.
+    /// The lease length L (rule 1).
     fn length(&self) -> Duration {
         if self.rules.hold(Rule::TwoClocksErr) { lease_length(self.ttl) } else { self.ttl.duration() * 99 / 100 }
     }
@@ -346,7 +348,7 @@ fn latest(times: &mut BTreeMap<NodeId, HolderTime>, voter: NodeId, at: HolderTim
     *known = at.max(*known);
 }
 
-/// The latest time that a majority of the members has reached.
+/// The latest time t for which a majority of `members` has a value of at least t in `times`.
 fn reached_by_majority(times: &BTreeMap<NodeId, HolderTime>, members: &BTreeSet<NodeId>) -> Option<HolderTime> {
     let mut reached: Vec<HolderTime> = members.iter().filter_map(|member| times.get(member).copied()).collect();
     reached.sort_unstable_by(|a, b| b.cmp(a));

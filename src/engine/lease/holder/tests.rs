@@ -28,7 +28,7 @@ fn holder() -> Holder {
     Holder::new(S, TTL, EVERY, at(0))
 }
 
-/// Sends what is due, and answers the seq and whether it renews.
+/// Polls the holder, and returns the seq and whether the message is a renewal.
 fn send(h: &mut Holder, ms: u64, k: &Knowledge) -> (u64, bool) {
     match &h.poll(at(ms), k)[..] {
         [(_, Message::Renew { seq, .. }), ..] => (*seq, true),
@@ -55,7 +55,7 @@ fn the_first_renewals_go_at_once_to_every_voter_of_every_set_known() {
     assert_ne!(send(&mut h, 100, &k).0, 0);
 }
 
-/// The lives that a round of renewals is for, by voter.
+/// The keeper nonce to which each voter's message is addressed.
 fn lives(h: &mut Holder, ms: u64, k: &Knowledge) -> Vec<u64> {
     let sent = h.poll(at(ms), k);
     let life = |(_, message): &(NodeId, Message)| match message {

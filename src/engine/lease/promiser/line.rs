@@ -1,4 +1,6 @@
-//! What a voter remembers of one session.
+//! A voter's state for one session: its promise, its fence and the pending `Ask` requests.
+//!
+//! It is serialized for in-place upgrades, so the field names must not change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,28 +15,29 @@ use crate::package::Millis;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Line {
     ttl: Millis,
-    /// The entry that gave it its lease time, as far as that is known.
+    /// The index that last set the session's ttl; zero if unknown.
     #[serde(default)]
     timed: LogIndex,
-    /// Whether the known log tells of the session; only then may it be agreed to expire.
+    /// Whether the session is in the known log prefix. Only then may the voter agree to its expiry.
     registered: bool,
-    /// It does not expire with this voter's agreement before then.
+    /// The voter does not agree to the expiry before this time (rules 6 and 10).
     promise: Option<VoterTime>,
-    /// The largest seq taken (rule 6a).
+    /// The highest seq received, whether it was acked or refused (rule 6a).
     taken: Option<u64>,
     fence: Option<Fence>,
-    /// When a renewal was last heard, or the session was first known.
+    /// When the last renewal arrived, or else when the session became known.
     heard: VoterTime,
-    /// When its silence was last told.
+    /// When the session was last reported as unresponsive; cleared by a renewal.
     silent: Option<VoterTime>,
-    /// Who asks whether it may expire, and when each asked last.
+    /// The nodes with a pending `Ask`, and when each last sent it.
     parked: BTreeMap<NodeId, VoterTime>,
 }
 
 /// This voter agreed to the session's expiry in this incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Fence {
-    /// Since when it has been heard nevertheless, without a pause of ttl/2, and last when.
+    /// The first and last arrival in the current run of renewals and queries. A gap of more than ttl/2 starts a new
+    /// run.
     heard: Option<(VoterTime, VoterTime)>,
 }
 
@@ -54,7 +57,7 @@ impl Line {
         }
     }
 
-    /// The log tells of it: the registered lease time counts, unless a renewal has named a longer one since that entry.
+    /// Adopts the ttl from the log. If the entry that set it is already known, a longer ttl from a renewal is kept.
     pub fn register(&mut self, ttl: Millis, timed: LogIndex) {
         self.registered = true;
         self.ttl = if timed > self.timed { ttl } else { self.ttl.max(ttl) };
@@ -65,7 +68,7 @@ impl Line {
         self.fence.is_some()
     }
 
-    /// A newer incarnation: agreements made before it no longer count, so the fence is not needed (rule 11).
+    /// Called for a new incarnation. Earlier agreements no longer count, so the fence is unnecessary (rule 11).
     pub fn forget_fence(&mut self) {
         self.fence = None;
     }
@@ -74,16 +77,17 @@ impl Line {
         now.since(self.heard) < time
     }
 
-    /// Rule 6a: whether this is newer than all that was taken of the session; then it is taken. A recorded datagram is
-    /// not, nor is the copy that comes over a second link: the first one's answer goes back over every link.
+    /// Rule 6a: records `seq`, and returns whether it exceeds all earlier ones. This rejects replays, and also copies
+    /// that arrive over a second link; the reply to the first copy is sent over every link.
     pub fn takes(&mut self, seq: u64) -> bool {
         let newer = Some(seq) > self.taken;
         self.taken = self.taken.max(Some(seq));
         newer
     }
 
-    /// Its holder was heard. Returns whether a renewal ended a silence; a query does not, because its holder hears
-    /// nobody and will lapse (rule 8a). Either shows that a fenced session lives (rule 11).
+    /// Records a renewal or query, and returns whether an unresponsive session has recovered. Only a renewal counts as
+    /// recovery: a holder that queries lacks a majority, and its lease will lapse (rule 8a). Both show that a fenced
+    /// session is still alive (rule 11).
     pub fn hears(&mut self, now: VoterTime, renews: Option<Millis>) -> bool {
         let half = self.ttl.duration() / 2;
         if let Some(fence) = &mut self.fence {
@@ -97,14 +101,14 @@ impl Line {
         self.silent.take().is_some()
     }
 
-    /// Rule 6.
+    /// Rule 6: extends the promise to at least `now + ttl`. A promise is never shortened.
     pub fn promise(&mut self, now: VoterTime, ttl: Millis) {
         self.ttl = self.ttl.max(ttl);
         self.promise = self.promise.max(Some(now + self.ttl.duration()));
     }
 
-    /// How long it has been silent, if that is to be told now: first after a quarter of its ttl, then again and again,
-    /// because an agent that restarts has heard none of it.
+    /// Returns the time since the last renewal if a report is due. Reports repeat every ttl/4, because a restarted
+    /// agent has missed the earlier ones.
     pub fn tells_silence(&mut self, now: VoterTime) -> Option<Duration> {
         if !self.registered || now < self.silence_due() {
             return None;
@@ -123,13 +127,14 @@ impl Line {
         }
     }
 
-    /// A question lasts as long as it is repeated.
+    /// Drops each `Ask` that was not repeated within ttl/2.
     pub fn drop_stale_questions(&mut self, now: VoterTime) {
         let half = self.ttl.duration() / 2;
         self.parked.retain(|_, asked| now.since(*asked) <= half);
     }
 
-    /// Rule 10: if it may expire by now, fences it first and answers whom to tell.
+    /// Rule 10: if an `Ask` is pending and the session may expire, fences the session and then returns the nodes to
+    /// answer.
     pub fn agree(&mut self, now: VoterTime, up_since: VoterTime, rules: &Rules) -> Vec<NodeId> {
         let lapsed = now >= self.may_agree_at(up_since, rules);
         if self.parked.is_empty() || !self.registered || !lapsed {
@@ -139,13 +144,14 @@ impl Line {
         std::mem::take(&mut self.parked).into_keys().collect()
     }
 
+    /// Rule 10: the later of the promise's end and one ttl of uptime, which covers promises lost in a restart.
     fn may_agree_at(&self, up_since: VoterTime, rules: &Rules) -> VoterTime {
         let promise = self.promise.filter(|_| rules.hold(Rule::PromiseLapsed)).unwrap_or_default();
         let up = if rules.hold(Rule::UpForTtl) { up_since + self.ttl.duration() } else { up_since };
         promise.max(up)
     }
 
-    /// Rule 11.
+    /// Rule 11: whether the fenced session has kept sending for longer than its ttl plus `jitter`.
     pub fn outlives_its_fence(&self, now: VoterTime, jitter: Duration) -> bool {
         let half = self.ttl.duration() / 2;
         let heard = self.fence.and_then(|fence| fence.heard);

@@ -1,11 +1,9 @@
 //! A voter: promises not to let sessions expire, and agrees to expiries (rules 6, 6a, 9, 10, 11).
 //!
-//! Everything it knows dies with its keeper, and that is safe: a new life neither acks nor agrees before its own
-//! `VoterUp` is applied (rule 9), and agrees to nothing before it has been up for the session's ttl (rule 10).
+//! The state is lost when the keeper restarts. This is safe because a new keeper neither acks nor agrees until its own
+//! `VoterUp` is applied (rule 9), and agrees to no expiry until it has been up for the session's ttl (rule 10).
 //!
-//! Time comes in as [`VoterTime`], read after a message's receipt (rule 3).
-//!
-//! - `line`: what a voter remembers of one session.
+//! The caller must read its [`VoterTime`] after it has received the message (rule 3).
 
 mod line;
 
@@ -23,57 +21,55 @@ use crate::engine::command::TTL_MAX;
 use crate::engine::{Incarnation, LogIndex, NodeId, Nonce, SessionId, VoterTime};
 use crate::package::Millis;
 
-/// Sessions remembered at most. Live ones are as many as there are nodes; the rest are newer than the known log.
+/// Maximum number of tracked sessions. Each node has at most one live session; any others are newer than the known log.
 pub const LINES_MAX: usize = 1024;
-/// Askers remembered per session at most.
+/// Maximum number of pending `Ask` requests per session.
 pub const PARKED_MAX: usize = 16;
-/// Rule 11: at most one wish for a new incarnation in this time.
+/// Rule 11: the minimum interval between requests for a new incarnation.
 pub const VOTER_UP_EVERY: Duration = Duration::from_secs(10);
-/// A session that the log still does not know may be forgotten, to make room, after this time without a renewal: every
-/// promise to it has run out by then.
+/// A session that is not in the known log may be evicted after this long without a renewal, because every promise to it
+/// has expired by then.
 const UNKNOWN_LASTS: Duration = TTL_MAX.duration();
 
-/// What a voter wants done or known.
+/// An output of the voter: a message to send, or a report for the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// Send this.
     Send {
-        /// To whom.
         to: NodeId,
-        /// What.
         message: Message,
     },
-    /// Renewals of a live session have not been heard for a quarter of its ttl; told again every quarter.
+    /// No renewal of a live session has arrived for ttl/4. Repeated every ttl/4.
     Silent {
-        /// Which session.
         session: SessionId,
-        /// Since the last one heard, or since the session was first known here.
+        /// The time since the last renewal, or else since the session became known.
         since: Duration,
     },
-    /// A session that was silent renews again.
+    /// A session that was reported as `Silent` has renewed.
     Heard {
-        /// Which session.
         session: SessionId,
     },
 }
 
-/// One life of a voter's keeper. It outlasts the program that it began with: the next one reads what this one has written.
+/// The voter state of one keeper process. It is serialized for in-place upgrades (rule 5), so the field names must not
+/// change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promiser {
     node: NodeId,
     nonce: Nonce,
     up_since: VoterTime,
-    /// All of them, but in tests.
+    /// All rules, except in tests.
     #[serde(skip)]
     rules: Rules,
     incarnation: Option<Incarnation>,
+    /// The last index of the log prefix that was processed.
     seen: LogIndex,
     lines: BTreeMap<SessionId, Line>,
+    /// When a new incarnation was last requested (rule 11).
     wished: Option<VoterTime>,
 }
 
 impl Promiser {
-    /// A keeper that starts now. One value for the keeper's whole life, whatever its agent does.
+    /// Creates the voter when the keeper starts. It must be kept for the keeper's lifetime, across agent restarts.
     pub fn new(node: NodeId, nonce: Nonce, now: VoterTime) -> Self {
         Self {
             node,
@@ -87,18 +83,18 @@ impl Promiser {
         }
     }
 
-    /// The same under other rules; for tests.
+    /// Replaces the enforced rules, for tests.
     pub fn under(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
 
-    /// Whether it could ack and agree (rule 9): its own `VoterUp` is applied. The first lease set of a cluster waits for
-    /// this, so that it does not depend on a set being known; an ack, which must name one, does.
+    /// Whether this keeper's own `VoterUp` is applied (rule 9). Readiness cannot require a known lease set, because a
+    /// cluster's first set waits for ready members. An ack does require one, because it must name the set.
     pub fn ready(&self, knowledge: &Knowledge) -> bool {
         knowledge.incarnation_of(self.node, self.nonce).is_some() || !self.rules.hold(Rule::VoterUpFirst)
     }
 
-    /// Takes a message and answers it.
+    /// Processes a message, and returns the replies and reports.
     pub fn receive(&mut self, now: VoterTime, from: NodeId, message: &Message, knowledge: &Knowledge) -> Vec<Notice> {
         self.absorb(now, knowledge);
         let mut out = Vec::new();
@@ -123,8 +119,8 @@ impl Promiser {
         out
     }
 
-    /// What is due by now: agreements whose promise has run out, sessions gone silent. Call it also when the known
-    /// prefix of the log has grown.
+    /// Returns the agreements and the reports of unresponsive sessions that are now due. Also call it whenever the
+    /// known log prefix has grown.
     pub fn poll(&mut self, now: VoterTime, knowledge: &Knowledge) -> Vec<Notice> {
         self.absorb(now, knowledge);
         let mut out = Vec::new();
@@ -141,8 +137,9 @@ impl Promiser {
         out
     }
 
-    /// Rule 11: a session fenced here has gone on renewing for longer than its ttl (plus `jitter`), so its expiry was
-    /// abandoned: commit a new `VoterUp`. True at most once in [`VOTER_UP_EVERY`] plus `jitter`.
+    /// Rule 11: whether the node should commit a new `VoterUp`. A fenced session that keeps renewing or querying for
+    /// longer than its ttl plus `jitter` shows that its expiry was abandoned. True at most once in [`VOTER_UP_EVERY`]
+    /// plus `jitter`.
     pub fn wants_voter_up(&mut self, now: VoterTime, jitter: Duration) -> bool {
         let too_soon = self.wished.is_some_and(|at| now < at + VOTER_UP_EVERY + jitter);
         let wants = !too_soon && self.lines.values().any(|line| line.outlives_its_fence(now, jitter));
@@ -158,8 +155,8 @@ impl Promiser {
         self.lines.values().filter_map(|line| line.next_wake(self.up_since, ready, &self.rules)).min()
     }
 
-    /// Follows the known prefix of the log: a newer incarnation of this life forgets its fences and keeps its promises
-    /// (rule 11); sessions that ended are forgotten, sessions that began are watched.
+    /// Catches up with the known log prefix: drops ended sessions and tracks new ones. A new incarnation of this keeper
+    /// clears the fences and keeps the promises (rule 11).
     fn absorb(&mut self, now: VoterTime, knowledge: &Knowledge) {
         if knowledge.index <= self.seen {
             return;
@@ -199,7 +196,7 @@ impl Promiser {
         }
         let ttl = word.renews.unwrap_or_default().min(TTL_MAX);
         let line = self.lines.entry(word.session).or_insert_with(|| Line::new(ttl, now));
-        // Taken even if it is refused below, or it could be recorded until then and count later.
+        // Record the seq even if the request is refused below. Otherwise a later replay of it could be accepted.
         if !line.takes(word.seq) && self.rules.hold(Rule::TakenOnce) {
             return;
         }
@@ -223,8 +220,8 @@ impl Promiser {
         out.push(Notice::Send { to: word.from, message });
     }
 
-    /// Whether a session is or may be remembered. One that the log does not know makes room only when it must: with it
-    /// goes what was taken of it (rule 6a).
+    /// Whether the session is or can be tracked. Sessions that are not in the known log are evicted only when the table
+    /// is full, because eviction loses their replay protection (rule 6a).
     fn has_room(&mut self, now: VoterTime, session: SessionId, knowledge: &Knowledge) -> bool {
         if self.lines.len() >= LINES_MAX && !self.lines.contains_key(&session) {
             let known = |session: &SessionId| knowledge.sessions.contains_key(session);
@@ -233,8 +230,8 @@ impl Promiser {
         self.lines.len() < LINES_MAX || self.lines.contains_key(&session)
     }
 
-    /// Rule 10: agree now, or park the question. A session that the known log has not told of waits for the log: its
-    /// ttl is the registered one, never the asker's.
+    /// Rule 10: answers an `Ask` now, or keeps it pending. It is not answered before the session is in the known log,
+    /// because the ttl must come from the log and never from the requester.
     fn park(&mut self, now: VoterTime, from: NodeId, session: SessionId, out: &mut Vec<Notice>) {
         if let Some(line) = self.lines.get_mut(&session) {
             line.park(now, from);
@@ -242,6 +239,7 @@ impl Promiser {
         }
     }
 
+    /// Answers the session's pending `Ask` requests if rule 10 allows it, which requires an incarnation (rule 9).
     fn settle(&mut self, now: VoterTime, session: SessionId, out: &mut Vec<Notice>) {
         let (Some(incarnation), Some(line)) = (self.incarnation, self.lines.get_mut(&session)) else { return };
         for to in line.agree(now, self.up_since, &self.rules) {
@@ -255,9 +253,9 @@ struct Word {
     from: NodeId,
     session: SessionId,
     seq: u64,
-    /// The life of a voter's keeper that it is for.
+    /// The nonce of the addressed keeper process.
     life: Nonce,
-    /// The session's ttl, if it renews.
+    /// The requested ttl of a `Renew`; `None` for a `Query`.
     renews: Option<Millis>,
 }
 

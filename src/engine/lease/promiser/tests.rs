@@ -21,7 +21,7 @@ fn at(ms: u64) -> VoterTime {
 }
 
 impl Voter {
-    /// Started at 0, up with incarnation 5, session 7 live, at log index 8.
+    /// A voter that started at time 0, has incarnation 5, and knows session 7 as live.
     fn ready() -> Self {
         let mut voter = Self { it: Promiser::new(ME, NONCE, at(0)), log: Knowledge::default() };
         voter.learn(4, Fact::SetAdded { set: SetId(4), members: [HOST, LEADER, ME].into() });
@@ -62,7 +62,7 @@ impl Voter {
     }
 }
 
-/// Whether it promised, or why it refused.
+/// Whether the voter promised, or why it refused.
 fn answer(out: &[Notice]) -> Result<bool, Refusal> {
     let answers: Vec<_> = out.iter().filter(|notice| matches!(notice, Notice::Send { .. })).collect();
     match answers[..] {
@@ -169,7 +169,7 @@ fn a_newer_incarnation_forgets_fences_and_keeps_promises() {
     assert_eq!(v.ask(3100), Some(Incarnation(9)));
 }
 
-/// How a renewal of that seq for that life is answered.
+/// The voter's output for a renewal with the given seq and keeper nonce.
 fn renewal(v: &mut Voter, ms: u64, seq: u64, life: Nonce) -> Vec<Notice> {
     v.hear(ms, Message::Renew { session: S, seq, ttl: TTL, life })
 }

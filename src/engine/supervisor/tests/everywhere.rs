@@ -1,4 +1,4 @@
-//! What runs on every node: it is started again for ever, and there is nothing to release.
+//! Every-node resources are restarted indefinitely and have no release.
 
 use super::*;
 
@@ -23,7 +23,7 @@ fn exits(bench: &mut Bench) {
     bench.give(Input::Exited { resource: name("web"), token: Token::NONE, ended });
 }
 
-/// Time passes until it is started again; how long that was.
+/// Advances the clock until the next action, and returns the elapsed time.
 fn started_again(bench: &mut Bench) -> Duration {
     let began = bench.now;
     while bench.due() == "nothing" {

@@ -1,10 +1,10 @@
-//! What checks come to.
+//! The effects of health check results.
 
 use super::super::Finding;
 use super::*;
 use crate::package::{Check, Question};
 
-/// The web server is asked every 10 s, and is ill after three failures in a row.
+/// The web server is checked every 10 s, and is unhealthy after three consecutive failures.
 fn checked(restarts: u32) -> Arc<Package> {
     let mut package = package(restarts).as_ref().clone();
     let question = Question::Tcp("127.0.0.1:80".parse().unwrap());
@@ -16,7 +16,7 @@ fn checked(restarts: u32) -> Arc<Package> {
 }
 
 impl Bench {
-    /// A check that is due comes to this.
+    /// Completes the check that is due with `finding`.
     fn asked(&mut self, finding: Finding) {
         assert_eq!(self.due(), "check web");
         self.give(Input::Checked { resource: name("web"), token: TOKEN, finding });
@@ -26,7 +26,7 @@ impl Bench {
         self.asked(Finding::Ill { why: "nothing listens".into() });
     }
 
-    /// The next moment at which anything is due.
+    /// Advances the clock to the next wake-up, and returns the elapsed time.
     fn next(&mut self) -> Duration {
         let wake = self.supervisor.wake().expect("it asks to be woken");
         let waited = wake - self.now;
@@ -34,7 +34,7 @@ impl Bench {
         waited
     }
 
-    /// Everything is up and well.
+    /// A package that is running and healthy.
     fn well(restarts: u32) -> Self {
         let mut bench = Self::new(own(&checked(restarts)));
         bench.set_address();

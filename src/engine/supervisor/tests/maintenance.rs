@@ -1,4 +1,4 @@
-//! Somebody works on the package: it is watched, and left alone.
+//! During maintenance, resources are monitored but not started or stopped.
 
 use super::*;
 

@@ -1,22 +1,22 @@
-//! Whatever was wanted and whatever happened on the way: what is wanted in the end is done and said.
+//! After any sequence of inputs, a package that should run is eventually reported as running or is released.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What may happen to a package on its node.
+/// A random input to the supervisor.
 #[derive(Clone, Copy, Debug)]
 enum Turn {
     Wanted,
     Unwanted,
-    /// The action under way ends, if there is one.
+    /// The action in progress, if any, succeeds.
     Done,
     Failed,
     Refused,
     Opened,
     Exited,
     Lapsed,
-    /// Until the supervisor asks to be woken.
+    /// The clock advances to the next wake-up.
     Waited,
 }
 
@@ -26,7 +26,7 @@ fn turn() -> impl Strategy<Value = Turn> {
     prop::sample::select(turns.to_vec())
 }
 
-/// What is under way, as the agent would have it.
+/// The actions in progress, as the agent would track them.
 #[derive(Default)]
 struct UnderWay {
     action: Option<String>,
@@ -34,7 +34,7 @@ struct UnderWay {
 }
 
 impl UnderWay {
-    /// Takes up what is due; answers the release if that is it.
+    /// Begins all actions that are due. Returns whether one is the release.
     fn take_up(&mut self, bench: &mut Bench) -> bool {
         loop {
             match bench.due().as_str() {
