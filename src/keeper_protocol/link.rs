@@ -1,31 +1,31 @@
-//! The agent's end of its link to the keeper, as channels: what carries the bytes is `host::keeper_link`, or a simulator.
+//! The agent's channels to its keeper. The transport is `host::keeper_link` or the simulator.
 
 use super::{FromKeeper, ToKeeper, Welcome};
 
-/// What comes from the keeper's side.
+/// An event on the link to the keeper.
 #[derive(Clone, Debug)]
 pub enum KeeperEvent {
-    /// A connection was made; this is what the keeper has.
+    /// A connection was established. Carries the keeper's state.
     Attached(Box<Welcome>),
-    /// The connection broke; operations under way have unknown outcomes. It is being made again.
+    /// The connection was lost and is being re-established. Pending operations have unknown outcomes.
     Detached,
-    /// There is no connection yet, and this is what the keeper said that it waits for before it is ready, if it did.
+    /// The keeper is not ready yet. Carries its startup status, if it has published one.
     Waits(Option<String>),
-    /// A frame.
+    /// A frame from the keeper.
     Said(Box<FromKeeper>),
 }
 
 /// The two ends of the link to this node's keeper.
 #[derive(Clone, Debug)]
 pub struct KeeperLink {
-    /// Frames to the keeper; dropped while detached, because attach hands everything over again.
+    /// Frames to the keeper. They are dropped while detached, because attaching resynchronizes all state.
     pub to: async_channel::Sender<ToKeeper>,
-    /// What comes from it.
+    /// Events from the keeper.
     pub from: async_channel::Receiver<KeeperEvent>,
 }
 
 impl KeeperLink {
-    /// Ends the link for good, whoever holds ends of it.
+    /// Closes the link permanently, for all clones.
     pub fn close(&self) {
         self.from.close();
         self.to.close();

@@ -1,7 +1,8 @@
 //! The protocol between agent and keeper: length-prefixed frames of `engine::codec` values on `<run>/keeper.sock`.
 //!
-//! The agent may crash and restart at any time while the keeper keeps running. When an agent connects, the keeper sends its
-//! full state ([`Welcome`]) and the agent adopts it. A keeper supports [`VERSION`] and the previous version.
+//! The agent may crash and restart at any time while the keeper keeps running. When an agent connects, the keeper sends
+//! its full state ([`Welcome`]) and the agent adopts it. A keeper supports [`OLDEST_VERSION`] to [`VERSION`]. Older
+//! peers omit the fields marked `serde(default)`.
 
 pub mod link;
 
@@ -24,9 +25,9 @@ pub use crate::resource::{Credentials, Place, ProgramSpec, Storage};
 pub const VERSION: u32 = 5;
 /// Oldest version that is served.
 pub const OLDEST_VERSION: u32 = 1;
-/// The version from which on a keeper runs commands beside programs.
+/// The first version that supports [`Op::Run`].
 pub const RUNS_COMMANDS: u32 = 2;
-/// The version from which on a keeper can become another program.
+/// The first version that supports in-place upgrades.
 pub const UPGRADES: u32 = 3;
 /// The first version in which a keeper can extend its lease during maintenance.
 pub(crate) const EXTENDS_LEASES: u32 = 4;
@@ -47,174 +48,124 @@ pub enum ToKeeper {
         /// The agent's program version, for `status`.
         program: String,
     },
-    /// Who this node is and whom it talks to. Sent on attach and whenever it changes.
+    /// The node's identity, keys and peers. Sent on attach and after every change.
     Configure(Configuration),
-    /// The next step of the log's prefix (rule 7).
+    /// Extends the keeper's prefix of the log (rule 7).
     Learn(Learn),
-    /// Whether to extend the lease without the voters (rule 25). Known from version 4 on.
+    /// Whether to extend the lease without the voters (rule 25). Requires version 4.
     KeepRunning(Order),
-    /// The agent is fit: its store is open and it has applied up to a known leader's commit index, or waits for an
-    /// election, within the last 5 s. Without it for `agent_grace` the keeper stops renewing.
+    /// The agent is healthy: its store is open, and within the last 5 s it has applied up to a known leader's commit
+    /// index or was waiting for an election. The keeper stops renewing after `agent_grace` without this message.
     Alive,
-    /// Orderly stop, no more renewals: the store has failed for good, or the node is being shut down.
-    Retire {
-        /// Why, for the log.
-        why: String,
-    },
-    /// Another program was installed: go on as that one, with the same lease and everything that is up. Known from [`UPGRADES`]
-    /// on. A keeper that cannot says so in a note, and goes on as it is.
+    /// Stop renewing and stop leased resources gracefully, because the store has failed permanently or the node is
+    /// shutting down.
+    Retire { why: String },
+    /// Execute the newly installed binary, preserving the lease and all resources. A keeper that cannot do so sends a
+    /// note and continues unchanged. Requires [`UPGRADES`].
     Upgrade,
-    /// End in good order: this node is in no cluster any more, and there is nothing to release.
-    End {
-        /// Why, for the log.
-        why: String,
-    },
-    /// Ask these voters to let a silent session expire, until [`ToKeeper::Abandon`] or everyone agreed.
+    /// Shut down gracefully. The node has left the cluster, so there is nothing to release.
+    End { why: String },
+    /// Ask these voters to let an unresponsive session expire, until the session ends or [`ToKeeper::Abandon`] arrives.
     Collect {
-        /// Which session.
         session: SessionId,
-        /// Its lease time.
+        /// The session's lease duration.
         ttl: Millis,
         /// Every member of every unretired lease set.
         voters: Vec<NodeId>,
     },
-    /// Stop asking.
-    Abandon {
-        /// Which session.
-        session: SessionId,
-    },
-    /// Do something and answer with [`FromKeeper::Done`] under the same id.
+    /// Cancel a [`ToKeeper::Collect`].
+    Abandon { session: SessionId },
+    /// Perform an operation and reply with [`FromKeeper::Done`].
     Do {
         /// Chosen by the agent, unique in the connection.
         id: u64,
-        /// What to do.
         op: Op,
     },
 }
 
-/// Who this node is and whom it talks to.
+/// The node's identity, keys and peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
     /// Datagrams of another cluster are dropped.
     pub cluster: ClusterId,
     /// This node.
     pub node: NodeId,
-    /// Every interval.
+    /// Determines the lease duration and all intervals.
     pub profile: Profile,
-    /// Keys of the datagrams' MAC, all of them accepted.
+    /// The keys accepted for authenticating datagrams, by id.
     pub keys: BTreeMap<u32, DatagramKey>,
-    /// The id of the one to seal with; none from agents that do not say it, which mean the largest.
+    /// The id of the key for outgoing datagrams. `None`, from older agents, means the highest id.
     #[serde(default)]
     pub sealing_key: Option<u32>,
-    /// The entry that changed them last. They never go back during a keeper's life: an agent that has just restarted may
-    /// know an earlier state only.
+    /// The log index of the last key change. The keeper ignores older keys, which a restarted agent may send.
     #[serde(default)]
     pub keys_at: LogIndex,
     /// Datagram addresses of every member, this node included.
     pub peers: BTreeMap<NodeId, Vec<SocketAddr>>,
-    /// The interfaces that packages which may run here name; none from agents that do not say it.
+    /// The interfaces named by packages that may run on this node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub devices: BTreeSet<String>,
 }
 
-/// An operation.
+/// An operation that the agent requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Op {
-    /// Begin to take an address over; done when it is set, guarded and shut, and being asked for on the network. It goes
-    /// on to the end by itself: what does not need the address to answer may start meanwhile, and
-    /// [`Op::StartIp`] waits for the end.
+    /// Begin an address takeover. Completes once the address is configured but still blocked, so resources that only
+    /// bind to it can start during the duplicate probe. The takeover continues automatically, and [`Op::StartIp`] waits
+    /// for it to finish.
     SetIp {
-        /// Which resource.
         place: Place,
-        /// Which address.
         ip: IpResource,
-        /// Its last owner has just given it up for this node: it is opened without asking whether somebody else has it. Never from
-        /// agents that do not say it.
+        /// The previous owner has just released the address to this node, so no duplicate probe is needed.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         vacated: bool,
     },
-    /// Take an address over: drop rules, address without DAD, probe, element, announcements.
-    StartIp {
-        /// Which resource.
-        place: Place,
-        /// Which address.
-        ip: IpResource,
-    },
-    /// [`Op::SetIp`] or [`Op::StartIp`] for an address with options. Known from version 5 on.
+    /// Take over an address: add drop rules, add the address without DAD, probe for duplicates, unblock and announce.
+    StartIp { place: Place, ip: IpResource },
+    /// [`Op::SetIp`] or [`Op::StartIp`] for an address with options. Requires version 5.
     TakeIp {
-        /// Which resource.
         place: Place,
-        /// Which address.
         ip: IpResource,
-        /// Its options.
         options: IpOptions,
         /// When to answer.
         step: AddressStep,
     },
-    /// Give an address up: destroy its sockets, delete element and address.
-    StopIp {
-        /// Which resource.
-        place: Place,
-    },
+    /// Release an address: destroy its sockets, and delete the address and its guard rules.
+    StopIp { place: Place },
     /// Start a program in a fresh leash.
-    StartProgram {
-        /// Which resource.
-        place: Place,
-        /// What to run.
-        program: ProgramSpec,
-    },
+    StartProgram { place: Place, program: ProgramSpec },
     /// Signal the main process, wait, then kill the leash; done when the namespace's init is gone.
     StopProgram {
-        /// Which resource.
         place: Place,
-        /// Signal of the orderly stop.
+        /// The graceful stop signal.
         signal: i32,
-        /// How long to wait for it.
+        /// How long to wait before killing the leash.
         grace: Millis,
     },
-    /// Run a command beside a program that is up, in its leash; done when it has ended. Known from [`RUNS_COMMANDS`] on.
+    /// Run a command in a running program's leash. Completes when the command exits. Requires [`RUNS_COMMANDS`].
     Run {
-        /// Which resource has the program.
         place: Place,
-        /// What to run.
         command: ProgramSpec,
-        /// After this long it is killed.
+        /// The timeout after which the command is killed.
         within: Millis,
     },
-    /// Take a LUN for the ownership, or mount a filesystem.
-    StartStorage {
-        /// Which resource.
-        place: Place,
-        /// Which LUN or filesystem.
-        storage: Storage,
-    },
-    /// Unmount a filesystem, or give a LUN up; done when its device is free on this node.
+    /// Reserve a LUN, activate a volume group or mount a filesystem.
+    StartStorage { place: Place, storage: Storage },
+    /// Undo [`Op::StartStorage`]. Completes when the device is free on this node.
     StopStorage {
-        /// Which resource.
         place: Place,
-        /// After this long it is answered that it is not done; it goes on nevertheless.
+        /// The timeout after which a failure is reported. The stop itself continues.
         within: Millis,
     },
-    /// Record the token as released with everything of the package down (rule 20); refused while anything is up.
-    Release {
-        /// Which package.
-        package: PackageName,
-        /// Which ownership.
-        token: Token,
-    },
+    /// Record the token as released (rule 20). Refused while any of the package's leased resources is active.
+    Release { package: PackageName, token: Token },
     /// Announce every address held again (a link or a peer came back).
     Announce,
-    /// Which of these nodes' keepers answer within a second? (rule 14)
-    Reach {
-        /// Whom to ask.
-        nodes: Vec<NodeId>,
-    },
-    /// Which lease set does each of these nodes' keepers know? (rules 16 and 17)
-    AskSets {
-        /// Whom to ask.
-        nodes: Vec<NodeId>,
-    },
+    /// Find out which of these nodes' keepers reply within a second (rule 14).
+    Reach { nodes: Vec<NodeId> },
+    /// Query the newest lease set that each of these nodes' keepers knows (rules 16 and 17).
+    AskSets { nodes: Vec<NodeId> },
 }
 
 /// Keeper to agent.
@@ -223,72 +174,48 @@ pub enum Op {
 pub enum FromKeeper {
     /// First frame of a connection.
     Welcome(Welcome),
-    /// The keeper is to end. Stop and release what runs here, then say [`ToKeeper::Retire`]; after that time the keeper
-    /// stops everything itself, and the packages come back elsewhere when the lease has ended.
+    /// The keeper is shutting down. The agent should stop and release its packages, then send [`ToKeeper::Retire`].
+    /// After `within`, the keeper stops them itself, and they fail over when the lease expires.
     Leaving {
         /// How long the keeper waits.
         within: Millis,
     },
     /// The lease's state, whenever it begins, ends or its session changes, and about once a second.
     Lease(LeaseView),
-    /// A session's renewals have not been heard for a while (a quarter of its ttl).
+    /// No renewal of a session has arrived for a quarter of its ttl.
     Silent {
-        /// Which session.
         session: SessionId,
-        /// Since the last renewal heard.
+        /// The time since the last renewal.
         since: Millis,
     },
-    /// A session that was silent renews again.
-    Heard {
-        /// Which session.
-        session: SessionId,
-    },
+    /// An unresponsive session is renewing again.
+    Heard { session: SessionId },
     /// A voter agreed to the expiry being collected.
     Agreed {
-        /// Which session.
         session: SessionId,
-        /// Who agreed.
         voter: NodeId,
-        /// In which incarnation.
         incarnation: Incarnation,
-        /// Since the first question.
+        /// The time since the first request.
         after: Millis,
     },
-    /// This keeper has fenced a session that goes on renewing: commit a new `VoterUp` (rule 11).
+    /// A session that this keeper has fenced keeps renewing. The agent must commit a new `VoterUp` (rule 11).
     WantsVoterUp,
     /// The response to the newest [`ToKeeper::KeepRunning`], once it has taken effect.
     KeepRunning(Report),
-    /// A program's main process ended by itself.
+    /// A program's main process exited without a request from this agent.
     Exited {
-        /// Which resource.
         place: Place,
-        /// How.
         exit: Exit,
-        /// Processes that it had started ran on, until they were ended for it; never from keepers that do not say it.
+        /// Other processes were still running, and were killed.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         left_others: bool,
     },
-    /// A resource was ended by its deadline or by the guard, not by an operation.
-    Lapsed {
-        /// Which resource.
-        place: Place,
-        /// What ended it.
-        why: String,
-    },
+    /// A resource stopped without a request, for example because of its deadline or the guard.
+    Lapsed { place: Place, why: String },
     /// An operation's outcome.
-    Done {
-        /// The operation's id.
-        id: u64,
-        /// What came of it.
-        outcome: OperationOutcome,
-    },
-    /// Something an operator should read; goes to the package's log or the agent's.
-    Note {
-        /// Which package it is about.
-        package: Option<PackageName>,
-        /// The sentence.
-        text: String,
-    },
+    Done { id: u64, outcome: OperationOutcome },
+    /// A message for the operator, to be written to the package's log or the agent's.
+    Note { package: Option<PackageName>, text: String },
 }
 
 /// The [`FromKeeper::Note`] that precedes the outcome of a stop that timed out. Agents recognize it, also from keepers of
@@ -302,133 +229,122 @@ pub(crate) fn killed_resource(note: &str) -> Option<&str> {
     Some(note.strip_suffix(" and is killed")?.split_once(" did not end within ")?.0)
 }
 
-/// Everything the keeper has, on attach.
+/// The keeper's state, sent when an agent attaches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     /// The protocol version to speak from now on.
     pub version: u32,
     /// The keeper's program version.
     pub program: String,
-    /// This keeper life.
+    /// Identifies this keeper process (rule 4).
     pub nonce: Nonce,
     /// `fifo` or `best-effort`.
     pub scheduling: String,
-    /// The session renewed or last held, and how the lease stands.
+    /// The current or last session and its lease.
     pub lease: LeaseView,
     /// Released token per package.
     pub released: BTreeMap<PackageName, Token>,
     /// Largest token seen per package.
     pub largest: BTreeMap<PackageName, Token>,
-    /// What is up.
+    /// The active resources.
     pub running: Vec<Running>,
-    /// True when nothing of an earlier keeper life is left on this node, so that `Register` may supersede (rule 5).
+    /// No resource of a previous keeper remains on this node, so `Register` may supersede its session (rule 5).
     pub clean: bool,
 }
 
-/// The longest lease time that a keeper asks for, and nothing rests on a longer one (rule 4a).
+/// The longest ttl that a keeper may request. Its current lease does not depend on a longer one (rule 4a).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ceiling {
-    /// It.
     pub ttl: Millis,
-    /// The newest entry about it that the keeper knows: another one lifts it.
+    /// The newest known log entry that set the session's ttl. Only a later entry can raise the ceiling.
     pub timed: LogIndex,
 }
 
-/// How the lease stands.
+/// The keeper's report on its lease and on the node's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseView {
     /// The keeper's session; none before its first.
     pub session: Option<SessionId>,
     /// Time left; zero when there is no lease.
     pub left: Millis,
-    /// The session is over (expired, lapsed or refused) and everything of it is down: register a new one.
+    /// The session has ended and all its resources have stopped. The agent should register a new one.
     pub over: bool,
-    /// By how many millionths this node's two clocks differ in rate, positive if the one that arms timers is slow; none
-    /// while it is no more than rho/2 (rule 2), and from keepers that do not say it.
+    /// The difference between the rates of the node's two clocks in parts per million, positive if the timers' clock is
+    /// slow. `None` up to rho/2 (rule 2).
     #[serde(default)]
     pub skew_ppm: Option<i32>,
-    /// How the machine's watchdog is; none when none is configured, and from keepers that do not say it.
+    /// The state of the watchdog, if one is configured.
     #[serde(default)]
     pub watchdog: Option<Watchdog>,
-    /// The entry of the datagram keys that this keeper goes by, zero before it has any; none from keepers that do not say
-    /// it, and that seal with the largest key they have.
+    /// The log index of the datagram keys in use; zero before there are any. `None` from older keepers, which always
+    /// sign with their highest key.
     #[serde(default)]
     pub keys_at: Option<LogIndex>,
-    /// Interfaces of [`Configuration::devices`], and of addresses held here, at which no client reaches an address now, each
-    /// with the reason as what follows its name in a sentence: "has no carrier". A link that was gone for less than a second
-    /// is not among them; nothing from keepers that do not look.
+    /// The interfaces of [`Configuration::devices`] and of held addresses that clients cannot reach, each with a
+    /// predicate such as "has no carrier". Outages shorter than a second are omitted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dead_interfaces: BTreeMap<String, String>,
-    /// Addresses held here that other machines claim now, each with that machine's hardware address; nothing from keepers
-    /// that do not say it.
+    /// Addresses held here that another machine also claims, with that machine's MAC address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub contested: BTreeMap<IpAddr, String>,
-    /// How many renewals came when less than a third of the lease was left, since the keeper began; none from keepers that do
-    /// not count them.
+    /// The number of renewals since the keeper started that succeeded with less than a third of the lease left.
     #[serde(default, skip_serializing_if = "is_none")]
     pub late: u64,
-    /// What this keeper asks for at most; none without a session, and from keepers whose lease time never changes.
+    /// `None` without a session, and from older keepers, which cannot change the ttl.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ceiling: Option<Ceiling>,
-    /// Another node has asked lately whether this keeper is there; never from keepers that do not say it.
+    /// Another node has recently pinged this keeper, which shows that there is a leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_sought: bool,
-    /// Nodes that are heard over further networks alone, and not over that of `listen`, each with for how long; nobody from
-    /// keepers that do not say it.
+    /// Nodes that are reachable only over additional networks, and for how long each has been lost on the `listen`
+    /// network.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub apart: BTreeMap<NodeId, Millis>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde asks")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 fn is_none(count: &u64) -> bool {
     *count == 0
 }
 
 impl LeaseView {
-    /// Whether there is a session that is not over; its lease may still have to begin.
+    /// Whether there is a session that is not over. It may not have a lease yet.
     pub fn is_live(&self) -> bool {
         self.session.is_some() && !self.over
     }
 }
 
-/// Something that is up.
+/// An active resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Running {
-    /// Which resource.
     pub place: Place,
-    /// What it is.
     pub what: RunningKind,
 }
 
-/// What is up.
+/// The kind and details of an active resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunningKind {
-    /// An address.
     Ip(IpResource),
-    /// A LUN or filesystem.
     Storage(Storage),
-    /// A program: its main process as the host sees it.
     Program {
-        /// Process id on the host.
+        /// The host PID of the main process.
         pid: i32,
-        /// The main process has ended with this status and no agent has been told.
+        /// An exit status that has not been reported to any agent.
         exited: Option<Exit>,
     },
 }
 
-/// How a process ended.
+/// A process's exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Exit {
-    /// With this exit code.
     Code(i32),
-    /// By this signal.
     Signal(i32),
 }
 
 impl Exit {
-    /// The exit code; none if a signal ended it.
+    /// The exit code; `None` if a signal killed the process.
     pub fn code(self) -> Option<i32> {
         match self {
             Exit::Code(code) => Some(code),
@@ -446,36 +362,33 @@ impl fmt::Display for Exit {
     }
 }
 
-/// What came of an operation.
+/// The result of an [`Op`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationOutcome {
-    /// Done.
     Ok,
     /// A program runs.
     Started {
         /// Its process id on the host.
         pid: i32,
     },
-    /// A command has ended.
+    /// A command has exited.
     Ran {
-        /// How.
         exit: Exit,
-        /// The last that it wrote.
+        /// The tail of its output.
         said: String,
     },
     /// Nodes that answered, with whether each is ready as voter.
     Reached(BTreeMap<NodeId, bool>),
-    /// Lease sets known.
+    /// The newest lease set known to each node that answered.
     Sets(BTreeMap<NodeId, Option<SetId>>),
-    /// It failed; nothing of it is left up unless the text says so.
+    /// The operation failed. Nothing remains active unless `why` says so.
     Failed {
-        /// What happened, what still holds, what to do.
+        /// The error, its consequences and the remedy.
         why: String,
     },
-    /// Refused by a rule: no lease, an old token, another session.
+    /// The operation is not permitted, for example without a lease, or with a stale token or session.
     Refused {
-        /// Which rule.
         why: String,
     },
 }

@@ -1,5 +1,5 @@
-//! Ways of asking a floating address for a sign of life. Each question is sent at a known time and waits a little for
-//! its own answer, so that what counts is when it was *asked*, however late a loaded machine reads the answer.
+//! Probes of a floating address. Each probe records when it was *sent* and waits for its own reply, so results do not
+//! depend on how late a loaded machine reads the reply.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -16,18 +16,18 @@ use std::os::fd::AsFd;
 use super::scene::DEVICE;
 
 pub const PORT: u16 = 7;
-/// How long a question waits for its answer.
+/// Timeout of a probe.
 const WAIT: Duration = Duration::from_millis(40);
-/// How long it waits where it must be answered, on a machine as slow as they get.
+/// Timeout of a probe that must succeed, even on a very slow machine.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Answers whatever is asked of `ip` by UDP and TCP; call it in the node's namespace when the address is up.
+/// Starts UDP and TCP echo servers on `ip`. Call this in the node's namespace once the address is up.
 pub fn serve(ip: IpAddr) {
     let udp = UdpSocket::bind((ip, PORT)).expect("the address is here");
     thread::spawn(move || {
         let mut bytes = [0; 64];
         while let Ok((length, from)) = udp.recv_from(&mut bytes) {
-            // What the guard drops on the way out is an error here.
+            // The send fails if the guard drops the packet.
             let _ = udp.send_to(&bytes[..length], from);
         }
     });
@@ -42,20 +42,20 @@ pub fn serve(ip: IpAddr) {
     });
 }
 
-/// Asks question number `n`; true if it was answered.
+/// Sends the probe with the given number, and returns whether it was answered.
 pub type Ask = Box<dyn FnMut(u64) -> bool + Send>;
 
-/// A datagram that is sent back.
+/// Probes by UDP echo.
 pub fn by_udp(ip: IpAddr) -> Ask {
     by_udp_within(WAIT, any_for(ip), ip)
 }
 
-/// The same where every question counts: it waits so long that only a datagram which was dropped has no answer.
+/// Like [`by_udp`], but waits so long that only a dropped datagram fails.
 pub fn by_udp_patiently(ip: IpAddr) -> Ask {
     by_udp_within(PATIENCE, any_for(ip), ip)
 }
 
-/// The same from a certain address of the asker's.
+/// Like [`by_udp_patiently`], with a given source address.
 pub fn by_udp_from(from: IpAddr, ip: IpAddr) -> Ask {
     by_udp_within(PATIENCE, from, ip)
 }
@@ -69,7 +69,7 @@ fn by_udp_within(patience: Duration, from: IpAddr, ip: IpAddr) -> Ask {
     let to = SocketAddr::new(ip, PORT);
     socket.set_read_timeout(Some(patience)).expect("a timeout");
     Box::new(move |n| {
-        // A local client is refused by the guard at once.
+        // The guard rejects a local client's send immediately.
         if socket.send_to(&n.to_be_bytes(), to).is_err() {
             return false;
         }
@@ -83,7 +83,7 @@ fn by_udp_within(patience: Duration, from: IpAddr, ip: IpAddr) -> Ask {
     })
 }
 
-/// Bytes on a connection that was there before.
+/// Probes by echo over an established TCP connection.
 pub fn by_established_tcp(ip: IpAddr) -> Ask {
     let mut stream = TcpStream::connect((ip, PORT)).expect("a connection");
     stream.set_nodelay(true).expect("no delay");
@@ -94,7 +94,7 @@ pub fn by_established_tcp(ip: IpAddr) -> Ask {
             return false;
         }
         loop {
-            // Answers to earlier questions come first.
+            // Skip replies to earlier probes.
             while let Some(answer) = buffer.first_chunk::<8>().copied() {
                 buffer.drain(..8);
                 if answer == n.to_be_bytes() {
@@ -110,17 +110,17 @@ pub fn by_established_tcp(ip: IpAddr) -> Ask {
     })
 }
 
-/// A new connection.
+/// Probes by opening a TCP connection.
 pub fn by_new_tcp(ip: IpAddr) -> Ask {
     Box::new(move |_| TcpStream::connect_timeout(&SocketAddr::new(ip, PORT), WAIT).is_ok())
 }
 
-/// "Who has this address?" on the link, by ARP or neighbour discovery.
+/// Probes by ARP or neighbour discovery.
 pub fn by_neighbour(ip: IpAddr) -> Ask {
     by_neighbour_on(DEVICE, ip)
 }
 
-/// The same on another interface.
+/// Like [`by_neighbour`], on a given interface.
 pub fn by_neighbour_on(device: &str, ip: IpAddr) -> Ask {
     let link = Route::open().expect("a route socket").link(device).expect("links").expect("the interface");
     let tap = Tap::open(link.index, ip, Hears::BeforeTheGuard).expect("a tap");
@@ -133,7 +133,7 @@ pub fn by_neighbour_on(device: &str, ip: IpAddr) -> Ask {
     })
 }
 
-/// Every question asked: when, and whether it was answered.
+/// The send time and result of every probe.
 pub struct Asked {
     pub way: &'static str,
     pub questions: Vec<(HolderTime, bool)>,
@@ -153,7 +153,7 @@ impl Asked {
     }
 }
 
-/// Someone who goes on asking in the background, in the namespace of the thread that starts it.
+/// A thread that probes continuously, in the network namespace of the thread that starts it.
 pub struct Asker {
     stop: mpsc::Sender<()>,
     thread: thread::JoinHandle<Asked>,
@@ -167,7 +167,7 @@ impl Asker {
             for n in 0.. {
                 let sent = now();
                 questions.push((sent, ask(n)));
-                // A pause between questions, ended early by `finish`.
+                // Pause between probes, unless `finish` is called.
                 if stopped.recv_timeout(Duration::from_millis(2)) != Err(mpsc::RecvTimeoutError::Timeout) {
                     break;
                 }

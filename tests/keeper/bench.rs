@@ -27,9 +27,9 @@ use pkgctl::package::{Millis, PackageName, ResourceName};
 use super::processes::eventually;
 
 pub const EXE: &str = env!("CARGO_BIN_EXE_pkgctl");
-/// Longest that anything here may take on a busy machine.
+/// Timeout for any step, generous enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// How often a thread that plays a voter looks whether it is to end.
+/// How often the voter thread checks its stop flag.
 const VOTER_LOOKS: Duration = Duration::from_millis(20);
 pub const TTL: Millis = Millis(1500);
 pub const CLUSTER: ClusterId = ClusterId(0x7e57);
@@ -41,7 +41,7 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Starts one below a directory. It bears any silence of its agent, which the test is and forgets to be.
+    /// Starts a keeper under `root`, with a long agent grace period because tests do not send `Alive` regularly.
     pub fn start(root: &Path) -> Self {
         let mut command = Command::new(EXE);
         command
@@ -69,7 +69,7 @@ impl Keeper {
         stream
     }
 
-    /// Waits for its end and answers its exit code.
+    /// Waits for the keeper's exit code.
     pub fn wait(&mut self) -> Option<i32> {
         self.child.wait().unwrap().code()
     }
@@ -99,7 +99,7 @@ fn log_file(root: &Path) -> Stdio {
 pub struct Agent {
     stream: UnixStream,
     frames: Frames,
-    /// Everything heard that nobody has asked for yet.
+    /// Frames received but not yet consumed.
     heard: Vec<FromKeeper>,
     pub welcome: Welcome,
     next_id: u64,
@@ -148,7 +148,7 @@ impl Agent {
         }
     }
 
-    /// Waits for a word of a kind, keeping the others for later questions.
+    /// Waits for a frame that `wanted` accepts, and keeps the others for later calls.
     pub fn hear<T>(&mut self, wanted: impl Fn(&FromKeeper) -> Option<T>) -> T {
         if let Some((at, found)) = self.heard.iter().enumerate().find_map(|(n, f)| wanted(f).map(|found| (n, found))) {
             self.heard.remove(at);
@@ -165,12 +165,12 @@ impl Agent {
         }
     }
 
-    /// What was heard and not asked for.
+    /// Frames received but not yet consumed.
     pub fn heard(&self) -> &[FromKeeper] {
         &self.heard
     }
 
-    /// What was heard so far is of no more interest.
+    /// Discards the unconsumed frames.
     pub fn forget(&mut self) {
         self.heard.clear();
     }
@@ -200,7 +200,7 @@ impl Agent {
         self.outcome(id)
     }
 
-    /// Whether this host lets programs run in namespaces of their own; a refusal is printed once as a skip.
+    /// The PID of a started program. Reports a skip and returns `None` if the host forbids namespaces.
     pub fn can_run(&mut self, outcome: &OperationOutcome, test: &str) -> Option<i32> {
         match outcome {
             OperationOutcome::Started { pid } => Some(*pid),
@@ -229,14 +229,14 @@ impl Agent {
     }
 }
 
-/// The log as the test invents it, and the cluster it describes: nodes 1, 2 and 3.
+/// A fabricated Raft log for a cluster of nodes 1, 2 and 3.
 pub struct Log {
     pub index: u64,
     pub addresses: BTreeMap<NodeId, SocketAddr>,
 }
 
 impl Log {
-    /// With free ports on loopback.
+    /// Assigns free loopback ports to the nodes.
     pub fn new() -> Self {
         let sockets: Vec<UdpSocket> = (0..3).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
         let address = |(n, s): (usize, &UdpSocket)| (NodeId(n as u64 + 1), s.local_addr().unwrap());
@@ -287,7 +287,7 @@ pub fn keys() -> Keys {
     Keys::new(&BTreeMap::from([(1, key())]))
 }
 
-/// Node 2 as voter: a thread that acks node 1's renewals while it is told to.
+/// A thread that plays node 2 and acks node 1's renewals until `stop_acking`.
 pub struct Voter {
     acks: Arc<AtomicBool>,
     stop: Arc<AtomicBool>,
@@ -336,12 +336,12 @@ impl Voter {
         self.acks.store(true, Ordering::SeqCst);
     }
 
-    /// When the promise that it made last ends: what anybody may rely on.
+    /// When the last promise expires, after which another node could take over.
     pub fn promise_ends(&self) -> BootTime {
         BootTime(self.last_acked.load(Ordering::SeqCst)) + TTL.duration()
     }
 
-    /// Everything heard since it was last asked.
+    /// Takes the messages received so far.
     pub fn heard(&self) -> Vec<Message> {
         std::mem::take(&mut self.heard.lock().unwrap())
     }
@@ -356,7 +356,7 @@ impl Drop for Voter {
     }
 }
 
-/// The lease set is that of [`Log::lease_set`] as the first entry.
+/// Assumes that [`Log::lease_set`] created the first log entry.
 fn ack(message: &Message) -> Option<Message> {
     let members = vec![NodeId(1), NodeId(2), NodeId(3)];
     let ack = |session, seq, promised| Message::Ack { session, seq, promised, set: SetId(1), members };
@@ -367,7 +367,7 @@ fn ack(message: &Message) -> Option<Message> {
     }
 }
 
-/// A keeper as node 1 with a lease that node 2 upholds.
+/// A keeper as node 1, with a lease granted by node 2.
 pub struct Bench {
     pub dir: PathBuf,
     _dir: tempfile::TempDir,
@@ -383,7 +383,7 @@ impl Bench {
         Self::leased_in(|_| {})
     }
 
-    /// With a run directory that was prepared.
+    /// Calls `prepare` on the run directory before the keeper starts.
     pub fn leased_in(prepare: impl FnOnce(&Path)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let run_dir = Places::under(Some(dir.path())).run_dir();
@@ -426,7 +426,7 @@ impl Bench {
         self.agent.can_run(&outcome, test)
     }
 
-    /// What is in a file that a program writes.
+    /// Reads a file in the test's directory.
     pub fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.dir.join(name)).unwrap_or_default()
     }

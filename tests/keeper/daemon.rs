@@ -1,6 +1,6 @@
-//! The keeper as a real process, with no cluster: the test plays its agent and the other voters, so that it feeds the
-//! lease by hand. Each test has network namespaces of its own: a keeper takes away what it finds of an earlier one. What
-//! needs namespaces says so and passes where they are refused.
+//! A real keeper process without a cluster. The test plays the agent and the other voters, and so controls the lease.
+//! Each test has its own network namespaces, because a keeper cleans up what it finds. Tests are skipped where
+//! namespaces are not permitted.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, UdpSocket};
@@ -24,7 +24,7 @@ use pkgctl::package::{Millis, PackageName};
 /// Writes the uptime, which is CLOCK_BOOTTIME, to a file again and again.
 const BEATS: &str = "while :; do read up idle </proc/uptime; echo $up >>beats; sleep 0.004; done";
 
-/// The last beat: the program ran then.
+/// The last time at which the program is known to have run.
 fn last_beat(bench: &Bench) -> BootTime {
     let beats = bench.read("beats");
     let last = beats.lines().last().expect("a beat");
@@ -112,7 +112,7 @@ fn a_keeper_whose_socket_is_removed_keeps_its_agent_and_is_found_by_the_next() {
         assert!(text.contains("which had been removed"), "{text}");
         assert!(path.exists());
 
-        // What a live process has is left to it.
+        // The keeper does not replace another process's socket.
         std::fs::remove_file(&path).unwrap();
         let other = UnixListener::bind(&path).unwrap();
         let text = b.agent.hear(noted);
@@ -174,7 +174,7 @@ fn a_programs_end_takes_its_leftovers_along_and_is_told_only_then() {
         }
         eventually("the leftover", || b.read("left").contains('\n').then_some(()));
         let leash = leashes(b.keeper.pid())[0];
-        // A short sleep among them may have ended meanwhile.
+        // One of the short sleeps may have exited already.
         let all: Vec<_> = family(leash).into_iter().filter_map(try_open).collect();
         assert!(all.len() >= 4, "leash, init, shell, leftover");
         std::fs::write(b.dir.join("go"), "").unwrap();
@@ -254,7 +254,7 @@ fn a_killed_keeper_takes_everything_along_and_the_next_one_resumes_no_session() 
         assert_ne!(welcome.nonce, nonce);
         assert!(welcome.clean && welcome.running.is_empty());
         assert_eq!(welcome.lease.session, None);
-        // It is told of the old session, which is still live in the log, and must not touch it (rule 4).
+        // The new keeper learns of the old session, which is still live in the log, and must not renew it (rule 4).
         let old = b.session;
         b.agent.say(&ToKeeper::Configure(b.log.configuration(1)));
         b.log = replayed(&mut b, nonce);
@@ -266,7 +266,7 @@ fn a_killed_keeper_takes_everything_along_and_the_next_one_resumes_no_session() 
     });
 }
 
-/// The log from its beginning, as a restarted keeper is told it.
+/// Replays the log from the beginning to a restarted keeper.
 fn replayed(b: &mut Bench, old_nonce: pkgctl::engine::Nonce) -> crate::bench::Log {
     let mut log = crate::bench::Log { index: 0, addresses: b.log.addresses.clone() };
     let steps = [log.lease_set(), log.voter_up(1, old_nonce), log.register(1, old_nonce).1];
@@ -324,7 +324,7 @@ fn garbage_from_agent_and_network_harms_nothing() {
         }
         for _ in 0..20 {
             let mut stream = b.keeper.connect();
-            // Whatever it makes of this, it closes the connection.
+            // The keeper must close the connection.
             let _ = stream.write_all(&noise(300));
             let mut rest = Vec::new();
             let _ = stream.read_to_end(&mut rest);
@@ -391,7 +391,7 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
         let all = [1, 2, 3].map(|n| (NodeId(n), true)).into();
         assert_eq!(reached, OperationOutcome::Reached(all), "every keeper reaches every other");
 
-        // One of the others goes: two of three uphold the lease, for longer than a ttl.
+        // With one voter down, the other two sustain the lease for longer than a ttl.
         drop((agents.pop(), keepers.pop()));
         agents[0].forget();
         let begun = boot_now();
@@ -401,7 +401,7 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
             assert!(!left.over && left.left > Millis(0), "{left:?}");
         }
 
-        // A third one again, and the holder is frozen: the other two agree, once its promise has run out.
+        // Restart the third voter and freeze the holder. The other two agree once their promises expire.
         let mut third = Keeper::start(dirs[2].path());
         let mut agent = Agent::attach(&mut third);
         agent.say(&ToKeeper::Configure(log.configuration(3)));
@@ -449,12 +449,12 @@ fn an_agent_that_falls_silent_costs_the_lease_and_one_that_is_fit_again_gets_a_n
     });
 }
 
-/// Programs that are asked for at once.
+/// The number of simultaneous starts.
 const CROWD: u32 = 300;
 
-/// The longest time between a question of node 3 and its answer, until it is told to stop asking.
+/// Pings the keeper as node 3 while `asks` is set, and returns the longest round trip.
 fn longest_answer(socket: &UdpSocket, keeper: SocketAddr, asks: &AtomicBool) -> Duration {
-    // Otherwise what is measured is how long this thread waits for its turn among all that starts.
+    // Otherwise this would measure the test thread's own scheduling delay.
     let _ = prefer_fifo(KEEPER_PRIORITY);
     let mut longest = Duration::ZERO;
     for nonce in (1..).take_while(|_| asks.load(Ordering::SeqCst)) {
@@ -463,13 +463,13 @@ fn longest_answer(socket: &UdpSocket, keeper: SocketAddr, asks: &AtomicBool) -> 
         socket.send_to(&datagram::seal(&keys(), CLUSTER, NodeId(3), NodeId(1), &question), keeper).unwrap();
         socket.recv(&mut [0; 2048]).expect("an answer");
         longest = longest.max(boot_now() - asked);
-        // Without a pause the questions themselves would keep the keeper busy.
+        // Without a pause, the pings themselves would load the keeper.
         std::thread::park_timeout(Duration::from_millis(2));
     }
     longest
 }
 
-/// Ends the questions, also when a test fails in the middle.
+/// Stops the pings when dropped, even if the test fails.
 struct Asking<'a>(&'a AtomicBool);
 
 impl Drop for Asking<'_> {

@@ -1,5 +1,5 @@
-//! A real fence agent, `fence_dummy` of Debian's fence-agents, as pkgctl runs any: it keeps the state of its machine in a
-//! file. Without it every test here says so and passes.
+//! Runs a real fence agent, `fence_dummy` from Debian's fence-agents, which keeps its power state in a file. The tests
+//! are skipped if it is not installed.
 
 use std::path::Path;
 use std::time::Duration;

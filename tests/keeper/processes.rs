@@ -1,4 +1,4 @@
-//! Processes as a test sees them: who is whose child, frozen, thawed, gone.
+//! Finds, freezes, thaws and waits for processes.
 
 use std::time::Duration;
 
@@ -9,17 +9,16 @@ use pkgctl::host::process::Process;
 
 use super::bench::PATIENCE;
 
-/// Time between two looks at something that nobody tells of.
 const LOOK_EVERY: Duration = Duration::from_millis(3);
 
-/// State and parent of a process, as /proc tells them.
+/// The state and parent of a process, from /proc.
 fn stat(pid: i32) -> Option<(char, i32)> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut rest = text.rsplit_once(')')?.1.split_whitespace();
     Some((rest.next()?.chars().next()?, rest.next()?.parse().ok()?))
 }
 
-/// A process's children, without the one that writes programs' logs: it stays as long as its keeper.
+/// A process's children, except the log writer, which lives as long as the keeper.
 pub fn children(parent: i32) -> Vec<i32> {
     let all = std::fs::read_dir("/proc").unwrap().flatten();
     let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
@@ -30,12 +29,12 @@ pub fn children(parent: i32) -> Vec<i32> {
     pids.filter(|pid| stat(*pid).is_some_and(|(_, of)| of == parent) && !writes_logs(*pid)).collect()
 }
 
-/// The leashes of a keeper: what its fork server has forked.
+/// A keeper's leashes, which are the children of its fork server.
 pub fn leashes(keeper: i32) -> Vec<i32> {
     children(keeper).into_iter().flat_map(children).collect()
 }
 
-/// A process and all below it, the eldest first.
+/// A process and its descendants, breadth first.
 pub fn family(root: i32) -> Vec<i32> {
     let mut all = vec![root];
     let mut next = 0;
@@ -50,12 +49,12 @@ pub fn freeze(pid: i32) {
     kill(Pid::from_raw(pid), Signal::SIGSTOP).unwrap();
 }
 
-/// It may be gone already.
+/// Ignores a process that has exited.
 pub fn thaw(pid: i32) {
     let _ = kill(Pid::from_raw(pid), Signal::SIGCONT);
 }
 
-/// A process that must not have ended yet.
+/// Opens a pidfd, and panics if the process is gone.
 pub fn open(pid: i32) -> Process {
     Process::open(Pid::from_raw(pid)).expect("the process runs")
 }
@@ -68,7 +67,7 @@ pub fn is_alive(pid: i32) -> bool {
     stat(pid).is_some_and(|(state, _)| state != 'Z' && state != 'X')
 }
 
-/// Waits until a process has ended.
+/// Waits until a process has exited.
 pub fn await_end(process: &Process, what: &str) {
     use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
     use std::os::fd::AsFd;
@@ -77,7 +76,7 @@ pub fn await_end(process: &Process, what: &str) {
     assert_eq!(ready, 1, "{what} has not ended");
 }
 
-/// Looks again and again until something is there.
+/// Polls until `look` returns a value.
 pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let (_never, pause) = std::sync::mpsc::channel::<()>();
     let begun = boot_now();

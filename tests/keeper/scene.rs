@@ -24,13 +24,13 @@ use pkgctl::host::tap::Mac;
 const INSIDE: &str = "PKGCTL_GUARD_SCENE";
 /// The interface of both hosts.
 pub const DEVICE: &str = "eth0";
-/// The other interface of both, once there is a [`Scene::second_interface`], and what joins the client's two.
+/// The additional interface and the client's bridge that [`Scene::second_interface`] creates.
 pub const SECOND: &str = "eth1";
 pub const BRIDGE: &str = "br0";
 pub const NODE: [&str; 2] = ["10.0.0.1", "fd00::1"];
 pub const CLIENT: [&str; 2] = ["10.0.0.9", "fd00::9"];
 
-/// Runs `body` in namespaces of its own, or says why it cannot.
+/// Runs `body` in new namespaces, or skips the test if they are not permitted.
 ///
 /// The calling test is re-executed in a child process, which runs the body.
 pub fn scene(body: fn(&Scene)) {
@@ -67,7 +67,7 @@ fn enter_new_namespaces(command: &mut Command) {
                     std::fs::write(file, text)?;
                 }
             }
-            // A test that is given up takes its body along.
+            // Kill the child if the test is aborted.
             nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
             Ok(())
         });
@@ -100,8 +100,8 @@ impl Scene {
         scene
     }
 
-    /// Gives the node a second interface on the network of the first: a bridge at the client joins them. The client's
-    /// ends of both still hear by themselves what each interface of the node says.
+    /// Gives the node a second interface on the same network, through a bridge on the client. The client can still
+    /// observe each of the node's interfaces on the corresponding bridge port.
     pub fn second_interface(&self) {
         join_by_veth(&self.client, SECOND);
         self.on_client(|| {
@@ -116,7 +116,7 @@ impl Scene {
         set_up(SECOND, true);
     }
 
-    /// Gives the node its first interface again, after [`remove_link`], with nothing on it.
+    /// Recreates the node's first interface, without addresses, after [`remove_link`].
     pub fn plug_in(&self) {
         join_by_veth(&self.client, DEVICE);
         set_up(DEVICE, true);
@@ -126,12 +126,12 @@ impl Scene {
         });
     }
 
-    /// Takes the node's interface its link, or gives it back.
+    /// Removes or restores the carrier of the node's interface.
     pub fn link(&self, up: bool) {
         self.on_client(move || {
             set_up(DEVICE, up);
             if up {
-                // What is set down loses its IPv6 addresses.
+                // The interface lost its IPv6 addresses when it went down.
                 add_address(CLIENT[1].parse().expect("an address"), 64);
             }
         });
@@ -145,7 +145,7 @@ impl Scene {
     }
 }
 
-/// Makes a link a port of [`BRIDGE`], or no port any more.
+/// Attaches a link to [`BRIDGE`] or detaches it.
 pub fn make_port(name: &str, of_bridge: bool) {
     let bridge = if of_bridge { index_of(BRIDGE) } else { 0 };
     let port = change_link(name, |link| link.attributes.push(LinkAttribute::Controller(bridge)));
@@ -207,7 +207,7 @@ pub fn set_up(name: &str, up: bool) {
     route.request("set a link", RouteNetlinkMessage::SetLink(message), 0).expect("the link changes");
 }
 
-/// Gives a link that is up another name; false where the kernel does not (before 6.2).
+/// Renames a link. Returns false if the kernel refuses because the link is up (before Linux 6.2).
 pub fn rename(name: &str, new: &str) -> bool {
     let message = change_link(name, |message| message.attributes.push(LinkAttribute::IfName(new.into())));
     match Route::open().expect("a route socket").request("rename", RouteNetlinkMessage::SetLink(message), 0) {
@@ -236,7 +236,7 @@ fn index_of(name: &str) -> u32 {
     link.unwrap_or_else(|| panic!("no link {name}")).index
 }
 
-/// What this host believes the hardware address of `ip` to be.
+/// The MAC address of `ip` in this host's neighbour cache.
 pub fn neighbour(ip: IpAddr) -> Option<Mac> {
     let mut socket = Socket::open(Protocol::Route).expect("a route socket");
     let ask = RouteNetlinkMessage::GetNeighbour(NeighbourMessage::default());
@@ -252,7 +252,7 @@ pub fn neighbour(ip: IpAddr) -> Option<Mac> {
     })
 }
 
-/// Makes this host believe that `ip` is at `mac`, as after hearing from it.
+/// Adds a reachable entry to this host's neighbour cache.
 pub fn set_neighbour(ip: IpAddr, mac: Mac) {
     let mut entry = NeighbourMessage::default();
     entry.header.family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
@@ -272,7 +272,7 @@ fn address_of(ip: IpAddr) -> NeighbourAddress {
     }
 }
 
-/// Looks until it is so; gives up after twenty seconds.
+/// Polls a condition, and panics after twenty seconds.
 pub fn until(what: &str, mut so: impl FnMut() -> bool) {
     let (_never, timer) = mpsc::channel::<()>();
     for _ in 0..2000 {
@@ -295,12 +295,12 @@ pub fn add_address(ip: IpAddr, prefix: u8) {
     add_address_to(DEVICE, ip, prefix);
 }
 
-/// The same on another interface.
+/// Like [`add_address`], on a given interface.
 pub fn add_address_to(name: &str, ip: IpAddr, prefix: u8) {
     add_addresses_to(name, [ip], prefix);
 }
 
-/// The same with many at once.
+/// Adds many addresses to an interface.
 pub fn add_addresses_to(name: &str, all: impl IntoIterator<Item = IpAddr>, prefix: u8) {
     let (mut route, index) = (Route::open().expect("a route socket"), index_of(name));
     for ip in all {

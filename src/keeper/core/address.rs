@@ -1,4 +1,5 @@
-//! One address from its take-over until nothing of it is left. The guard's worker does the work and says how it went.
+//! The state machine of one floating address, from takeover to removal. The address worker does the I/O and reports the
+//! results.
 
 use super::limits::{STUCK_RETRY, WAITERS_MAX};
 use super::outbox::Outbox;
@@ -10,69 +11,67 @@ use crate::keeper_protocol::{OperationOutcome, Place, RunningKind};
 use crate::package::IpResource;
 use crate::package::kind::IpOptions;
 
-/// An address.
 #[derive(Clone, Debug)]
 pub struct Address {
     ip: IpResource,
     options: IpOptions,
     phase: Phase,
-    /// Who waits until it is set.
+    /// Operations waiting for the address to be configured.
     sets: Vec<Waiter>,
-    /// Who waits until it is up.
+    /// Operations waiting for the address to be reachable.
     starts: Vec<Waiter>,
-    /// Who waits for its end.
+    /// Operations waiting for its removal.
     stops: Vec<Waiter>,
-    /// Why the keeper itself gives it up.
+    /// The reason, if the keeper is removing the address on its own initiative.
     lapsed: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Starting,
-    /// Set, guarded and shut; being asked for on the network.
+    /// Configured but blocked by the guard, while the network is probed for duplicates.
     Set,
     Up,
     Stopping,
-    /// It could not be deleted; it is tried again then, if the keeper itself gives it up too.
+    /// Removal failed. The keeper retries only if `lapsed` is set; otherwise retrying is up to the agent.
     Stuck {
         retry_at: HolderTime,
     },
 }
 
-/// How far a start is waited for.
+/// The stage at which a start is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// It is set, guarded and shut.
+    /// The address is configured, but still blocked by the guard.
     Set,
-    /// It answers.
+    /// The address is reachable.
     Up,
 }
 
-/// What an event has come to.
+/// The state of a resource after an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ItemState {
-    /// It is still here.
+    /// Still present.
     Here,
-    /// Nothing of it is left, and whoever waited was answered.
+    /// Removed, and the agent needs no further report.
     Gone,
-    /// Nothing of it is left, although nobody asked.
+    /// Removed without a request from the current agent, which must be notified.
     Lapsed(String),
 }
 
 impl Address {
-    /// An address being taken over.
     pub fn starting(ip: IpResource, options: IpOptions, until: Until, waiter: Waiter) -> Self {
         let mut address = Self { phase: Phase::Starting, ..Self::resume(ip, options) };
         address.waiting(until).push(waiter);
         address
     }
 
-    /// One that is up already.
+    /// Restores an active address after an in-place upgrade.
     pub fn resume(ip: IpResource, options: IpOptions) -> Self {
         Self { ip, options, phase: Phase::Up, sets: Vec::new(), starts: Vec::new(), stops: Vec::new(), lapsed: None }
     }
 
-    /// Which it is, if it is plainly up.
+    /// The snapshot entry, unless the address is starting or stopping.
     pub fn up(&self) -> Option<Up> {
         (self.phase == Phase::Up).then(|| match self.options.is_default() {
             true => Up::Address(self.ip.clone()),
@@ -87,7 +86,7 @@ impl Address {
         }
     }
 
-    /// Somebody wants it started although it is here already: the answer, unless the start is still under way.
+    /// Handles a repeated start. Returns the outcome, or `None` if the request joins the start in progress.
     pub fn start_again(&mut self, until: Until, waiter: Waiter) -> Option<OperationOutcome> {
         match (self.phase, until) {
             (Phase::Up, Until::Set | Until::Up) | (Phase::Set, Until::Set) => Some(OperationOutcome::Ok),
@@ -107,7 +106,7 @@ impl Address {
         }
     }
 
-    /// An agent gives it up; the answer, if there is nothing to wait for.
+    /// Removes the address for the agent. Returns an outcome only if the request is refused.
     pub fn stop(&mut self, place: &Place, waiter: Waiter, out: &mut Outbox) -> Option<OperationOutcome> {
         if self.stops.len() >= WAITERS_MAX {
             return Some(OperationOutcome::Refused {
@@ -122,8 +121,8 @@ impl Address {
         None
     }
 
-    /// The keeper itself gives it up, from now on: also what an agent gave up that could not be deleted, because that
-    /// agent may not be there to try again.
+    /// Removes the address on the keeper's initiative. Also takes over an agent's failed removal, because that agent
+    /// may no longer be there to retry.
     pub fn give_up(&mut self, place: &Place, why: &str, out: &mut Outbox) {
         let is_first = self.lapsed.is_none();
         if is_first {
@@ -132,7 +131,7 @@ impl Address {
         match self.phase {
             Phase::Starting | Phase::Set | Phase::Up => self.begin_stop(place, out),
             Phase::Stuck { .. } if is_first => self.begin_stop(place, out),
-            // Tried again when it is due.
+            // `tick` retries a failed removal.
             Phase::Stopping | Phase::Stuck { .. } => {}
         }
     }
@@ -142,7 +141,7 @@ impl Address {
         out.push(Effect::StopAddress { place: place.clone() });
     }
 
-    /// Takes what the guard's worker says.
+    /// Handles an event from the address worker.
     pub fn event(&mut self, event: AddressEvent, now: HolderTime, out: &mut Outbox) -> ItemState {
         match event {
             AddressEvent::Set => {
@@ -161,7 +160,7 @@ impl Address {
             }
             AddressEvent::Failed { why } => {
                 self.answer_starts(&OperationOutcome::Failed { why }, out);
-                // With a stop under way, its own answer follows.
+                // If a stop is in progress, the worker will still report its result.
                 if self.is_starting() { ItemState::Gone } else { ItemState::Here }
             }
             AddressEvent::Down => self.down(out),
@@ -171,7 +170,7 @@ impl Address {
                 ItemState::Here
             }
             AddressEvent::Lapsed { why } => match self.phase {
-                // The stop's own answer follows.
+                // The worker will still report the result of the stop.
                 Phase::Stopping => ItemState::Here,
                 Phase::Starting | Phase::Set | Phase::Up | Phase::Stuck { .. } => {
                     self.answer_starts(&OperationOutcome::Refused { why: why.clone() }, out);
@@ -201,14 +200,14 @@ impl Address {
         out.answer_all(std::mem::take(&mut self.starts), outcome);
     }
 
-    /// Tries again to delete what could not be deleted.
+    /// Retries a failed removal.
     pub fn tick(&mut self, place: &Place, now: HolderTime, out: &mut Outbox) {
         if self.wake().is_some_and(|at| at <= now) {
             self.begin_stop(place, out);
         }
     }
 
-    /// When to be called with [`Self::tick`].
+    /// When [`Self::tick`] is next due.
     pub fn wake(&self) -> Option<HolderTime> {
         match self.phase {
             Phase::Stuck { retry_at } if self.lapsed.is_some() => Some(retry_at),
@@ -216,7 +215,6 @@ impl Address {
         }
     }
 
-    /// Whether its start is under way.
     pub fn is_starting(&self) -> bool {
         match self.phase {
             Phase::Starting | Phase::Set => true,
@@ -224,7 +222,8 @@ impl Address {
         }
     }
 
-    /// As the agent is told on attach. A start under way is not shown: the agent starts it too, and joins it.
+    /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
+    /// joins it.
     pub fn shown(&self) -> Option<RunningKind> {
         (!self.is_starting()).then(|| RunningKind::Ip(self.ip.clone()))
     }

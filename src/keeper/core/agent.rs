@@ -1,4 +1,4 @@
-//! What the agent says, and how long its silence is borne.
+//! Handles messages from the agent and tracks its health.
 
 use std::time::Duration;
 
@@ -9,14 +9,13 @@ use crate::engine::lease::Learn;
 use crate::keeper_protocol::{Configuration, FromKeeper, OLDEST_VERSION, ToKeeper, VERSION, Welcome};
 use crate::package::Millis;
 
-/// What is known of the agent's fitness.
 #[derive(Clone, Debug)]
 pub struct AgentHealth {
-    /// When it last said that it is fit; the keeper's start before its first word.
+    /// The time of the last `Alive` message, or of the keeper's start if there has been none.
     heard: HolderTime,
-    /// It was said that renewals have stopped because of its silence.
+    /// Renewals have stopped because the agent is unresponsive.
     silent: bool,
-    /// Its store has failed for good, or the node is being shut down: why. Lasts until the session is over.
+    /// Why the node is going out of service (permanent store failure or shutdown). Cleared when the session is over.
     pub(super) retired: Option<String>,
 }
 
@@ -25,22 +24,21 @@ impl AgentHealth {
         Self { heard: now, silent: false, retired: None }
     }
 
-    /// Whether its silence is still borne.
+    /// Whether the agent has reported itself healthy within the grace period.
     pub(super) fn is_fit(&self, grace: Duration, now: HolderTime) -> bool {
         now.since(self.heard) < grace
     }
 
-    /// When its silence will not be borne any more.
     pub(super) fn grace_ends(&self, grace: Duration) -> HolderTime {
         self.heard + grace
     }
 
-    /// Whether renewals have stopped because of its silence.
+    /// Whether renewals have stopped because the agent is unresponsive.
     pub(super) fn is_silent(&self) -> bool {
         self.silent
     }
 
-    /// Takes whether it is fit now; returns whether that is news.
+    /// Records the agent's health and returns whether it changed.
     pub(super) fn turned(&mut self, fit: bool) -> bool {
         let news = self.silent == fit;
         self.silent = !fit;
@@ -49,10 +47,10 @@ impl AgentHealth {
 }
 
 impl Core {
-    /// An agent connected, or the one that was there is gone. Either way nobody has been welcomed.
+    /// Handles a connect or disconnect. In both cases, no agent is attached until the next handshake.
     pub(super) fn agent_changed(&mut self) {
         self.out.next_connection();
-        // A new agent asks anew if it leads.
+        // A new agent requests them again if it is the leader.
         self.collections.clear();
     }
 
@@ -117,7 +115,7 @@ impl Core {
         self.tell_leaving();
     }
 
-    /// A keeper belongs to one node of one cluster for its whole life.
+    /// Applies a configuration. The cluster and node ids cannot change during the life of the process.
     fn configure(&mut self, mut new: Configuration, now: Now) {
         if let Some(old) = self.configuration.as_ref().filter(|old| (old.cluster, old.node) != (new.cluster, new.node))
         {
@@ -152,14 +150,14 @@ impl Core {
         }
     }
 
-    /// No more renewals from now on, and an orderly end of everything within what is left of the lease.
+    /// Stops renewing, and stops all leased resources gracefully within the remaining lease time.
     fn retire(&mut self, why: String, now: Now) {
         self.out.note(
             None,
             format!("taking this node out of service: {why}; stopping its packages and no longer renewing the lease"),
         );
         self.agent.retired = Some(why);
-        // The agent has done its part.
+        // If a shutdown was waiting for the agent, the keeper now completes it.
         self.leave_alone();
         if self.tenure.held().is_some() && !self.tenure.has_lease() {
             self.end_session("the agent took this node out of service while the node had no valid lease", now);

@@ -1,11 +1,11 @@
-//! When something is due for which resource, found without a look at all of them.
+//! Per-resource timers, indexed so that finding the next one needs no scan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::HolderTime;
 use crate::keeper_protocol::Place;
 
-/// At most one time for each place.
+/// At most one timer per resource.
 #[derive(Clone, Debug, Default)]
 pub struct Alarms {
     by_time: BTreeSet<(HolderTime, Place)>,
@@ -13,7 +13,7 @@ pub struct Alarms {
 }
 
 impl Alarms {
-    /// Sets the time of a place instead of the one that it had.
+    /// Replaces or clears a resource's timer.
     pub fn set(&mut self, place: &Place, at: Option<HolderTime>) {
         if self.by_place.get(place).copied() == at {
             return;
@@ -32,7 +32,7 @@ impl Alarms {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// Every place whose time has come; they have none then.
+    /// Removes the expired timers and returns their resources.
     pub fn take_due(&mut self, now: HolderTime) -> Vec<Place> {
         let mut due = Vec::new();
         while self.next().is_some_and(|at| at <= now)

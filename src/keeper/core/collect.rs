@@ -1,7 +1,8 @@
-//! The asking side of an expiry: questions to voters, repeated until the log has decided or the question is moot.
+//! Collects the voters' agreements to expire a session. Requests repeat until the session ends or the agent abandons
+//! the attempt.
 //!
-//! A voter that has agreed is asked on: it may begin a new incarnation before the others agree, and what it said in the
-//! old one counts no more (rule 12). One that has not heard the last of a fenced session does just that (rule 11).
+//! Voters that have agreed are still queried, because a new incarnation invalidates their agreement (rule 12). A voter
+//! starts a new incarnation if it keeps receiving renewals from a fenced session (rule 11).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::engine::{Incarnation, NodeId, SessionId, VoterTime};
 use crate::keeper_protocol::FromKeeper;
 use crate::package::Millis;
 
-/// Every expiry being collected.
+/// The expiries in progress.
 #[derive(Clone, Debug, Default)]
 pub struct Collections(BTreeMap<SessionId, Collection>);
 
@@ -26,10 +27,11 @@ struct Collection {
 }
 
 impl Collections {
-    /// Begins to ask these voters. Asking again for the same session starts over: another agent is to be told.
+    /// Starts querying `voters`. A repeated call for a session clears its agreements, so that they are reported to the
+    /// agent again.
     ///
     /// # Errors
-    /// The sentence that says which limit was met.
+    /// A limit would be exceeded.
     pub fn begin(
         &mut self,
         session: SessionId,
@@ -55,22 +57,21 @@ impl Collections {
         Ok(())
     }
 
-    /// Stops asking.
     pub fn abandon(&mut self, session: SessionId) {
         self.0.remove(&session);
     }
 
-    /// Drops what the log has decided.
+    /// Drops the collections of sessions that have ended.
     pub fn learn(&mut self, knowledge: &Knowledge) {
         self.0.retain(|session, _| !knowledge.has_ended(*session));
     }
 
-    /// Nobody is there any more to be told.
     pub fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// Takes a voter's agreement; the word for the agent, if it is news.
+    /// Records an agreement. Returns the message for the agent, unless the agreement is a duplicate or was not
+    /// requested.
     pub fn agreed(
         &mut self,
         session: SessionId,
@@ -86,7 +87,7 @@ impl Collections {
         Some(FromKeeper::Agreed { session, voter, incarnation, after })
     }
 
-    /// The questions due now.
+    /// The requests to send now.
     pub fn due(&mut self, now: VoterTime) -> Vec<(NodeId, Message)> {
         let mut questions = Vec::new();
         for (session, collection) in self.0.iter_mut().filter(|(_, c)| c.ask_at <= now) {
@@ -97,7 +98,7 @@ impl Collections {
         questions
     }
 
-    /// When questions are due next.
+    /// When the next request is due.
     pub fn wake(&self) -> Option<VoterTime> {
         self.0.values().map(|c| c.ask_at).min()
     }

@@ -1,4 +1,4 @@
-//! What time brings: renewals, questions, deadlines, and the stages of an end.
+//! Time-driven work: renewals, queries to voters, deadlines and shutdown.
 
 use super::Core;
 use super::limits::LEAVE_WAIT;
@@ -8,26 +8,25 @@ use crate::engine::{HolderTime, VoterTime};
 use crate::keeper_protocol::FromKeeper;
 use crate::package::Millis;
 
-/// Whether this process is to end.
+/// The progress of the keeper's shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leaving {
-    /// It is not.
+    /// No shutdown was requested.
     #[default]
     No,
-    /// The agent is asked to stop and release what runs, until then.
+    /// The agent was asked to stop and release the packages.
     Asked {
-        /// When the keeper does it alone.
+        /// When the keeper stops waiting for the agent.
         until: HolderTime,
     },
     /// The keeper stops everything itself.
     Alone,
-    /// [`Effect::Exit`] was given.
+    /// [`Effect::Exit`] was emitted.
     Gone,
 }
 
 impl Core {
-    /// Somebody wants this process to end in good order. The agent knows how to release packages; the keeper alone can
-    /// only stop them.
+    /// Begins a graceful shutdown. The agent goes first because it can release packages; the keeper can only stop them.
     pub(super) fn leave(&mut self, now: Now) {
         if self.leaving == Leaving::No {
             self.leaving = Leaving::Asked { until: now.holder + LEAVE_WAIT };
@@ -41,7 +40,7 @@ impl Core {
         }
     }
 
-    /// There is no agent whose part it would be.
+    /// Shuts down without involving the agent.
     pub(super) fn end_alone(&mut self) {
         match self.leaving {
             Leaving::No | Leaving::Asked { .. } => self.leaving = Leaving::Alone,
@@ -49,7 +48,7 @@ impl Core {
         }
     }
 
-    /// The agent has done its part of leaving.
+    /// Stops waiting for the agent, if a shutdown is in progress.
     pub(super) fn leave_alone(&mut self) {
         match self.leaving {
             Leaving::Asked { .. } => self.leaving = Leaving::Alone,
@@ -57,7 +56,7 @@ impl Core {
         }
     }
 
-    /// Why nothing may start here, if so.
+    /// The reason for refusing all starts, if there is one.
     pub(super) fn why_no_starts(&self) -> Option<String> {
         match (&self.agent.retired, self.leaving) {
             (Some(why), _) => Some(format!("this node is going out of service: {why}")),
@@ -68,13 +67,13 @@ impl Core {
         }
     }
 
-    /// Does everything that is due now, in an order in which nothing is done late: first ends, then renewals.
+    /// Does all work that is due. Expiry is checked first, so that an expired session is never renewed.
     pub(super) fn do_due(&mut self, now: Now) {
         self.mind_session(now);
         self.renew(now);
         self.ask(now);
         self.read_mail(now);
-        // This node's own refusal counts like any other's.
+        // This node's own voter may just have refused the session.
         self.mind_session(now);
         self.pass_on(now);
         self.holdings.tick(self.leash_deadline(), now.holder, &mut self.out);
@@ -90,7 +89,7 @@ impl Core {
         }
     }
 
-    /// Ends the session if it must end, calls it over once nothing of it is left, takes up the next one.
+    /// Ends an expired session, reports it as over once its resources are gone, and adopts its successor.
     fn mind_session(&mut self, now: Now) {
         if self.settings.enforcement.is_on()
             && let Some(why) = self.tenure.doom(&self.knowledge, self.silence(), now.holder)
@@ -115,7 +114,7 @@ impl Core {
         self.tenure.pace(wanted, renew_every, &self.knowledge, now.holder);
     }
 
-    /// Why a lease is not renewed, or runs out although it is.
+    /// The cause to report if the lease expires now.
     fn silence(&self) -> &'static str {
         match (&self.agent.retired, self.agent.is_silent()) {
             (Some(_), _) => "the node is going out of service",
@@ -124,7 +123,7 @@ impl Core {
         }
     }
 
-    /// The session ends now, whatever the reason: the kernel ends what ran under it, and this makes sure of it.
+    /// Ends the session and terminates its resources without waiting for the kernel's timers.
     pub(super) fn end_session(&mut self, why: &str, now: Now) {
         let ttl = self.tenure.ttl();
         self.tenure.end();
@@ -162,7 +161,7 @@ impl Core {
         }
     }
 
-    /// Passes the lease's new end on to leashes and guard (rule 22).
+    /// Propagates a new lease deadline to the leashes and the guard (rule 22).
     fn pass_on(&mut self, now: Now) {
         let first = self.tenure.given().is_none();
         let Some(until) = self.tenure.advance() else { return };
@@ -193,7 +192,8 @@ impl Core {
         self.out.note(None, text);
     }
 
-    /// The keeper's own orderly stop: on retirement, or when it is to end and the agent is done or gone.
+    /// Stops resources gracefully when the node goes out of service, or during a shutdown that no longer waits for the
+    /// agent.
     fn mind_end(&mut self, now: Now) {
         match self.leaving {
             Leaving::Asked { until } if !self.out.is_attached() || until <= now.holder => self.leave_alone(),
@@ -219,7 +219,7 @@ impl Core {
         let grace = fit.then(|| self.agent.grace_ends(self.settings.agent_grace));
         let deadline = self.leash_deadline().filter(|_| self.holdings.leased.has_armed());
         let renewing = fit && self.agent.retired.is_none();
-        // Where a lease's end ends nothing, nothing is due at it either.
+        // Without enforcement, nothing is due when the lease expires.
         let tenure = self.tenure.wake(renewing).filter(|_| renewing || self.settings.enforcement.is_on());
         let all = [
             leaving,

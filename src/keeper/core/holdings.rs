@@ -1,5 +1,5 @@
-//! What is up under the lease, and what is under none: programs that run on every node of their package's list, whoever owns it.
-//! Nothing that ends a lease touches them; they end when they are told to, or with the keeper.
+//! The node's leased and unleased resources. Unleased programs run on every node of their package, regardless of its
+//! owner. They survive the loss of the lease, and stop only on request or with the keeper.
 
 use super::inventory::Inventory;
 use super::outbox::Outbox;
@@ -7,27 +7,24 @@ use super::snapshot::UpItem;
 use crate::engine::HolderTime;
 use crate::keeper_protocol::{Place, Running};
 
-/// Both.
 #[derive(Clone, Debug, Default)]
 pub struct Holdings {
-    /// What ends with the lease.
     pub leased: Inventory,
-    /// What does not.
     pub unleased: Inventory,
 }
 
 impl Holdings {
-    /// What is up already.
+    /// Restores the active resources after an in-place upgrade.
     pub fn resume(leased: Vec<UpItem>, unleased: Vec<UpItem>) -> Self {
         Self { leased: Inventory::resume(leased), unleased: Inventory::resume(unleased) }
     }
 
-    /// That to which a place belongs.
+    /// The inventory responsible for `place`.
     pub fn at(&mut self, place: &Place) -> &mut Inventory {
         if place.is_leased() { &mut self.leased } else { &mut self.unleased }
     }
 
-    /// Does what is due in both, and begins what waits for its turn; under the lease only what would not die at once.
+    /// Runs expired timers and begins queued starts. Leased resources start only while `deadline` is in the future.
     pub fn tick(&mut self, deadline: Option<HolderTime>, now: HolderTime, out: &mut Outbox) {
         self.leased.tick(now, out);
         if deadline.is_some_and(|deadline| deadline > now) {
@@ -37,20 +34,20 @@ impl Holdings {
         self.unleased.begin_starts(None, now, out);
     }
 
-    /// When to be called with [`Self::tick`].
+    /// When [`Self::tick`] is next due.
     pub fn wake(&self) -> Option<HolderTime> {
         self.leased.wake().into_iter().chain(self.unleased.wake()).min()
     }
 
-    /// What is up, for an agent that attaches.
+    /// Lists the resources for a newly attached agent.
     pub fn hand_over(&mut self) -> Vec<Running> {
         let mut running = self.leased.hand_over();
         running.append(&mut self.unleased.hand_over());
         running
     }
 
-    /// The keeper itself stops everything in good order: what has an owner first, whose clients rely on the rest. To be called
-    /// again whenever something is gone. Answers whether nothing is left.
+    /// Stops all resources gracefully. Leased ones go first, because their clients rely on the others. Call again
+    /// whenever a resource has stopped. Returns true once none is left.
     pub fn tear_down(&mut self, why: &str, now: HolderTime, out: &mut Outbox) -> bool {
         self.leased.tear_down(why, now, out);
         if self.leased.is_empty() {

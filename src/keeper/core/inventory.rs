@@ -1,5 +1,5 @@
-//! Everything that is up on this node, or on its way up or down; and how many starts are under way at a time, so that what
-//! runs does not suffer from what is being started.
+//! Tracks the resources that are starting, running or stopping on this node. Concurrent starts are limited so that they
+//! do not starve running resources.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,22 +22,20 @@ use crate::keeper_protocol::{FromKeeper, OperationOutcome, Place, ProgramSpec, R
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
-/// What is up.
 #[derive(Clone, Debug)]
 pub struct Inventory {
     items: Items,
     last_number: u64,
-    /// When something is due for an item.
     alarms: Alarms,
-    /// Storage that goes down once nothing is left on top of it.
+    /// Storage to be released once its dependents are gone.
     doomed: BTreeSet<Place>,
-    /// Starts that have begun.
+    /// Starts in progress.
     lane: Lane<Place, HolderTime>,
-    /// Starts that wait for their turn, in the order in which they were asked for.
+    /// Queued starts, oldest first.
     waiting: VecDeque<(Place, Start)>,
 }
 
-/// What a start begins with.
+/// The parameters of a queued start.
 #[derive(Clone, Debug)]
 enum Start {
     Program(ProgramSpec),
@@ -59,19 +57,19 @@ impl Default for Inventory {
 }
 
 impl Inventory {
-    /// What is up already.
+    /// Restores the active resources after an in-place upgrade.
     pub fn resume(up: Vec<UpItem>) -> Self {
         let mut new = Self { last_number: up.iter().map(|item| item.number).max().unwrap_or(0), ..Self::default() };
         up.into_iter().for_each(|item| new.items.insert(item.into()));
         new
     }
 
-    /// Everything, if all of it is plainly up and nothing waits for its start.
+    /// The snapshot entries, or `None` if any resource is not fully up.
     pub fn up(&self) -> Option<Vec<UpItem>> {
         self.waiting.is_empty().then(|| self.items.iter().map(ResourceItem::up).collect()).flatten()
     }
 
-    /// Starts a program, or finds it started. The caller has checked the place's right to start.
+    /// Starts a program (idempotent). The caller has checked that the start is permitted.
     pub fn start_program(&mut self, place: Place, program: ProgramSpec, waiter: Waiter, out: &mut Outbox) {
         if let Some(here) = self.occupied(&place) {
             let answer = match &mut here.body {
@@ -85,13 +83,13 @@ impl Inventory {
         }
     }
 
-    /// Whether a program is up there.
+    /// Whether a program is running at `place` and has not been asked to stop.
     pub fn has_program(&mut self, place: &Place) -> bool {
         let item = self.items.at(place);
         item.is_some_and(|item| matches!(&item.body, Body::Program(program) if program.is_up()))
     }
 
-    /// Takes an address over, or finds it taken over. The caller has checked the place's right to start.
+    /// Takes over an address (idempotent). The caller has checked that the start is permitted.
     pub fn start_address(
         &mut self,
         place: Place,
@@ -117,7 +115,7 @@ impl Inventory {
         }
     }
 
-    /// Takes a LUN or mounts a filesystem, or finds it there. The caller has checked the place's right to start.
+    /// Acquires a LUN or mounts a filesystem (idempotent). The caller has checked that the start is permitted.
     pub fn start_storage(&mut self, place: Place, task: Task, waiter: Waiter, out: &mut Outbox) {
         if let Some(here) = self.occupied(&place) {
             let answer = match &mut here.body {
@@ -131,7 +129,7 @@ impl Inventory {
         }
     }
 
-    /// Begins what waits for its turn, as far as there is room. All of it dies at the deadline, if there is one.
+    /// Begins queued starts, up to the concurrency limit. Their processes are killed at `deadline`, if there is one.
     pub fn begin_starts(&mut self, deadline: Option<HolderTime>, now: HolderTime, out: &mut Outbox) {
         while self.lane.has_room(now)
             && let Some((place, start)) = self.waiting.pop_front()
@@ -150,7 +148,7 @@ impl Inventory {
         }
     }
 
-    /// Starts that end before their turn has come, this one or any: there is nothing of them to be ended.
+    /// Dequeues cancelled starts, for one resource or for all. They never began, so there is nothing to undo.
     fn drop_unbegun(&mut self, only: Option<&Place>, now: HolderTime, out: &mut Outbox) {
         let (items, mut dropped) = (&mut self.items, Vec::new());
         self.waiting.retain(|(place, _)| {
@@ -170,16 +168,17 @@ impl Inventory {
                     let why = "the start was cancelled before it began".to_owned();
                     self.storage_event(&place, StorageEvent::Unbegun { why }, now, out);
                 }
-                // The guard is told to give it up, and answers that it has none.
+                // The worker still receives the stop, and reports the address as down.
                 Some(Body::Address(_)) | None => {}
             }
         }
     }
 
-    /// Refuses a start on top of storage of the same package that is on its way down: it would find an empty directory.
+    /// Refuses a start while storage of the same package is stopping, because the resource would find an empty mount
+    /// point.
     ///
     /// # Errors
-    /// The sentence that says which.
+    /// The message names the storage resource.
     pub fn admit(&self, place: &Place) -> Result<(), String> {
         let others = self.items.of(&place.package).filter(|item| item.place.resource != place.resource);
         let falling = others.into_iter().find(|item| match &item.body {
@@ -195,7 +194,7 @@ impl Inventory {
         }
     }
 
-    /// What is there already under the same ownership, unless it is only the news of an end.
+    /// The existing item with the same ownership. First discards an item that only records an unreported exit.
     fn occupied(&mut self, place: &Place) -> Option<&mut ResourceItem> {
         if self.items.find(place).is_some_and(|item| item.is_gone()) {
             self.remove(place);
@@ -232,7 +231,7 @@ impl Inventory {
         }
     }
 
-    /// An item has changed: when is something due for it now?
+    /// Updates `alarms` and `doomed` after an item has changed.
     fn mind(&mut self, place: &Place) {
         let Some(item) = self.items.at(place) else { return };
         self.alarms.set(place, item.wake());
@@ -242,12 +241,11 @@ impl Inventory {
         };
     }
 
-    /// The same for each of these.
     fn mind_each(&mut self, changed: &[Place]) {
         changed.iter().for_each(|place| self.mind(place));
     }
 
-    /// Stops a program in good order. One that is not here is stopped.
+    /// Stops a program gracefully. Succeeds if the program is absent.
     pub fn stop_program(
         &mut self,
         place: &Place,
@@ -270,7 +268,7 @@ impl Inventory {
         program.stop_grace()
     }
 
-    /// Gives an address up. One that is not here is given up.
+    /// Removes an address. Succeeds if the address is absent.
     pub fn stop_address(&mut self, place: &Place, waiter: Waiter, now: HolderTime, out: &mut Outbox) {
         let Some(item) = self.stoppable(place, waiter, out) else { return };
         let answer = match &mut item.body {
@@ -280,7 +278,7 @@ impl Inventory {
         self.after_stop(place, waiter, answer, now, out);
     }
 
-    /// Unmounts or gives up. What is not here is given up.
+    /// Unmounts or releases storage. Succeeds if the storage is absent.
     pub fn stop_storage(&mut self, place: &Place, within: Millis, waiter: Waiter, now: HolderTime, out: &mut Outbox) {
         let Some(item) = self.stoppable(place, waiter, out) else { return };
         let answer = match &mut item.body {
@@ -303,7 +301,7 @@ impl Inventory {
         self.drop_unbegun(Some(place), now, out);
     }
 
-    /// The item to stop; none if there is nothing to do, and then that is answered.
+    /// The item to stop. If it is absent or belongs to another ownership, answers `waiter` and returns `None`.
     fn stoppable(&mut self, place: &Place, waiter: Waiter, out: &mut Outbox) -> Option<&mut ResourceItem> {
         if self.items.at(place).is_some_and(|item| item.is_gone()) {
             self.remove(place);
@@ -324,17 +322,17 @@ impl Inventory {
         Some(item)
     }
 
-    /// Whether anything of a package is here that is not gone.
+    /// Whether any resource of the package is still active.
     pub fn has_any_of(&self, package: &PackageName) -> bool {
         self.items.of(package).any(|item| !item.is_gone())
     }
 
-    /// Whether anything at all is here that is not gone.
+    /// Whether no resource is active. Unreported exits do not count.
     pub fn is_empty(&self) -> bool {
         self.items.iter().all(ResourceItem::is_gone)
     }
 
-    /// What is here that is not gone, in words.
+    /// Describes the resources that are still active.
     pub fn left(&self) -> Option<String> {
         let mut left = self.items.iter().filter(|item| !item.is_gone());
         let first = left.next()?;
@@ -350,12 +348,11 @@ impl Inventory {
         }
     }
 
-    /// A package was released: the news of its ends is of no more interest.
+    /// Discards the unreported exits of a released package.
     pub fn forget(&mut self, package: &PackageName) {
         self.items.retain_of(package, |item| !item.is_gone());
     }
 
-    /// Something happened to a program.
     pub fn program_event(&mut self, place: &Place, event: ProgramEvent, deadline_passed: bool, out: &mut Outbox) {
         self.lane.leave(place);
         let Some(item) = self.items.at(place) else { return };
@@ -377,7 +374,6 @@ impl Inventory {
         self.remove(place);
     }
 
-    /// Something happened to an address.
     pub fn address_event(&mut self, place: &Place, event: AddressEvent, now: HolderTime, out: &mut Outbox) {
         self.lane.leave(place);
         let Some(item) = self.items.at(place) else { return };
@@ -386,7 +382,7 @@ impl Inventory {
         self.take_step(place, step, out);
     }
 
-    /// An operation on a LUN or filesystem has ended, or it was lost.
+    /// Handles the result of a storage operation, or the loss of the storage.
     pub fn storage_event(&mut self, place: &Place, event: StorageEvent, now: HolderTime, out: &mut Outbox) {
         if let StorageEvent::Lost { why } = &event {
             return self.lose(place, why, out);
@@ -398,7 +394,8 @@ impl Inventory {
         self.take_step(place, step, out);
     }
 
-    /// What was started on top of something that is lost ends at once: it would go on with what lies below.
+    /// Immediately terminates the dependents of lost storage, which would otherwise use the directory beneath the mount
+    /// point.
     fn lose(&mut self, place: &Place, why: &str, out: &mut Outbox) {
         let Some(item) = self.items.at(place) else { return };
         let (Body::Storage(storage), number) = (&mut item.body, item.number) else { return };
@@ -427,12 +424,12 @@ impl Inventory {
         }
     }
 
-    /// How much longer it takes to end all of them than to end one.
+    /// The additional time that the kernel needs to kill all programs instead of one (rule 22).
     pub fn time_to_end(&self) -> Duration {
         Duration::from_millis((self.items.programs() / ENDED_PER_MS) as u64)
     }
 
-    /// Whether any deadline of a leash, or of a process that takes or mounts, matters.
+    /// Whether any leash or storage helper is subject to the deadline.
     pub fn has_armed(&self) -> bool {
         self.items.iter().any(|item| match &item.body {
             Body::Program(program) => program.is_armed(),
@@ -441,8 +438,8 @@ impl Inventory {
         })
     }
 
-    /// The deadline has passed: the kernel has killed leashes and whatever was about to take or mount, and this makes sure
-    /// of it. Addresses are the guard's, which closes by itself.
+    /// Kills leashes and starting storage helpers after the deadline, as a backstop for the kernel's timers. The guard
+    /// blocks addresses independently.
     pub fn lapse_programs(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
         let changed = changing(self.items.iter_mut(), |item| match &mut item.body {
             Body::Program(program) => program.lapse(&item.place, why, out),
@@ -453,20 +450,19 @@ impl Inventory {
         self.drop_unbegun(None, now, out);
     }
 
-    /// The right to run anything has ended: everything is ended at once.
+    /// Terminates all resources immediately because the session has ended.
     pub fn lapse_all(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
         let changed = changing(self.items.iter_mut(), |item| match &mut item.body {
             Body::Program(program) => program.lapse(&item.place, why, out),
             Body::Address(address) => address.give_up(&item.place, why, out),
-            // Once what was started on top of it is gone.
+            // Storage is released once its dependents are gone.
             Body::Storage(storage) => storage.lapse(&item.place, why, out),
         });
         self.mind_each(&changed);
         self.drop_unbegun(None, now, out);
     }
 
-    /// The keeper itself stops everything in good order: of each package the item started last, then the one before.
-    /// To be called again whenever something is gone.
+    /// Gracefully stops the most recently started resource of each package. Call again whenever a resource has stopped.
     pub fn tear_down(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
         let (grace, asker) = (Millis::from(TEARDOWN_GRACE), Asker::Keeper { why });
         let changed = changing(self.items.last_of_each(), |item| match &mut item.body {
@@ -483,11 +479,11 @@ impl Inventory {
         self.drop_unbegun(None, now, out);
     }
 
-    /// Does what is due.
+    /// Runs expired timers, and releases lapsed storage that has no dependents left.
     pub fn tick(&mut self, now: HolderTime, out: &mut Outbox) {
         let due = self.alarms.take_due(now);
         for place in due.into_iter().chain(self.doomed.clone()) {
-            // An address stands on no filesystem.
+            // Addresses do not depend on storage.
             let last = self.items.last_on_storage(&place.package);
             let Some(item) = self.items.at(&place) else { continue };
             let nothing_on_top = last == Some(item.number);
@@ -500,13 +496,13 @@ impl Inventory {
         }
     }
 
-    /// When to be called with [`Self::tick`] or [`Self::begin_starts`].
+    /// When [`Self::tick`] or [`Self::begin_starts`] is next due.
     pub fn wake(&self) -> Option<HolderTime> {
         let room = self.lane.wake().filter(|_| !self.waiting.is_empty());
         self.alarms.next().into_iter().chain(room).min()
     }
 
-    /// What is up, for an agent that attaches. Ends that no agent has been told of are told with it.
+    /// Lists the resources for a newly attached agent. Unreported exits are included and then discarded.
     pub fn hand_over(&mut self) -> Vec<Running> {
         let shown = self.items.iter().filter_map(|item| {
             let what = match &item.body {
@@ -523,7 +519,7 @@ impl Inventory {
     }
 }
 
-/// Does something to each of these. Answers those for which something else is due now.
+/// Applies `act` to each item, and returns those that must be rescheduled.
 fn changing<'i>(
     items: impl Iterator<Item = &'i mut ResourceItem>,
     mut act: impl FnMut(&mut ResourceItem),

@@ -1,4 +1,4 @@
-//! What is up, on its way up or on its way down: one item per resource, found by package.
+//! The inventory's items, one per resource, indexed by package.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,14 @@ use crate::keeper_protocol::Place;
 use crate::package::kind::IpOptions;
 use crate::package::{PackageName, ResourceName};
 
-/// Every item.
 #[derive(Clone, Debug, Default)]
 pub struct Items {
     all: BTreeMap<PackageName, BTreeMap<ResourceName, ResourceItem>>,
     count: usize,
-    /// How many of them are programs.
+    /// The number of items that are programs.
     programs: usize,
 }
 
-/// One resource.
 #[derive(Clone, Debug)]
 pub struct ResourceItem {
     pub place: Place,
@@ -29,7 +27,6 @@ pub struct ResourceItem {
     pub body: Body,
 }
 
-/// What it is.
 #[derive(Clone, Debug)]
 pub enum Body {
     Program(Program),
@@ -38,27 +35,26 @@ pub enum Body {
 }
 
 impl Items {
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// How many programs there are.
+    /// The number of programs.
     pub fn programs(&self) -> usize {
         self.programs
     }
 
-    /// The item of a resource, whatever ownership it is of.
+    /// Looks up a resource by name, ignoring token and session.
     pub fn find(&mut self, place: &Place) -> Option<&mut ResourceItem> {
         self.all.get_mut(&place.package).and_then(|of| of.get_mut(&place.resource))
     }
 
-    /// The item of a resource under this very ownership.
+    /// Looks up a resource whose token and session also match.
     pub fn at(&mut self, place: &Place) -> Option<&mut ResourceItem> {
         self.find(place).filter(|item| item.place == *place)
     }
 
-    /// Adds an item whose resource has none.
+    /// The resource must not have an item yet.
     pub fn insert(&mut self, item: ResourceItem) {
         let Place { package, resource, .. } = item.place.clone();
         self.programs += usize::from(item.is_program());
@@ -66,12 +62,11 @@ impl Items {
         self.count += 1;
     }
 
-    /// Takes the item of a resource away, if there is one.
     pub fn remove(&mut self, place: &Place) {
         self.retain_of(&place.package, |item| item.place.resource != place.resource);
     }
 
-    /// Keeps of a package's items only these.
+    /// Removes the package's items for which `keep` returns false.
     pub fn retain_of(&mut self, package: &PackageName, mut keep: impl FnMut(&ResourceItem) -> bool) {
         let Some(of) = self.all.get_mut(package) else { return };
         let programs = |of: &BTreeMap<_, ResourceItem>| of.values().filter(|item| item.is_program()).count();
@@ -85,27 +80,27 @@ impl Items {
         }
     }
 
-    /// Those of a package.
+    /// The items of a package.
     pub fn of(&self, package: &PackageName) -> impl Iterator<Item = &ResourceItem> {
         self.all.get(package).into_iter().flat_map(BTreeMap::values)
     }
 
-    /// All, by package and resource.
+    /// All items, ordered by package and resource name.
     pub fn iter(&self) -> impl Iterator<Item = &ResourceItem> {
         self.all.values().flat_map(BTreeMap::values)
     }
 
-    /// The same, to be changed.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut ResourceItem> {
         self.all.values_mut().flat_map(BTreeMap::values_mut)
     }
 
-    /// The number of a package's item that was started last and is not gone, addresses left out: they stand on no filesystem.
+    /// The number of the package's most recently started active item, excluding addresses, which do not depend on
+    /// storage.
     pub fn last_on_storage(&self, package: &PackageName) -> Option<u64> {
         last(self.of(package).filter(|item| !matches!(item.body, Body::Address(_))))
     }
 
-    /// Of each package the item that was started last and is not gone.
+    /// The most recently started active item of each package.
     pub fn last_of_each(&mut self) -> impl Iterator<Item = &mut ResourceItem> {
         self.all.values_mut().filter_map(|of| {
             let number = last(of.values())?;
@@ -119,7 +114,7 @@ fn last<'i>(items: impl Iterator<Item = &'i ResourceItem>) -> Option<u64> {
 }
 
 impl ResourceItem {
-    /// What it is, if it is plainly up.
+    /// The snapshot entry, if the resource is fully up.
     pub fn up(&self) -> Option<UpItem> {
         let what = match &self.body {
             Body::Program(program) => program.up().map(Up::Program),
@@ -136,7 +131,7 @@ impl ResourceItem {
         }
     }
 
-    /// Whether nothing of it is left but the news of its end.
+    /// Whether the item only records an unreported exit.
     pub fn is_gone(&self) -> bool {
         match &self.body {
             Body::Program(program) => program.is_gone(),
@@ -144,7 +139,7 @@ impl ResourceItem {
         }
     }
 
-    /// Whether its start is under way, or waits for its turn.
+    /// Whether the start is queued or in progress.
     pub fn is_starting(&self) -> bool {
         match &self.body {
             Body::Program(program) => program.is_starting(),
@@ -153,7 +148,7 @@ impl ResourceItem {
         }
     }
 
-    /// Whether it is storage that goes down once nothing is left on top of it.
+    /// Whether this is storage to be released once its dependents are gone.
     pub fn is_doomed(&self) -> bool {
         match &self.body {
             Body::Storage(storage) => storage.is_doomed(),
@@ -161,7 +156,7 @@ impl ResourceItem {
         }
     }
 
-    /// When something is due for it.
+    /// When the item's next timer expires.
     pub fn wake(&self) -> Option<HolderTime> {
         match &self.body {
             Body::Program(program) => program.wake(),
@@ -184,7 +179,7 @@ impl From<UpItem> for ResourceItem {
 }
 
 impl Body {
-    /// What it is, in words.
+    /// The kind of resource, for messages.
     pub fn word(&self) -> &'static str {
         match self {
             Body::Program(_) => "a program",

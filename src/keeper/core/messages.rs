@@ -1,4 +1,4 @@
-//! What other keepers say, and what this one says to itself.
+//! Handles messages from other keepers, and those that this keeper sends to itself.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::net::datagram::JOINER;
 use crate::package::Millis;
 
 impl Core {
-    /// Takes a datagram. Until the agent has said who this node is, there is nobody to be talked to.
+    /// Handles a datagram. Datagrams are dropped until the agent has configured this node's identity.
     pub(super) fn receive(&mut self, from: NodeId, message: Message, now: Now) {
         if self.node().is_none() {
             return;
         }
         if from == JOINER {
-            // A node without an id may ask whether it is heard, and nothing else.
+            // A joining node has no id yet and may only ping.
             if let Message::Ping { nonce } = message {
                 let ready = self.voter.is_ready(&self.knowledge);
                 self.out.push(Effect::Send { to: JOINER, message: Message::Pong { nonce, ready } });
@@ -40,7 +40,7 @@ impl Core {
                 word.into_iter().for_each(|word| self.out.tell(word));
             }
             Message::AskSet { nonce } => {
-                // Rule 16: what is confirmed is what is known by rule 7.
+                // Rule 16: confirm only a set that is known under rule 7.
                 let set = self.knowledge.newest_set().map(|(set, _)| set);
                 self.send(from, Message::KnowsSet { nonce, set });
             }
@@ -48,7 +48,7 @@ impl Core {
             Message::Ping { nonce } => {
                 self.sought = (Some(from) != self.node()).then_some(now.holder).or(self.sought);
                 if !self.apart.is_empty() {
-                    // The agent may have waited for that alone.
+                    // The agent may be waiting for `is_sought` to become true.
                     self.tell_lease(now);
                 }
                 let ready = self.voter.is_ready(&self.knowledge);
@@ -58,16 +58,16 @@ impl Core {
         }
     }
 
-    /// Whether there is a leader that looks for this node: only leaders have keepers asked. While the network of `listen` is cut, a
-    /// question from before the cut proves none, nor does one of a leader that was cut off too and has yet to notice. One that
-    /// misses this node asks from a lease time after the cut on.
+    /// Whether a leader is probing this node; only leaders have keepers pinged. While the `listen` network is
+    /// partitioned, a ping proves nothing if it predates the partition, or comes from a leader that was also cut off
+    /// and has not noticed yet. A leader that misses this node starts pinging one lease duration after the partition.
     pub(super) fn is_sought(&self, now: HolderTime) -> bool {
         let settled = self.configuration.as_ref().map_or(Duration::ZERO, |c| c.profile.ttl().duration() / 2);
         let is_news = |at: HolderTime| self.apart.values().all(|cut| at.since(*cut) >= settled);
         self.sought.is_some_and(|at| now.since(at) < SOUGHT_LASTS && is_news(at))
     }
 
-    /// What the voter wants sent and known.
+    /// Forwards the voter's output to other keepers and to the agent.
     pub(super) fn notice(&mut self, notices: Vec<Notice>) {
         for notice in notices {
             match notice {
@@ -89,7 +89,7 @@ impl Core {
         }
     }
 
-    /// Delivers what this node has sent to itself. It ends: answers are not answered.
+    /// Delivers this node's messages to itself. The loop terminates because replies cause no further messages.
     pub(super) fn read_mail(&mut self, now: Now) {
         let Some(me) = self.node() else { return };
         while let Some(message) = self.mail.pop_front() {

@@ -1,14 +1,17 @@
-//! The keeper's core, pure: datagrams, frames, outcomes and time in, effects out.
+//! The keeper's state machine. It takes datagrams, agent messages, operation results and the time, and returns effects.
+//! It does no I/O.
 //!
-//! The daemon around it is a poll loop; the simulator is another driver of the same code.
+//! Both the daemon's poll loop and the simulator drive this code.
 //!
-//! - `ports`: inputs, effects, clocks. `outbox`, `waiter`: where effects and answers go.
-//! - `tenure`: this keeper's own session. `voter`: promises to other holders. `collect`: the asking side of an expiry.
-//! - `inventory`, `items`, `program`, `address`, `storage`: what is up. `holdings`: that under the lease, and what is under none. `alarms`: when what is due for it. `runs`: commands beside programs. `tokens`: which ownerships may start anything (rule 20).
-//! - `agent`: what the agent says. `operations`: what it wants done. `survey`: questions to other keepers.
-//! - `watchdog`: when the machine's watchdog is petted, and when on purpose not.
-//! - `snapshot`: all that, for the program that goes on in this process after an upgrade.
-//! - `messages`: what other keepers say. `due`: what time brings.
+//! - `ports`: inputs, effects and clocks. `outbox` and `waiter` collect effects and route replies.
+//! - `tenure`: this keeper's own session. `voter`: promises to holders. `collect`: agreements to expire a session.
+//! - `holdings`, `inventory`, `items`, `alarms`: the active resources and their timers.
+//! - `program`, `address`, `storage`: the state machine of each resource. `runs`: commands in a program's leash.
+//! - `tokens`: fencing token checks (rule 20).
+//! - `agent`, `operations`: the agent's messages and requests.
+//! - `messages`, `survey`: messages from other keepers, and queries to them.
+//! - `due`: time-driven work. `watchdog`: when to pet the machine's watchdog.
+//! - `snapshot`: the state that survives an in-place upgrade.
 //!
 //! The keeper repeats its reports of unresponsive nodes, because a restarted agent would otherwise miss them. It does
 //! not persist fencing tokens, because it listens only after its predecessor's resources are gone (rule 5).
@@ -63,11 +66,11 @@ use crate::engine::{HolderTime, LogIndex, NodeId};
 use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView};
 use crate::package::Millis;
 
-/// The state of one keeper's life.
+/// The state of one keeper process.
 #[derive(Clone, Debug)]
 pub struct Core {
     settings: Settings,
-    /// Who this node is; none until the agent has said so.
+    /// `None` until the agent has sent it.
     configuration: Option<Configuration>,
     knowledge: Knowledge,
     tenure: Tenure,
@@ -80,24 +83,24 @@ pub struct Core {
     agent: AgentHealth,
     leaving: Leaving,
     watchdog: Watchdog,
-    /// When the agent is told of the lease again although nothing has changed.
+    /// When the next periodic lease report is due.
     view_at: HolderTime,
-    /// How unevenly the clocks run, if it is more than rho/2.
+    /// The difference between the clock rates, if it exceeds rho/2.
     skew_ppm: Option<i32>,
     /// Which interfaces carry no traffic, and why.
     dead_interfaces: BTreeMap<String, String>,
     contested: BTreeMap<IpAddr, String>,
-    /// Nodes that are not heard over the network of `listen`, each with since when.
+    /// Nodes that are reachable only over additional networks, and when each was lost on the `listen` network.
     apart: BTreeMap<NodeId, HolderTime>,
-    /// When another node asked last whether this keeper is there.
+    /// When another node last pinged this keeper.
     sought: Option<HolderTime>,
     out: Outbox,
-    /// Messages from this node to itself: a voter's keeper is its own voter too.
+    /// Messages from this node to itself, because a keeper also votes on its own lease.
     mail: VecDeque<Message>,
 }
 
 impl Core {
-    /// A keeper's life begins, with nothing of an earlier one left on the node (rule 5).
+    /// The caller must have removed all resources of the previous keeper (rule 5).
     pub fn new(settings: Settings, now: Now) -> Self {
         Self {
             configuration: None,
@@ -124,7 +127,7 @@ impl Core {
         }
     }
 
-    /// Takes an input, and does whatever else is due by now.
+    /// Handles an input, then any other work that is due.
     pub fn handle(&mut self, now: Now, input: Input) -> Vec<Effect> {
         match input {
             Input::Tick => {}
@@ -167,7 +170,7 @@ impl Core {
         self.out.take()
     }
 
-    /// How long nothing is due if nothing happens.
+    /// The time until the next [`Input::Tick`] is due.
     pub fn next_wake(&self, now: Now) -> Duration {
         let holder = self.wake_holder().map(|at| at.since(now.holder));
         let voter = self.wake_voter().map(|at| at.since(now.voter));
@@ -179,21 +182,21 @@ impl Core {
         &self.knowledge
     }
 
-    /// This node, once the agent has said so.
+    /// This node's id, once configured.
     fn node(&self) -> Option<NodeId> {
         self.configuration.as_ref().map(|c| c.node)
     }
 
     /// When the leashes kill: T less the margin (rule 22). None without a lease.
     fn leash_deadline(&self) -> Option<HolderTime> {
-        // Never so much that nothing could be started any more: the shortest leases have room for some three hundred.
+        // The cap leaves time to start resources. Even the shortest lease accommodates about 300 programs.
         let longer = self.holdings.leased.time_to_end().min(self.tenure.ttl().duration() / 4);
         let margin = self.settings.leash_margin + longer;
         self.tenure.given().map(|until| self.settings.enforcement.end_of(until).back(margin))
     }
 
     fn lease_view(&self, now: Now) -> LeaseView {
-        // Said before there are keys, too: an agent tells by it that this keeper knows which key to seal with.
+        // Set even before there are keys: its presence shows the agent that this keeper supports `sealing_key`.
         let keys_at = Some(self.configuration.as_ref().map_or(LogIndex(0), |c| c.keys_at));
         let (watchdog, dead_interfaces) = (self.watchdog.view(), self.dead_interfaces.clone());
         LeaseView {
@@ -208,7 +211,8 @@ impl Core {
         }
     }
 
-    /// Rule 2: a clock slewed hard shortens deadlines, and is said, once each time; `status` shows how it is now.
+    /// Reports when heavy clock slewing, which shortens deadlines, begins or ends (rule 2). `status` shows the current
+    /// value.
     fn skewed(&mut self, ppm: Option<i32>, now: Now) {
         let before = std::mem::replace(&mut self.skew_ppm, ppm);
         match (before, ppm) {

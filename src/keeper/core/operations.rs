@@ -1,4 +1,4 @@
-//! What the agent wants done, and what rules say to it.
+//! Checks the agent's operations against the lease rules and dispatches them.
 
 use super::Core;
 use super::outbox::Outbox;
@@ -12,7 +12,7 @@ use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 use crate::resource::reservation::ReservationKey;
 
-/// Who waits for an operation of the current connection.
+/// Identifies operation `id` of the current connection.
 pub(super) fn waiter(out: &Outbox, id: u64) -> Waiter {
     Waiter { connection: out.connection(), id }
 }
@@ -62,7 +62,7 @@ impl Core {
         }
     }
 
-    /// The time that a stopping program was given; zero for any other.
+    /// The stop timeout of a stopping program; zero for any other resource.
     pub(crate) fn stop_grace(&mut self, place: &Place) -> Millis {
         self.holdings.at(place).stop_grace(place).unwrap_or_default()
     }
@@ -90,7 +90,7 @@ impl Core {
         }
     }
 
-    /// What is to be done for a resource; a LUN is taken under a key of this cluster, node and ownership.
+    /// Builds the storage helper's task. A LUN's reservation key encodes the cluster, node and fencing token.
     fn task(&self, place: &Place, storage: Storage) -> Result<Task, String> {
         match storage {
             Storage::Filesystem(filesystem) => Ok(Task::Filesystem(filesystem)),
@@ -104,12 +104,12 @@ impl Core {
         }
     }
 
-    /// Whether a program may start at this place: it is the only thing that needs no lease.
+    /// Checks that a program may start. Programs are the only resources that can run without a lease.
     fn admit_program(&mut self, place: &Place, now: Now) -> Result<(), String> {
         if place.is_leased() { self.admit(place, now) } else { self.why_no_starts().map_or(Ok(()), Err) }
     }
 
-    /// Whether anything may start at this place under the lease (rules 13 and 20).
+    /// Checks that a leased resource may start (rules 13 and 20).
     fn admit(&mut self, place: &Place, now: Now) -> Result<(), String> {
         if let Some(why) = self.why_no_starts() {
             return Err(why);
@@ -126,7 +126,7 @@ impl Core {
         self.tokens.admit(&place.package, place.token)
     }
 
-    /// Rule 20: recorded with everything of the package down.
+    /// Records a token as released, provided that all of the package's leased resources have stopped (rule 20).
     fn release(&mut self, package: &PackageName, token: Token) -> OperationOutcome {
         if self.holdings.leased.has_any_of(package) {
             let why = format!(

@@ -1,4 +1,4 @@
-//! Where the core's parts put their effects, and what they must know of the agent to do so.
+//! Collects the core's effects, and drops messages for agents that are no longer connected.
 
 use super::ports::Effect;
 use super::waiter::Waiter;
@@ -11,47 +11,44 @@ pub struct Outbox {
     effects: Vec<Effect>,
     /// Counts connections; an answer for an earlier one is dropped.
     connection: u64,
-    /// An agent is there and has been welcomed.
+    /// An agent is connected and has completed the handshake.
     attached: bool,
 }
 
 impl Outbox {
-    /// Adds an effect.
     pub fn push(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
 
-    /// Tells the agent, if there is one. Before its welcome there is none.
+    /// Sends a frame to the agent, or drops it if none is attached.
     pub fn tell(&mut self, frame: FromKeeper) {
         if self.attached {
             self.effects.push(Effect::Tell(frame));
         }
     }
 
-    /// Says something that an operator should read: to the agent, and to the keeper's own log.
+    /// Sends a message for the operator to the agent and to the keeper's log.
     pub fn note(&mut self, package: Option<&PackageName>, text: String) {
         self.effects.push(Effect::Log { text: text.clone() });
         self.tell(FromKeeper::Note { package: package.cloned(), text });
     }
 
-    /// Answers an operation, if the agent that asked is still there.
+    /// Answers an operation, if the requesting agent is still attached.
     pub fn answer(&mut self, waiter: Waiter, outcome: OperationOutcome) {
         if self.is_current(waiter) {
             self.tell(FromKeeper::Done { id: waiter.id, outcome });
         }
     }
 
-    /// Answers several operations alike.
     pub fn answer_all(&mut self, waiters: Vec<Waiter>, outcome: &OperationOutcome) {
         waiters.into_iter().for_each(|waiter| self.answer(waiter, outcome.clone()));
     }
 
-    /// Whether the agent that asked is still there.
+    /// Whether the requesting agent is still attached.
     pub fn is_current(&self, waiter: Waiter) -> bool {
         self.attached && waiter.connection == self.connection
     }
 
-    /// Whether an agent is there and has been welcomed.
     pub fn is_attached(&self) -> bool {
         self.attached
     }
@@ -61,18 +58,17 @@ impl Outbox {
         self.connection
     }
 
-    /// An agent came or went: nothing of an earlier one is answered any more.
+    /// Records a connect or disconnect. Operations of earlier connections are no longer answered.
     pub fn next_connection(&mut self) {
         self.connection += 1;
         self.attached = false;
     }
 
-    /// The agent of this connection is welcomed.
+    /// Marks the handshake as complete.
     pub fn attach(&mut self) {
         self.attached = true;
     }
 
-    /// The effects so far.
     pub fn take(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }

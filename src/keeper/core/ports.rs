@@ -1,4 +1,4 @@
-//! What goes into the keeper's core and what comes out: values only.
+//! The inputs and effects of the keeper's core.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,53 +11,51 @@ use crate::keeper_protocol::{Configuration, Exit, FromKeeper, Place, ProgramSpec
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
-/// One reading of the node's clocks, made right before the input is handed in. Sends happen after it, so its `holder`
-/// is a t0, and a datagram's `voter` is read after its receipt (rule 3).
+/// A reading of the node's clocks, taken immediately before an input is handled. `holder` thus precedes any send and is
+/// a valid t0, and `voter` follows the receipt of a datagram (rule 3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// For what this node holds.
+    /// The clock for this node's own lease.
     pub holder: HolderTime,
-    /// For what this node waits for.
+    /// The clock for promises and for waiting on other nodes.
     pub voter: VoterTime,
 }
 
-/// What is fixed for a keeper's life.
+/// Settings that are fixed for the life of a keeper process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Names this life (rule 4).
+    /// Identifies this keeper process (rule 4).
     pub nonce: Nonce,
-    /// Silence of the agent after which renewals stop.
+    /// How long the agent may be unresponsive before renewals stop.
     pub agent_grace: Duration,
-    /// How long before T leashes are armed (rule 22): more where SCHED_FIFO is refused.
+    /// How long before T the leashes kill (rule 22). Larger without SCHED_FIFO.
     pub leash_margin: Duration,
     /// `fifo` or `best-effort`.
     pub scheduling: String,
     /// This program's version.
     pub program: String,
-    /// Whether a lease's end ends anything.
     pub enforcement: Enforcement,
     /// The lease rules in force: all of them; simulations drop one.
     pub rules: Rules,
 }
 
-/// Whether the end of a lease ends what runs under it.
+/// Whether resources are terminated when the lease expires.
 ///
-/// Fixed for a keeper's life by whoever starts it. `pkgctl keeper` always enforces: there is no option, configuration
-/// key or message for anything else.
+/// Fixed at startup. `pkgctl keeper` always enforces the lease: no option, configuration key or message disables this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Enforcement {
-    /// By the lease's end everything is down, by the kernel's hand: always, but in the lab.
+    /// The kernel stops resources before the lease expires. Always used outside the lab.
     Kernel,
-    /// The lab's only, to prove that its observer sees two nodes acting when they do: a lease once had is taken for
-    /// endless, so that neither leash nor guard ever closes.
+    /// Treats a lease as endless once granted, so neither leash nor guard acts. The lab uses this to prove that its
+    /// observer detects split-brain.
     Off,
 }
 
-/// What stands for endless: no lab lives that long.
+/// Longer than any lab run.
 const ENDLESS: Duration = Duration::from_secs(24 * 3600);
 
 impl Enforcement {
-    /// When what runs under a lease that ends at `until` must be down.
+    /// The effective deadline of a lease that expires at `until`.
     pub(super) fn end_of(self, until: HolderTime) -> HolderTime {
         match self {
             Enforcement::Kernel => until,
@@ -65,7 +63,6 @@ impl Enforcement {
         }
     }
 
-    /// Whether a session that has ended ends what runs under it.
     pub(super) fn is_on(self) -> bool {
         match self {
             Enforcement::Kernel => true,
@@ -74,174 +71,136 @@ impl Enforcement {
     }
 }
 
-/// What happened.
+/// An event for the core to handle.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time passed; asked for by `next_wake`.
+    /// The time returned by `next_wake` has elapsed.
     Tick,
     /// An authenticated datagram.
     Datagram {
-        /// Its sender.
         from: NodeId,
-        /// Its content.
         message: Message,
     },
     /// An agent has connected; its `Hello` has not come yet. It replaces any earlier one.
     AgentConnected,
     /// The agent's connection is gone.
     AgentGone,
-    /// The agent said something.
+    /// A message from the agent.
     Frame(ToKeeper),
-    /// Something happened to a program.
     Program {
-        /// Which one.
         place: Place,
-        /// What.
         event: ProgramEvent,
     },
-    /// Something happened to an address.
     Address {
-        /// Which one.
         place: Place,
-        /// What.
         event: AddressEvent,
     },
-    /// Something happened to a LUN or filesystem.
     Storage {
-        /// Which one.
         place: Place,
-        /// What.
         event: StorageEvent,
     },
-    /// Something that an operator should read.
+    /// A message for the operator.
     Note {
-        /// Which package it is about.
         package: Option<PackageName>,
-        /// The sentence.
         text: String,
     },
-    /// The rates of this node's two clocks differ by more than rho/2 (rule 2), or by another amount, or no longer.
+    /// The difference between the rates of the node's two clocks has changed (rule 2).
     Skew {
-        /// By how many millionths, positive if the one that arms timers is slow; none if it is no more than rho/2.
+        /// In parts per million, positive if the timers' clock is slow; `None` up to rho/2.
         ppm: Option<i32>,
     },
-    /// Something happened to the machine's watchdog, where one is configured.
     Watchdog(WatchdogEvent),
-    /// Which of the interfaces that matter carry no traffic now, all of them, and why.
+    /// All monitored interfaces that currently carry no traffic, with the reasons.
     DeadInterfaces(BTreeMap<String, String>),
-    /// Which addresses held here other machines claim now, all of them, each with that machine's hardware address.
+    /// All addresses held here that another machine also claims, with that machine's MAC address.
     Contested(BTreeMap<IpAddr, String>),
-    /// Which nodes are heard over further networks alone, and not over that of `listen`, all of them, each with since when.
+    /// All nodes that are reachable only over additional networks, and when each was lost on the `listen` network.
     Apart(BTreeMap<NodeId, HolderTime>),
-    /// Somebody wants this process to end in good order.
+    /// A graceful shutdown was requested.
     Terminate,
 }
 
-/// What happens to a program between [`Effect::Spawn`] and [`ProgramEvent::Gone`].
+/// A program's events, from [`Effect::Spawn`] to [`ProgramEvent::Gone`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProgramEvent {
-    /// Its main process runs.
+    /// The main process is running.
     Started {
         /// Its process id on the host.
         pid: i32,
     },
-    /// It could not be started.
-    Failed {
-        /// Why.
-        why: String,
-    },
-    /// Its main process has ended; others of its namespace may live.
+    /// The program could not be started.
+    Failed { why: String },
+    /// The main process has exited.
     Exited {
-        /// How.
         exit: Exit,
-        /// Others do.
+        /// Other processes were still running in the namespace.
         left_others: bool,
     },
-    /// A command that ran beside it has ended, or could not be run.
+    /// A command from [`Effect::Run`] has exited or could not be run.
     Ran {
-        /// Which one.
         number: u64,
-        /// How it ended; the error says why it did not run to its end.
+        /// The exit status, or why the command did not complete.
         how: Result<Exit, String>,
-        /// The last that it wrote.
+        /// The tail of its output.
         said: String,
     },
-    /// Its namespace's init is gone, and everything in it. The last event, always.
+    /// The namespace's init has exited, and with it all other processes. Always the last event.
     Gone {
-        /// The leash's deadline ended it.
+        /// The leash was killed by its deadline.
         by_deadline: bool,
     },
 }
 
-/// What happens to an address.
+/// A report from the address worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressEvent {
-    /// It is set, guarded and shut, and being asked for on the network.
+    /// Configured but blocked by the guard, while the network is probed for duplicates.
     Set,
-    /// It answers.
+    /// The address is reachable.
     Up,
-    /// It could not be taken over; nothing of it is left.
-    Failed {
-        /// Why.
-        why: String,
-    },
-    /// It was given up; nothing of it is left.
+    /// The takeover failed. It was rolled back, unless `why` reports a failed cleanup.
+    Failed { why: String },
+    /// The address was removed.
     Down,
-    /// It could not be given up; it is silent, but still there.
-    Stuck {
-        /// Why.
-        why: String,
-    },
-    /// The guard closed by itself and the address was deleted.
-    Lapsed {
-        /// Why.
-        why: String,
-    },
+    /// Removal failed. The address is blocked but still configured.
+    Stuck { why: String },
+    /// The worker withdrew the address without a request, for example because the guard's element expired.
+    Lapsed { why: String },
 }
 
-/// How an operation on a LUN or filesystem ended, each that was begun once, when its process is gone; or what became of one
-/// that was up.
+/// The result of a storage operation, reported exactly once after its helper has exited, or the loss of active storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StorageEvent {
-    /// It is taken or mounted.
+    /// The storage is acquired or mounted.
     Up,
-    /// It could not be, or its process was ended; something of it may be left.
-    Failed {
-        /// Why.
-        why: String,
-    },
-    /// Its start was never begun: there is nothing of it, and nothing to undo.
-    Unbegun {
-        /// Why.
-        why: String,
-    },
-    /// It was given up or unmounted, and its device is free.
+    /// The start failed or its helper was killed. Partial state may remain.
+    Failed { why: String },
+    /// The start never began, so there is nothing to undo.
+    Unbegun { why: String },
+    /// The storage is released or unmounted, and its device is free.
     Down,
-    /// It could not be.
+    /// The stop failed.
     Stuck {
-        /// Why, and who keeps it.
+        /// The reason, including the users of the device.
         why: String,
     },
-    /// It was up, and programs do not find it any more: something of it may be left.
-    Lost {
-        /// Why.
-        why: String,
-    },
+    /// Active storage is no longer available to programs. Partial state may remain.
+    Lost { why: String },
 }
 
-/// What happens to the machine's watchdog.
+/// A change in the state of the watchdog device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchdogEvent {
-    /// It runs, or was stretched: from now on it resets the machine when it is not petted.
+    /// The watchdog was started or its timeout changed. It now resets the machine unless it is petted.
     Opened {
-        /// For how long it bears not to be, as its driver says.
+        /// The timeout that the driver reports.
         timeout: Millis,
-        /// Whether that is as it was asked for, by the operator or by the core.
+        /// The timeout was configured, or requested by the core, instead of being the default.
         is_chosen: bool,
     },
-    /// It cannot be had, or not any more.
+    /// The device cannot be used. The daemon keeps retrying.
     Unusable {
-        /// Why, and what to do; it is tried again.
+        /// The reason and the remedy.
         why: String,
     },
 }
@@ -249,141 +208,89 @@ pub enum WatchdogEvent {
 /// What to do with the machine's watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchdogOrder {
-    /// The machine may live for another timeout.
+    /// Restart the countdown.
     Pet,
-    /// Have it bear so long, and pet it. Answered by [`WatchdogEvent::Opened`].
-    Stretch {
-        /// How long.
-        timeout: Millis,
-    },
-    /// Stop it, as far as its driver can, and leave it alone.
+    /// Set a longer timeout and pet the watchdog. Answered by [`WatchdogEvent::Opened`].
+    Stretch { timeout: Millis },
+    /// Stop the watchdog, if the driver allows it, and close it.
     Disarm,
 }
 
-/// What to do.
+/// An action for the core's driver to perform.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Send a datagram, one copy over every link. To [`crate::net::datagram::JOINER`]: to where the last one came from.
+    /// Send a datagram over every link. [`crate::net::datagram::JOINER`] means the source address of the last datagram.
     Send {
-        /// To whom; never this node itself.
+        /// Never this node itself.
         to: NodeId,
-        /// What.
         message: Message,
     },
-    /// Tell the agent, if there is one.
+    /// Send a frame to the agent, if one is connected.
     Tell(FromKeeper),
-    /// Write a sentence to the keeper's own log.
-    Log {
-        /// The sentence.
-        text: String,
-    },
-    /// Close the agent's connection once everything told has been written.
-    Disconnect {
-        /// Why, for the log.
-        why: String,
-    },
-    /// Who this node is and whom it talks to.
+    /// Write to the keeper's log.
+    Log { text: String },
+    /// Close the agent's connection after flushing queued frames.
+    Disconnect { why: String },
+    /// Apply the node's identity, keys and peers.
     Configure(Box<Configuration>),
-    /// Start a leash, armed from its first moment if it is under the lease, and the program in it.
+    /// Start a program in a new leash. A leased program's deadline is armed before the program starts.
     Spawn {
-        /// Its place, by which it is named from now on.
+        /// Identifies the program in later effects and events.
         place: Place,
-        /// What to run.
         program: ProgramSpec,
-        /// When it dies; none for what is under no lease.
+        /// When the program is killed; `None` if it is unleased.
         deadline: Option<HolderTime>,
     },
-    /// Run a command beside a program, in its leash. Answered by [`ProgramEvent::Ran`], at the latest when the leash is gone.
+    /// Run a command in a program's leash. Answered by [`ProgramEvent::Ran`], at the latest when the leash is gone.
     Run {
-        /// By which it is named.
+        /// Identifies the command in later effects and events.
         number: u64,
-        /// Which program.
         place: Place,
-        /// What to run.
         command: ProgramSpec,
     },
-    /// Kill such a command and what it has started.
-    EndRun {
-        /// Which one.
-        number: u64,
-        /// Beside which program.
-        place: Place,
-    },
-    /// Move the deadline of every leash under the lease, and of every process that takes or mounts: of those that there are,
-    /// and of those that are on their way.
-    Arm {
-        /// When they die.
-        deadline: HolderTime,
-    },
+    /// Kill a command from [`Effect::Run`] and its children.
+    EndRun { number: u64, place: Place },
+    /// Move the kill deadline of all leased leashes and starting storage helpers, including those still being spawned.
+    Arm { deadline: HolderTime },
     /// Signal a program's main process.
-    Signal {
-        /// Which program.
-        place: Place,
-        /// Signal number.
-        signal: i32,
-    },
-    /// Kill a leash, and with it everything in it; or a process that takes or mounts.
-    Kill {
-        /// Which one.
-        place: Place,
-    },
+    Signal { place: Place, signal: i32 },
+    /// Kill a leash with all its processes, or the helper of a storage start.
+    Kill { place: Place },
     /// Set the options for the [`Effect::StartAddress`] that follows.
-    ConfigureAddress {
-        /// Its place.
-        place: Place,
-        /// Its options.
-        options: IpOptions,
-    },
+    ConfigureAddress { place: Place, options: IpOptions },
     /// Take an address over.
     StartAddress {
-        /// Its place, by which it is named from now on.
         place: Place,
-        /// Which address.
         ip: IpResource,
-        /// Nobody else has it: its last owner has just given it up for this node.
+        /// The previous owner has just released the address to this node, so no duplicate probe is needed.
         vacated: bool,
     },
-    /// Give an address up.
-    StopAddress {
-        /// Which one.
-        place: Place,
-    },
-    /// Begin to take a LUN or mount a filesystem, in a process of its own that dies at the deadline.
+    /// Remove an address.
+    StopAddress { place: Place },
+    /// Acquire a LUN or mount a filesystem in a helper process.
     StartStorage {
-        /// Its place, by which it is named from now on.
         place: Place,
-        /// What.
         task: Task,
-        /// When the process dies; moved by [`Effect::Arm`], ended by [`Effect::Kill`].
+        /// When the helper is killed. [`Effect::Arm`] moves the deadline, and [`Effect::Kill`] kills the helper early.
         deadline: Option<HolderTime>,
     },
     /// Discard the queued writes of a network mount. Nothing is reported back.
-    AbortStorage {
-        /// Which resource.
-        place: Place,
-        /// Its mount.
-        task: Task,
-    },
-    /// Begin to undo it, whatever of it there is.
-    StopStorage {
-        /// Which one.
-        place: Place,
-        /// What.
-        task: Task,
-    },
+    AbortStorage { place: Place, task: Task },
+    /// Undo a complete or partial [`Effect::StartStorage`].
+    StopStorage { place: Place, task: Task },
     /// Announce every address held.
     Announce,
-    /// Elements may last until this less the guard's own margin; none: no lease, nothing may be opened or extended.
+    /// Pass the lease to the guard, whose elements may last until `until` minus the guard's margin.
     Lease {
-        /// The lease's end T.
+        /// The expiry time T. With `None`, no element may be added or extended.
         until: Option<HolderTime>,
-        /// The session's lease time; the guard's slices follow from it.
+        /// The lease duration, from which the elements' timeouts are derived.
         ttl: Millis,
     },
     /// Pet or stop the machine's watchdog.
     Watchdog(WatchdogOrder),
-    /// Go on as the program that was installed in the place of this one, as soon as nothing is under way.
+    /// Execute the newly installed binary in place, as soon as no operation is in progress.
     Upgrade,
-    /// Everything is down: end the process.
+    /// Exit the process. All resources have stopped.
     Exit,
 }

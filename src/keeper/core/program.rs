@@ -1,7 +1,7 @@
-//! One program from its start until nothing of it is left.
+//! The state machine of one program, from its start until all its processes have exited.
 //!
-//! "Gone" means that the init of its namespace is gone, never that its main process or its leash has ended. Until then
-//! it is dying, and nothing else may start in its place.
+//! A program is "gone" only when the init of its PID namespace has exited; the exit of the main process or the leash is
+//! not enough. Until then, the resource cannot be started again.
 
 use super::limits::{SIGKILL, WAITERS_MAX};
 use super::outbox::Outbox;
@@ -11,19 +11,18 @@ use crate::engine::HolderTime;
 use crate::keeper_protocol::{Exit, OperationOutcome, Place, RunningKind, kill_note};
 use crate::package::Millis;
 
-/// A program.
 #[derive(Clone, Debug)]
 pub struct Program {
     phase: Phase,
-    /// How its main process ended, once it has.
+    /// The exit status of the main process.
     exit: Option<Exit>,
-    /// Others that it had started ran on then.
+    /// Other processes were still running when the main process exited.
     left_others: bool,
-    /// Who waits for its start.
+    /// Operations waiting for the start.
     starts: Vec<Waiter>,
-    /// Who waits for its end.
+    /// Operations waiting for the stop.
     stops: Vec<Waiter>,
-    /// Why it ends, when neither its main process nor an operation ended it.
+    /// Why the program is terminating, unless it exited or the agent stopped it.
     fate: Option<Fate>,
 }
 
@@ -33,18 +32,18 @@ enum Phase {
     Up {
         pid: i32,
     },
-    /// Its main process was asked to end; the leash is killed at this time.
+    /// The main process was sent the stop signal. The leash is killed at `kill_at`.
     Asked {
         pid: i32,
         kill_at: HolderTime,
-        /// The time that it was given.
+        /// The stop timeout.
         within: Millis,
     },
-    /// The leash was killed or has ended.
+    /// The leash was killed or has exited.
     Dying {
         pid: i32,
     },
-    /// Nothing of it is left, and no agent has been told how it ended.
+    /// Gone, but the exit has not been reported to an agent.
     Untold {
         pid: i32,
     },
@@ -52,41 +51,37 @@ enum Phase {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Fate {
-    /// Its start failed.
+    /// The start failed.
     Failed(String),
-    /// Its right to run ended.
+    /// The program is no longer permitted to run.
     Lapsed(String),
 }
 
-/// Who asks for an end.
+/// The origin of a stop request.
 #[derive(Clone, Copy, Debug)]
 pub enum Asker<'a> {
     /// The agent, which waits for the outcome.
     Agent(Waiter),
     /// The keeper itself.
-    Keeper {
-        /// Why.
-        why: &'a str,
-    },
+    Keeper { why: &'a str },
 }
 
-/// What is to be told about a program of which nothing is left.
+/// The report that the agent needs once a program is gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Only those who waited.
+    /// None beyond the replies to pending operations.
     Answered,
-    /// Its main process ended by itself.
+    /// The main process exited.
     Exited {
-        /// How.
         exit: Exit,
-        /// Others that it had started ran on then.
+        /// Other processes were still running at that time.
         left_others: bool,
     },
-    /// Its right to run ended.
+    /// The program was no longer permitted to run.
     Lapsed(String),
 }
 
-/// Process id shown for a program whose start has not come that far.
+/// The PID reported for a program that has no main process yet.
 const NO_PID: i32 = 0;
 
 impl Program {
@@ -102,13 +97,13 @@ impl Program {
         }
     }
 
-    /// One that is up already.
+    /// Restores a running program after an in-place upgrade.
     pub fn resume(pid: i32) -> Self {
         let (starts, stops) = (Vec::new(), Vec::new());
         Self { phase: Phase::Up { pid }, exit: None, left_others: false, starts, stops, fate: None }
     }
 
-    /// Its main process, if it is plainly up.
+    /// The main PID, if the program is running and has not been asked to stop.
     pub fn up(&self) -> Option<i32> {
         match self.phase {
             Phase::Up { pid } => Some(pid),
@@ -116,7 +111,7 @@ impl Program {
         }
     }
 
-    /// Somebody wants it started although it is here already: the answer, unless the start is still under way.
+    /// Handles a repeated start. Returns the outcome, or `None` if the request joins the start in progress.
     pub fn start_again(&mut self, waiter: Waiter) -> Option<OperationOutcome> {
         match self.phase {
             Phase::Starting if self.starts.len() < WAITERS_MAX => {
@@ -132,12 +127,12 @@ impl Program {
         }
     }
 
-    /// Whether its main process runs and nobody has asked it to end.
+    /// Whether the program is running and has not been asked to stop.
     pub fn is_up(&self) -> bool {
         matches!(self.phase, Phase::Up { .. })
     }
 
-    /// Asks it to end; the answer, if there is nothing to wait for.
+    /// Begins a graceful stop. Returns an outcome only if the request is refused.
     pub fn stop(
         &mut self,
         place: &Place,
@@ -161,7 +156,7 @@ impl Program {
                 out.push(Effect::Signal { place: place.clone(), signal });
                 self.phase = Phase::Asked { pid, kill_at: now + grace.duration(), within: grace };
             }
-            // A program that has not begun cannot be asked.
+            // There is no main process to signal yet.
             Phase::Starting => self.kill(place, out),
             Phase::Asked { pid, kill_at, .. } if now + grace.duration() < kill_at => {
                 self.phase = Phase::Asked { pid, kill_at: now + grace.duration(), within: grace };
@@ -171,7 +166,7 @@ impl Program {
         None
     }
 
-    /// Its right to run has ended: whatever is left of it is killed.
+    /// Kills the program because it is no longer permitted to run.
     pub fn lapse(&mut self, place: &Place, why: &str, out: &mut Outbox) {
         if self.is_gone() {
             return;
@@ -182,7 +177,7 @@ impl Program {
         self.kill(place, out);
     }
 
-    /// Takes an event that is not its end.
+    /// Handles any event except `Ran` and `Gone`.
     pub fn event(&mut self, place: &Place, event: ProgramEvent, out: &mut Outbox) {
         match event {
             ProgramEvent::Started { pid } => match self.phase {
@@ -216,11 +211,11 @@ impl Program {
         }
     }
 
-    /// Nothing of it is left: answers whoever waited, and says what else is to be told. A leash that ended without a word
-    /// from us was killed by its own deadline, or by somebody else.
+    /// Answers pending operations once the program is gone, and returns the report for the agent. A leash that died
+    /// unexpectedly was killed by its deadline or by another process.
     pub fn gone(&mut self, by_deadline: bool, out: &mut Outbox) -> End {
         let (starts, stops) = (std::mem::take(&mut self.starts), std::mem::take(&mut self.stops));
-        // Those of an earlier connection wait no longer; the agent of now is told as if nobody had asked.
+        // Requests from earlier connections do not count, so the current agent is notified as if there had been none.
         let answered = starts.iter().chain(&stops).any(|waiter| out.is_current(*waiter));
         out.answer_all(starts, &self.start_failure());
         out.answer_all(stops, &OperationOutcome::Ok);
@@ -234,7 +229,7 @@ impl Program {
         }
     }
 
-    /// The answer to those who waited for a start of which nothing is left.
+    /// The outcome for starts that are still pending when the program is gone.
     fn start_failure(&self) -> OperationOutcome {
         match &self.fate {
             Some(Fate::Failed(why)) => OperationOutcome::Failed { why: why.clone() },
@@ -243,17 +238,17 @@ impl Program {
         }
     }
 
-    /// Keeps only the news of its end, for the next agent.
+    /// Retains the exit status for the next agent.
     pub fn leave_untold(&mut self, exit: Exit) {
         self.exit = Some(exit);
         self.phase = Phase::Untold { pid: self.pid() };
     }
 
-    /// Kills it if its time to end in good order is over.
+    /// Kills the program if its stop timeout has expired.
     pub fn tick(&mut self, place: &Place, now: HolderTime, out: &mut Outbox) {
         let Phase::Asked { kill_at, within, .. } = self.phase else { return };
         if kill_at <= now {
-            // Without any time it was not asked but ended.
+            // A zero timeout is a deliberate kill and needs no warning.
             if within > Millis(0) {
                 out.note(Some(&place.package), kill_note(place, within));
             }
@@ -266,7 +261,7 @@ impl Program {
         Some(within)
     }
 
-    /// When to be called with [`Self::tick`].
+    /// When [`Self::tick`] is next due.
     pub fn wake(&self) -> Option<HolderTime> {
         match self.phase {
             Phase::Asked { kill_at, .. } => Some(kill_at),
@@ -274,27 +269,27 @@ impl Program {
         }
     }
 
-    /// Whether nothing of it is left but the news of its end.
+    /// Whether only an unreported exit status remains.
     pub fn is_gone(&self) -> bool {
         matches!(self.phase, Phase::Untold { .. })
     }
 
-    /// Whether it has not been asked or made to end.
+    /// Whether the program has been neither asked to stop nor killed.
     pub fn is_wanted(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Up { .. })
     }
 
-    /// Whether its start is under way.
     pub fn is_starting(&self) -> bool {
         self.phase == Phase::Starting
     }
 
-    /// Whether a leash's deadline matters.
+    /// Whether the leash is still subject to the deadline.
     pub fn is_armed(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Up { .. } | Phase::Asked { .. })
     }
 
-    /// As the agent is told on attach. A start under way is not shown: the agent starts it too, and joins it.
+    /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
+    /// joins it.
     pub fn shown(&self) -> Option<RunningKind> {
         let exited = self.exit.filter(|_| self.is_gone());
         (self.phase != Phase::Starting).then_some(RunningKind::Program { pid: self.pid(), exited })

@@ -1,4 +1,4 @@
-//! Commands that run beside a program, in its leash: checks, say. They end with it, if they have not ended before.
+//! Commands, such as health checks, that run in a program's leash and are killed with it.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use crate::engine::HolderTime;
 use crate::keeper_protocol::{Exit, OperationOutcome, Place, ProgramSpec};
 use crate::package::Millis;
 
-/// Most of them at a time.
+/// Maximum number of concurrent commands.
 const RUNS_MAX: usize = 1024;
 
-/// Those that have not ended.
+/// The commands in progress.
 #[derive(Clone, Debug, Default)]
 pub struct Runs {
     all: BTreeMap<u64, Run>,
@@ -28,10 +28,10 @@ struct Run {
 }
 
 impl Runs {
-    /// Begins one. The caller has made sure that there is a program beside which it can run.
+    /// Starts a command. The caller has checked that the program is running.
     ///
     /// # Errors
-    /// There are too many.
+    /// Too many commands are running.
     pub fn begin(
         &mut self,
         place: Place,
@@ -51,22 +51,21 @@ impl Runs {
         Ok(Effect::Run { number: self.last, place, command })
     }
 
-    /// None; numbers go on after that one, because what an earlier command has left may be known by its number still.
+    /// Continues numbering after `last`, because leftovers of earlier commands may still be tracked by number.
     pub fn after(last: u64) -> Self {
         Self { last, ..Self::default() }
     }
 
-    /// The number given last.
+    /// The most recently assigned number.
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// One has ended, or could not be run.
+    /// Records that a command has exited or could not be run, and returns the reply.
     pub fn ended(
         &mut self,
         number: u64,
@@ -84,7 +83,7 @@ impl Runs {
         Some((waiter, outcome))
     }
 
-    /// Those that have had their time.
+    /// Returns the effects that kill timed-out commands.
     pub fn overdue(&mut self, now: HolderTime) -> Vec<Effect> {
         let overdue = self.all.iter_mut().filter(|(_, run)| run.ends_at <= now && !run.is_killed);
         overdue
@@ -95,7 +94,7 @@ impl Runs {
             .collect()
     }
 
-    /// When the next one has had its time.
+    /// When the next command times out.
     pub fn wake(&self) -> Option<HolderTime> {
         self.all.values().filter(|run| !run.is_killed).map(|run| run.ends_at).min()
     }

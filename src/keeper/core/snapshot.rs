@@ -1,7 +1,7 @@
-//! What a core knows while nothing is being started, ended or asked: enough for another program to go on in the same process
-//! with the same lease, the same promises and everything that is up.
+//! The core's state for an in-place upgrade: the lease, the promises and the active resources. A snapshot is taken only
+//! while no start, stop or command is in progress.
 //!
-//! The program that reads it may be of the next release: fields may be added with a default, and never change their meaning.
+//! The next release must be able to read it. Fields may be added with a default, but must never change their meaning.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +22,11 @@ use crate::keeper_protocol::{Ceiling, Configuration, Place};
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
-/// A core at rest.
+/// The state of an idle core.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// This keeper life, which goes on.
+    /// The keeper's identity, which the upgrade preserves.
     pub nonce: Nonce,
-    /// Who this node is.
     pub configuration: Configuration,
     knowledge: Knowledge,
     /// The session held, if there is one.
@@ -40,56 +39,51 @@ pub struct Snapshot {
     voter: Voter,
     released: BTreeMap<PackageName, Token>,
     largest: BTreeMap<PackageName, Token>,
-    /// The number of the last command that ran beside a program.
+    /// The number of the last command run in a program's leash.
     last_run: u64,
-    /// Everything that is up, in no order.
+    /// The active resources, in no particular order.
     pub up: Vec<UpItem>,
 }
 
 /// A session with its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldSession {
-    /// Which.
     pub session: SessionId,
-    /// Its lease time.
+    /// The lease duration.
     pub ttl: Millis,
-    /// The lease's end, if it has had one.
+    /// The expiry time, if a lease has been granted.
     pub until: Option<HolderTime>,
-    /// Of its renewals; voters take none twice.
+    /// The sequence number of the last renewal. Voters accept each number only once.
     pub last_seq: u64,
-    /// What may be asked for; none of programs whose lease time never changed.
+    /// The longest ttl that may be requested; `None` from releases that cannot change the ttl.
     #[serde(default)]
     pub ceiling: Option<Ceiling>,
 }
 
-/// Something that is up.
+/// An active resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpItem {
-    /// Which resource.
     pub place: Place,
     /// Its number in the order of starts.
     pub number: u64,
-    /// What it is.
     pub what: Up,
 }
 
-/// What is up.
+/// The kind and parameters of an active resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Up {
-    /// A program, by its main process on the host.
+    /// A program, with the host PID of its main process.
     Program(i32),
-    /// An address.
     Address(IpResource),
     /// A LUN, volume group or filesystem.
     Storage(Task),
-    /// An address with options.
     AddressWithOptions(IpResource, IpOptions),
 }
 
 impl Core {
-    /// Whether everything here is plainly up, and nobody wants this process to end: then only commands beside programs may be
-    /// under way.
+    /// Whether all resources are fully up and neither the keeper nor its session is ending. Commands may still be
+    /// running in leashes.
     pub fn is_settled(&self) -> bool {
         self.leaving == Leaving::No
             && self.agent.retired.is_none()
@@ -98,7 +92,7 @@ impl Core {
             && self.holdings.unleased.up().is_some()
     }
 
-    /// What it knows, if it is at rest.
+    /// Returns `None` unless the core is configured, settled and running no commands.
     pub fn snapshot(&self) -> Option<Snapshot> {
         if !self.is_settled() || !self.runs.is_empty() {
             return None;
@@ -120,7 +114,7 @@ impl Core {
         })
     }
 
-    /// Goes on from there. `settings` are of this program, but for the life, which is the one before's.
+    /// Restores a snapshot. The new binary's `settings` apply, except for the nonce.
     pub fn resume(settings: Settings, snapshot: Snapshot, now: Now) -> Self {
         let Snapshot {
             nonce,

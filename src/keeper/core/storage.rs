@@ -1,8 +1,8 @@
-//! One LUN or filesystem from its start until nothing of it is left on this node. Processes of their own do the work,
-//! one at a time, because any of it can hang in the kernel; this says what is to be done next.
+//! The state machine of one LUN, volume group or filesystem. Any storage operation can hang in the kernel, so helper
+//! processes perform them, one at a time per resource.
 //!
-//! A start that has failed is undone like one that had succeeded: its process may have ended anywhere. Only one that was
-//! never begun needs no undoing.
+//! A failed start is undone like a successful one, because its helper may have died at any point. Only a start that
+//! never began needs no cleanup.
 
 use super::address::ItemState;
 use super::limits::{STUCK_RETRY, WAITERS_MAX};
@@ -15,20 +15,19 @@ use crate::keeper::storage::Task;
 use crate::keeper_protocol::{OperationOutcome, Place, RunningKind};
 use crate::package::Millis;
 
-/// A LUN or filesystem.
 #[derive(Clone, Debug)]
 pub struct Storage {
     task: Task,
     phase: Phase,
-    /// Who waits for its start.
+    /// Operations waiting for the start.
     starts: Vec<Waiter>,
-    /// Who waits for its end.
+    /// Operations waiting for the stop.
     stops: Vec<Waiter>,
-    /// When those are told that it has not come.
+    /// When `stops` are answered with a timeout.
     patience: Option<HolderTime>,
-    /// Why it ends although no agent asked.
+    /// Why the storage is stopping without a request from the agent.
     fate: Option<Fate>,
-    /// What was said last of why it cannot; it is tried every second.
+    /// The last stop error, kept so that the retries (one per second) do not log it again.
     said: Option<String>,
     /// The queued writes of a network mount have been discarded.
     is_aborted: bool,
@@ -37,13 +36,13 @@ pub struct Storage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Starting,
-    /// Its start was killed, and its process is to end.
+    /// The start helper was killed and has not exited yet.
     Killed,
     Up,
-    /// To be given up, once what was started on top of it is gone.
+    /// To be released once its dependents are gone.
     Doomed,
     Stopping,
-    /// It could not be given up; it is tried again then.
+    /// The release failed and will be retried.
     Stuck {
         retry_at: HolderTime,
     },
@@ -51,16 +50,15 @@ enum Phase {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Fate {
-    /// Its start failed.
+    /// The start failed.
     Failed(String),
-    /// Its right to be up ended.
+    /// The node may no longer use the storage.
     Lapsed(String),
-    /// It was lost, which the agent was told at once.
+    /// The storage was lost, and the agent has already been notified.
     Lost(String),
 }
 
 impl Storage {
-    /// One whose start is being begun.
     pub fn starting(task: Task, waiter: Waiter) -> Self {
         Self {
             task,
@@ -74,18 +72,18 @@ impl Storage {
         }
     }
 
-    /// One that is up already.
+    /// Restores active storage after an in-place upgrade.
     pub fn resume(task: Task) -> Self {
         let (starts, stops) = (Vec::new(), Vec::new());
         Self { task, phase: Phase::Up, starts, stops, patience: None, fate: None, said: None, is_aborted: false }
     }
 
-    /// What it is, if it is plainly up.
+    /// The task, unless the storage is starting or stopping.
     pub fn up(&self) -> Option<Task> {
         (self.phase == Phase::Up).then(|| self.task.clone())
     }
 
-    /// Somebody wants it started although it is here already: the answer, unless the start is still under way.
+    /// Handles a repeated start. Returns the outcome, or `None` if the request joins the start in progress.
     pub fn start_again(&mut self, waiter: Waiter) -> Option<OperationOutcome> {
         match self.phase {
             Phase::Up => Some(OperationOutcome::Ok),
@@ -107,7 +105,7 @@ impl Storage {
         }
     }
 
-    /// Gives it up; the answer, if there is nothing to wait for.
+    /// Begins the release. Returns an outcome only if the request is refused.
     pub fn stop(
         &mut self,
         place: &Place,
@@ -148,7 +146,7 @@ impl Storage {
         out.push(Effect::StopStorage { place: place.clone(), task: self.task.clone() });
     }
 
-    /// Its right to be up has ended. It goes down by itself, once nothing is left of what was started on top of it.
+    /// Records that the node may no longer use the storage. It is released once its dependents are gone.
     pub fn lapse(&mut self, place: &Place, why: &str, out: &mut Outbox) {
         self.fate.get_or_insert(Fate::Lapsed(why.to_owned()));
         // Killed programs cannot exit while their writes wait for an unreachable server.
@@ -163,7 +161,7 @@ impl Storage {
         }
     }
 
-    /// Programs do not find it any more. What is left of it goes once nothing is on top of it. True if it was up until now.
+    /// Marks active storage as lost, to be cleaned up once its dependents are gone. Returns false if it was not up.
     pub fn lose(&mut self, why: &str) -> bool {
         let was_up = self.phase == Phase::Up;
         if was_up {
@@ -173,7 +171,7 @@ impl Storage {
         was_up
     }
 
-    /// Takes how an operation ended.
+    /// Handles the result of an operation.
     pub fn event(&mut self, place: &Place, event: StorageEvent, now: HolderTime, out: &mut Outbox) -> ItemState {
         match (event, self.phase) {
             (StorageEvent::Up, Phase::Starting) => {
@@ -184,7 +182,7 @@ impl Storage {
                 self.fate.get_or_insert(Fate::Failed(why));
                 self.undo(place, out);
             }
-            // It was quicker than its end, or not.
+            // The helper may or may not have finished before it was killed.
             (StorageEvent::Up | StorageEvent::Failed { .. }, Phase::Killed) => self.undo(place, out),
             (StorageEvent::Unbegun { why }, Phase::Starting | Phase::Killed) => {
                 self.fate.get_or_insert(Fate::Failed(why));
@@ -202,7 +200,7 @@ impl Storage {
                 out.answer_all(std::mem::take(&mut self.starts), &failed);
                 out.answer_all(std::mem::take(&mut self.stops), &OperationOutcome::Failed { why });
             }
-            // A loss is told by `lose`. The others are of an operation that was not begun here.
+            // `lose` handles losses. The other combinations match no operation in progress.
             (StorageEvent::Lost { .. }, _) => {}
             (StorageEvent::Up | StorageEvent::Failed { .. }, Phase::Up | Phase::Doomed)
             | (StorageEvent::Up | StorageEvent::Failed { .. }, Phase::Stopping | Phase::Stuck { .. })
@@ -235,7 +233,7 @@ impl Storage {
         }
     }
 
-    /// Does what is due. `nothing_on_top`: nothing of the package that was started later is left.
+    /// Runs expired timers. `nothing_on_top` means that the package's later resources, except addresses, are gone.
     pub fn tick(&mut self, place: &Place, nothing_on_top: bool, now: HolderTime, out: &mut Outbox) {
         match self.phase {
             Phase::Doomed if nothing_on_top => self.undo(place, out),
@@ -250,7 +248,7 @@ impl Storage {
         }
     }
 
-    /// When to be called with [`Self::tick`].
+    /// When [`Self::tick`] is next due.
     pub fn wake(&self) -> Option<HolderTime> {
         let retry = match self.phase {
             Phase::Stuck { retry_at } => Some(retry_at),
@@ -259,23 +257,23 @@ impl Storage {
         retry.into_iter().chain(self.patience).min()
     }
 
-    /// Whether its process dies at the lease's end.
+    /// Whether a helper is subject to the lease deadline.
     pub fn is_armed(&self) -> bool {
         self.phase == Phase::Starting
     }
 
-    /// Whether it goes down once nothing is left on top of it.
+    /// Whether the storage is to be released once its dependents are gone.
     pub fn is_doomed(&self) -> bool {
         self.phase == Phase::Doomed
     }
 
-    /// Whether nobody is giving it up.
+    /// Whether no release is pending or in progress.
     pub fn is_wanted(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Up)
     }
 
-    /// As the agent is told on attach. A start under way is not shown: the agent starts it too, and joins it. Nor is what is on
-    /// its way down: it is no ground for a program.
+    /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
+    /// joins it. Stopping storage is omitted because no program may start on it.
     pub fn shown(&self) -> Option<RunningKind> {
         (self.phase == Phase::Up).then(|| RunningKind::Storage(self.task.storage()))
     }

@@ -1,5 +1,5 @@
-//! Questions to other keepers on the agent's behalf: who answers (rule 14), and which lease set does each know
-//! (rules 16 and 17).
+//! Queries other keepers on the agent's behalf, for their reachability (rule 14) or their newest lease set (rules 16
+//! and 17).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::engine::lease::Message;
 use crate::engine::{NodeId, Nonce, SetId, VoterTime};
 use crate::keeper_protocol::OperationOutcome;
 
-/// Every survey under way, by the nonce of its questions.
+/// The surveys in progress, keyed by the nonce of their queries.
 #[derive(Clone, Debug, Default)]
 pub struct Surveys {
     under_way: BTreeMap<Nonce, Survey>,
@@ -19,7 +19,7 @@ pub struct Surveys {
 #[derive(Clone, Debug)]
 struct Survey {
     waiter: Waiter,
-    /// Who has not answered yet.
+    /// The nodes that have not answered yet.
     waiting: BTreeSet<NodeId>,
     answers: Answers,
     ask_at: VoterTime,
@@ -32,17 +32,17 @@ enum Answers {
     Sets(BTreeMap<NodeId, Option<SetId>>),
 }
 
-/// What is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// Are you there?
+    /// Whether each keeper is reachable and ready.
     Reach,
-    /// Which lease set do you know?
+    /// The newest lease set that each keeper knows.
     Sets,
 }
 
 impl Surveys {
-    /// Nonces count up from this; a keeper life's own nonce keeps its questions apart from those of earlier lives.
+    /// Survey nonces count up from the keeper's own nonce, which distinguishes them from those of earlier keeper
+    /// processes.
     pub fn new(nonce: Nonce) -> Self {
         Self { under_way: BTreeMap::new(), last_nonce: nonce.0 }
     }
@@ -50,7 +50,7 @@ impl Surveys {
     /// Begins a survey.
     ///
     /// # Errors
-    /// The sentence that says which limit was met.
+    /// A limit would be exceeded.
     pub fn begin(
         &mut self,
         subject: Subject,
@@ -75,7 +75,7 @@ impl Surveys {
         Ok(())
     }
 
-    /// A keeper is there.
+    /// Records a reply to `Ping`.
     pub fn pong(&mut self, nonce: Nonce, from: NodeId, ready: bool) {
         self.answer(nonce, from, |answers| match answers {
             Answers::Reached(reached) => reached.insert(from, ready).is_none(),
@@ -83,7 +83,7 @@ impl Surveys {
         });
     }
 
-    /// A keeper knows a lease set.
+    /// Records a reply to `AskSet`.
     pub fn knows_set(&mut self, nonce: Nonce, from: NodeId, set: Option<SetId>) {
         self.answer(nonce, from, |answers| match answers {
             Answers::Sets(sets) => sets.insert(from, set).is_none(),
@@ -99,7 +99,7 @@ impl Surveys {
         }
     }
 
-    /// The questions due now.
+    /// The queries to send now.
     pub fn due(&mut self, now: VoterTime) -> Vec<(NodeId, Message)> {
         let mut questions = Vec::new();
         for (nonce, survey) in self.under_way.iter_mut().filter(|(_, s)| s.ask_at <= now) {
@@ -113,13 +113,13 @@ impl Surveys {
         questions
     }
 
-    /// The surveys that have ended, with what they found: every answer is in, or the wait is over.
+    /// Removes the surveys that are complete or have timed out, and returns their results.
     pub fn ended(&mut self, now: VoterTime) -> Vec<(Waiter, OperationOutcome)> {
         let over = self.under_way.extract_if(.., |_, s| s.waiting.is_empty() || s.until <= now);
         over.map(|(_, survey)| (survey.waiter, survey.answers.into())).collect()
     }
 
-    /// When to be called next.
+    /// When the next retransmission or timeout is due.
     pub fn wake(&self) -> Option<VoterTime> {
         self.under_way.values().map(|s| s.ask_at.min(s.until)).min()
     }

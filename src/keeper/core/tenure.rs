@@ -1,8 +1,8 @@
-//! This keeper's own session: held, ending, over, and then the next one (rules 4, 5 and 8a).
+//! The lifecycle of this keeper's own session (rules 4, 5 and 8a).
 //!
-//! A session ends once: its lease ran out, the log ended it, or a voter said that the log had. From then on it is never
-//! renewed, everything under it is ended, and only when nothing is left is it reported as over, so that the agent may
-//! register the next one, which supersedes it.
+//! A session ends when its lease expires, the log terminates it, or a voter reports that the log has. It is never
+//! renewed after that, and its resources are terminated. Only when they are all gone is it reported as over, which
+//! allows the agent to register the session that supersedes it.
 
 use std::time::Duration;
 
@@ -15,13 +15,12 @@ use crate::engine::{HolderTime, LogIndex, NodeId, Nonce, SessionId};
 use crate::keeper_protocol::{Ceiling, LeaseView};
 use crate::package::Millis;
 
-/// The stages of a keeper's sessions.
 #[derive(Clone, Debug, Default)]
 pub struct Tenure {
     stage: Stage,
     /// Sessions up to this one have ended and are never held again.
     ended: SessionId,
-    /// Renewals that came when little of the lease was left.
+    /// The number of late renewals; see [`LATE_PARTS`].
     late: u64,
 }
 
@@ -32,45 +31,42 @@ enum Stage {
     Before,
     /// The session is live as far as known.
     Held(Box<Held>),
-    /// Everything under it is being ended.
+    /// The session's resources are being terminated.
     Ending(SessionId),
-    /// Nothing under it is left.
+    /// The session's resources are gone.
     Over(SessionId),
 }
 
-/// What makes a session this keeper's.
+/// The identity and settings with which the keeper adopts a session.
 #[derive(Clone, Copy, Debug)]
 pub struct KeeperLife {
-    /// This node.
     pub node: NodeId,
-    /// This keeper life.
     pub nonce: Nonce,
-    /// Time between two renewals.
     pub renew_every: Duration,
-    /// The lease rules in force.
     pub rules: Rules,
 }
 
 #[derive(Clone, Debug)]
 struct Held {
     holder: Holder,
-    /// The end of the lease that leashes and guard were last given.
+    /// The expiry time last passed to the leashes and the guard.
     given: Option<HolderTime>,
-    /// What may be asked for (rule 4a).
+    /// The longest ttl that may be requested (rule 4a).
     ceiling: Ceiling,
-    /// The shorter lease time that the lease held may still be of.
+    /// After a ttl change, the shortest earlier ttl on which the current lease may still be based.
     was: Option<Millis>,
 }
 
-/// A renewal is late when no more than this part of the lease was left.
+/// A renewal is late if the remaining lease time was less than the ttl divided by this.
 const LATE_PARTS: u32 = 3;
 
-/// The least advance of a lease's end that is passed on to leashes and guard: a twentieth of the ttl (rule 22 asks for
-/// a tenth or so).
+/// A new expiry time is passed to the leashes and the guard (rule 22) only if it has advanced by at least the ttl
+/// divided by this.
 const ADVANCE_PARTS: u32 = 20;
 
 impl Tenure {
-    /// A session that is held goes on with its lease; its next renewal is due at once, and so is all that follows from its end.
+    /// Restores the session after an in-place upgrade. The next renewal and the propagation of the deadline are due
+    /// immediately.
     pub fn resume(
         held: Option<HeldSession>,
         extension: Extension,
@@ -80,7 +76,7 @@ impl Tenure {
     ) -> Self {
         let stage = match held {
             Some(HeldSession { session, ttl, until, last_seq, ceiling }) => {
-                // What is held may rest on the longest that was allowed.
+                // The current lease may be based on the longest permitted ttl.
                 let longest = ceiling.map_or(ttl, |ceiling| ceiling.ttl);
                 let mut holder =
                     Holder::new(session, longest, renew_every, now).resumed(until, last_seq).with_extension(extension);
@@ -127,8 +123,8 @@ impl Tenure {
         self.ended
     }
 
-    /// Takes up the newest live session of this keeper life, if it is not held and has not ended (rule 4). Not while an
-    /// earlier one is still ending (rule 5). Returns whether it did.
+    /// Adopts the newest live session with this keeper's nonce (rule 4), unless a session is still held or ending (rule
+    /// 5). Returns whether one was adopted.
     pub fn adopt(&mut self, knowledge: &Knowledge, life: KeeperLife, now: HolderTime) -> bool {
         match self.stage {
             Stage::Before | Stage::Over(_) => {}
@@ -144,7 +140,7 @@ impl Tenure {
         true
     }
 
-    /// Goes by another lease time, as far as the log allows it; what may not be asked for any more is told by [`Self::view`].
+    /// Switches to the `wanted` ttl, as far as the log allows (rule 4a). [`Self::view`] reports the resulting ceiling.
     pub fn pace(&mut self, wanted: Millis, renew_every: Duration, knowledge: &Knowledge, now: HolderTime) {
         let Stage::Held(held) = &mut self.stage else { return };
         let known = knowledge.sessions.get(&held.holder.session());
@@ -157,12 +153,12 @@ impl Tenure {
             held.was = Some(held.was.map_or(before, |was| was.min(before)));
             held.holder.ask_for(ttl, renew_every, now);
         }
-        // Said once, it is not taken back but by a newer entry.
+        // Once the ceiling has been lowered, only a newer log entry raises it again.
         held.ceiling.ttl = held.ceiling.ttl.min(held.holder.bound(now));
     }
 
-    /// Why the session held must end now, if it must: the log ended it, or its lease ran out (rule 8a).
-    /// `silence` is why there were no renewals or no answers to them.
+    /// The reason why the session must end now, if the log has terminated it or its lease has expired (rule 8a).
+    /// `silence` explains why the lease was not renewed.
     pub fn doom(&self, knowledge: &Knowledge, silence: &str, now: HolderTime) -> Option<String> {
         let Stage::Held(held) = &self.stage else { return None };
         let session = held.holder.session();
@@ -175,14 +171,14 @@ impl Tenure {
         }
     }
 
-    /// A voter's answer.
+    /// Handles a voter's reply.
     pub fn receive(&mut self, from: NodeId, message: &Message, now: HolderTime) {
         match &mut self.stage {
-            // Whether T moved or the session ended is looked at after every input.
+            // The core checks after every input whether T has moved or the session has ended.
             Stage::Held(held) => {
                 let before = held.holder.deadline();
                 let moved = held.holder.receive(now, from, message) && held.holder.deadline() > before;
-                // A lease of before a longer time was asked for is judged by its own.
+                // A lease granted before the ttl was raised is measured against the old ttl.
                 let ttl = held.was.unwrap_or(held.holder.ttl()).min(held.holder.ttl());
                 let is_late = |until: HolderTime| until.since(now) < ttl.duration() / LATE_PARTS;
                 self.late += u64::from(moved && before.is_some_and(is_late));
@@ -193,7 +189,7 @@ impl Tenure {
         }
     }
 
-    /// The session held ends.
+    /// Ends the current session.
     pub fn end(&mut self) {
         if let Stage::Held(held) = &self.stage {
             self.ended = held.holder.session();
@@ -201,19 +197,19 @@ impl Tenure {
         }
     }
 
-    /// Nothing under the session that ended is left. Returns whether that is news.
+    /// Marks an ending session as over once its resources are gone. Returns whether the stage changed.
     pub fn nothing_left(&mut self) -> bool {
         let Stage::Ending(session) = self.stage else { return false };
         self.stage = Stage::Over(session);
         true
     }
 
-    /// Whether a session has ended of which something is left.
+    /// Whether the session has ended but still has resources.
     pub fn is_ending(&self) -> bool {
         matches!(self.stage, Stage::Ending(_))
     }
 
-    /// The session held, its lease's end unknown or ahead.
+    /// The current session, which may not have a lease yet.
     pub fn held(&self) -> Option<SessionId> {
         match &self.stage {
             Stage::Held(held) => Some(held.holder.session()),
@@ -221,7 +217,7 @@ impl Tenure {
         }
     }
 
-    /// Its lease time; zero without a session.
+    /// The lease duration; zero without a session.
     pub fn ttl(&self) -> Millis {
         match &self.stage {
             Stage::Held(held) => held.holder.ttl(),
@@ -229,12 +225,12 @@ impl Tenure {
         }
     }
 
-    /// Whether the session held has had a lease.
+    /// Whether the current session has ever been granted a lease.
     pub fn has_lease(&self) -> bool {
         matches!(&self.stage, Stage::Held(held) if held.holder.deadline().is_some())
     }
 
-    /// The end of the lease as leashes and guard know it.
+    /// The expiry time last passed to the leashes and the guard.
     pub fn given(&self) -> Option<HolderTime> {
         match &self.stage {
             Stage::Held(held) => held.given,
@@ -242,7 +238,7 @@ impl Tenure {
         }
     }
 
-    /// The lease's end, if it has advanced enough to pass on; it counts as passed on.
+    /// Returns the expiry time if it has advanced enough to be propagated, and records it as propagated.
     pub fn advance(&mut self) -> Option<HolderTime> {
         let Stage::Held(held) = &mut self.stage else { return None };
         let until = held.holder.deadline()?;
@@ -254,7 +250,7 @@ impl Tenure {
         Some(until)
     }
 
-    /// The renewals due now: to whom, and what.
+    /// The renewals or queries to send now.
     pub fn due(&mut self, knowledge: &Knowledge, now: HolderTime) -> Vec<(NodeId, Message)> {
         match &mut self.stage {
             Stage::Held(held) => held.holder.poll(now, knowledge),
@@ -262,7 +258,7 @@ impl Tenure {
         }
     }
 
-    /// When a renewal is due, unless they have stopped, or the lease runs out.
+    /// When the next renewal is due (if `renewing`) or the lease expires.
     pub fn wake(&self, renewing: bool) -> Option<HolderTime> {
         match &self.stage {
             Stage::Held(held) if renewing => held.holder.next_wake(),
@@ -271,7 +267,7 @@ impl Tenure {
         }
     }
 
-    /// As the agent is told, on clocks that run evenly.
+    /// The session's part of the lease report for the agent.
     pub fn view(&self, now: HolderTime) -> LeaseView {
         let (session, left, over) = match &self.stage {
             Stage::Before => return LeaseView::default(),
@@ -312,7 +308,7 @@ mod tests {
         Fact::Registered { session: SESSION, node: ME, nonce: LIFE, ttl: Millis(ttl) }
     }
 
-    /// A cluster of this keeper alone, whose session has just been renewed.
+    /// A single-voter cluster whose session has just been renewed.
     fn held() -> (Tenure, Knowledge) {
         let mut known = Knowledge { index: LogIndex(6), ..Knowledge::default() };
         learn(&mut known, Fact::SetAdded { set: SetId(7), members: [ME].into() });
@@ -325,7 +321,7 @@ mod tests {
         (tenure, known)
     }
 
-    /// Sends what is due, and has it acked; the lease time that was asked for, if one was.
+    /// Acks the renewal or query that is due. Returns the requested ttl if it was a renewal.
     fn answered(tenure: &mut Tenure, known: &Knowledge, ms: u64) -> Option<Millis> {
         let due = tenure.due(known, at(ms));
         let (session, seq, ttl) = match due.first() {
@@ -400,7 +396,7 @@ mod tests {
         tenure.pace(Millis(400), EVERY, &known, at(300));
         tenure.pace(Millis(400), EVERY, &known, at(5000));
         assert_eq!(ceiling(&tenure), 400);
-        // That word may be on its way into the log: what the log said before it allows nothing any more.
+        // The lower ceiling may be about to be committed, so the earlier entry no longer permits a longer ttl.
         tenure.pace(Millis(4000), EVERY, &known, at(5100));
         assert_eq!(ceiling(&tenure), 400);
         learn(&mut known, timed(4000));

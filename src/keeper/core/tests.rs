@@ -1,4 +1,4 @@
-//! Tests of the core, rule by rule, with time fed by hand: node 1 of three, whose other voters the test plays.
+//! Tests of the core in virtual time. The core is node 1 of three, and the test plays the other voters.
 
 mod any_order;
 mod crowds;
@@ -29,7 +29,7 @@ const LEASE_MS: u64 = 1468;
 const MARGIN_MS: u64 = 40;
 const GRACE: Duration = Duration::from_secs(15);
 
-/// A core, the time it is, and everything it has said since it was last looked at.
+/// A core with its virtual clock and the effects that the test has not consumed yet.
 struct Bench {
     core: Core,
     ms: u64,
@@ -39,7 +39,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// A keeper with an agent attached that has said who this node is; no session yet.
+    /// A configured keeper with an attached agent and no session.
     fn attached() -> Self {
         Self::attached_with(Enforcement::Kernel)
     }
@@ -68,7 +68,7 @@ impl Bench {
         bench
     }
 
-    /// And a session whose lease has just begun.
+    /// Like `attached`, with a session whose lease has just begun.
     fn leased() -> (Self, SessionId) {
         Self::leased_with(Enforcement::Kernel)
     }
@@ -108,7 +108,7 @@ impl Bench {
         session
     }
 
-    /// Time goes on, with the core called whenever it wants to be.
+    /// Advances time, ticking the core whenever it is due.
     fn run(&mut self, for_ms: u64) {
         let end = self.ms + for_ms;
         while self.ms < end {
@@ -118,7 +118,7 @@ impl Bench {
         }
     }
 
-    /// Time goes on without the core being called: it is frozen.
+    /// Advances time without ticking the core.
     fn frozen(&mut self, for_ms: u64) {
         self.ms += for_ms;
     }
@@ -147,7 +147,7 @@ impl Bench {
         self.input(Input::Datagram { from: NodeId(from), message });
     }
 
-    /// Keeps the lease and the agent going for that long.
+    /// Advances time while acking renewals and reporting the agent as healthy.
     fn live(&mut self, for_ms: u64) {
         let end = self.ms + for_ms;
         while self.ms < end {
@@ -156,7 +156,7 @@ impl Bench {
         }
     }
 
-    /// The messages sent to a node since last asked.
+    /// Takes the messages sent to a node.
     fn sent_to(&mut self, node: u64) -> Vec<Message> {
         let mut sent = Vec::new();
         self.said.retain(|effect| match effect {
@@ -169,7 +169,7 @@ impl Bench {
         sent
     }
 
-    /// What the agent was told since last asked.
+    /// Takes the frames sent to the agent.
     fn told(&mut self) -> Vec<FromKeeper> {
         let mut told = Vec::new();
         self.said.retain(|effect| match effect {
@@ -182,7 +182,7 @@ impl Bench {
         told
     }
 
-    /// The other effects since last asked, as text.
+    /// Takes the other effects, as text.
     fn done(&mut self) -> Vec<String> {
         let (mut done, mut left) = (Vec::new(), Vec::new());
         for effect in std::mem::take(&mut self.said) {
@@ -219,7 +219,7 @@ impl Bench {
         self.next_id
     }
 
-    /// Asks for something and answers what came of it at once, if anything.
+    /// Requests an operation and returns its immediate outcome, if any.
     fn ask(&mut self, op: Op) -> Option<OperationOutcome> {
         let id = self.op(op);
         self.outcome(id)
@@ -240,7 +240,7 @@ impl Bench {
         self.ask(Op::StartIp { place: place.clone(), ip: ip() })
     }
 
-    /// A program that runs.
+    /// Starts a program and discards the resulting effects.
     fn running(&mut self, place: &Place, pid: i32) {
         self.op(Op::StartProgram { place: place.clone(), program: program() });
         self.program(place, ProgramEvent::Started { pid });

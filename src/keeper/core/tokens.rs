@@ -1,5 +1,5 @@
-//! Tokens released and tokens seen, per package (rule 20). They last as long as the keeper: whatever ran under a token
-//! of an earlier keeper life died with it, and its session with them.
+//! The highest released and highest seen fencing token of each package (rule 20). They are not persisted, because a
+//! keeper's resources and session end with it.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,6 @@ use crate::engine::Token;
 use crate::engine::lease::{Rule, Rules};
 use crate::package::PackageName;
 
-/// What is known of each package's tokens.
 #[derive(Clone, Debug, Default)]
 pub struct Tokens {
     released: BTreeMap<PackageName, Token>,
@@ -16,20 +15,20 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Nothing released and nothing seen.
+    /// An empty record that enforces `rules`.
     pub fn under(rules: Rules) -> Self {
         Self { rules, ..Self::default() }
     }
 
-    /// What is known already.
+    /// Restores the tokens after an in-place upgrade.
     pub fn resume(released: BTreeMap<PackageName, Token>, largest: BTreeMap<PackageName, Token>) -> Self {
         Self { released, largest, ..Self::default() }
     }
 
-    /// Checks a start under a token and remembers it as seen.
+    /// Checks the token of a start and records it as seen.
     ///
     /// # Errors
-    /// The sentence that says which tokens stand against it.
+    /// The token is stale.
     pub fn admit(&mut self, package: &PackageName, token: Token) -> Result<(), String> {
         if let Some(released) = self.released.get(package).filter(|released| token <= **released) {
             return Err(format!(

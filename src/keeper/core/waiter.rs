@@ -1,9 +1,9 @@
-//! Who waits for an operation's outcome: an id that is unique in one connection, and which connection.
+//! Identifies the request to which an outcome belongs.
 
-/// An operation under way. A later agent may use the same id for something else, so the connection is part of it.
+/// A pending operation. Includes the connection because a later agent may reuse the id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waiter {
-    /// Which connection asked; connections are counted.
+    /// The sequence number of the agent's connection.
     pub connection: u64,
     /// The operation's id in that connection.
     pub id: u64,

@@ -1,7 +1,7 @@
-//! When the machine's watchdog is petted, and when on purpose not.
+//! Decides when to pet the machine's watchdog.
 //!
-//! A keeper that is dead or frozen pets nobody. One that lives stops petting when its lease has ended and something that
-//! had to be down by then is not: the watchdog then resets the machine, and only one node acts.
+//! A dead or frozen keeper cannot pet it. A running keeper deliberately stops petting it if a resource outlives the
+//! lease, so that the machine resets and only one node remains active.
 
 use std::time::Duration;
 
@@ -16,29 +16,28 @@ use crate::package::Millis;
 /// Pets per timeout: four of them in a row may be lost.
 const PETS_PER_TIMEOUT: u32 = 5;
 
-/// The watchdog as far as the core knows.
 #[derive(Clone, Debug, Default)]
 pub struct Watchdog {
     stage: Stage,
-    /// The sessions' lease time, once the agent has said it.
+    /// The lease duration, once configured.
     ttl: Option<Millis>,
-    /// Since when something is up that must not be.
+    /// When resources were first found active after the session ended.
     overdue: Option<HolderTime>,
 }
 
 #[derive(Clone, Debug, Default)]
 enum Stage {
-    /// None is configured, or nobody has said yet what came of opening it.
+    /// No watchdog is configured, or the daemon has not yet reported the result of opening it.
     #[default]
     None,
     Unusable(String),
     Armed {
         timeout: Millis,
-        /// Whether somebody has asked for that timeout, so that it is not stretched.
+        /// The timeout was explicitly requested, so it is not extended.
         is_chosen: bool,
         pet_at: HolderTime,
     },
-    /// Not petted, because of this.
+    /// Deliberately not petted.
     Starved {
         timeout: Millis,
         is_chosen: bool,
@@ -47,12 +46,11 @@ enum Stage {
 }
 
 impl Watchdog {
-    /// What came of the device.
     fn event(&mut self, event: WatchdogEvent, now: HolderTime, out: &mut Outbox) {
         match event {
             WatchdogEvent::Opened { timeout, is_chosen } => {
                 self.stage = match std::mem::take(&mut self.stage) {
-                    // It was being stretched when something outlived its lease.
+                    // A resource outlived the lease while the timeout was being extended.
                     Stage::Starved { why, .. } => Stage::Starved { timeout, is_chosen, why },
                     Stage::None | Stage::Unusable(_) | Stage::Armed { .. } => {
                         Stage::Armed { timeout, is_chosen, pet_at: now }
@@ -67,13 +65,13 @@ impl Watchdog {
         }
     }
 
-    /// The least that it must bear.
+    /// The minimum timeout.
     fn least(&self) -> Option<Millis> {
         self.ttl.map(|ttl| Millis(ttl.0 * u64::from(WATCHDOG_TTLS)))
     }
 
-    /// A stall that a lease survives must not reset the machine: what nobody has chosen is stretched at the next pet, and
-    /// what somebody has is not used.
+    /// A stall that the lease survives must not reset the machine. A default timeout that is too short is therefore
+    /// extended at the next pet; an explicit one disables the watchdog.
     fn check_length(&mut self, now: HolderTime, out: &mut Outbox) {
         let Some(least) = self.least() else { return };
         let Stage::Armed { timeout, is_chosen, pet_at } = &mut self.stage else { return };
@@ -93,14 +91,13 @@ impl Watchdog {
         }
     }
 
-    /// The sessions' lease time is known.
     fn set_ttl(&mut self, ttl: Millis, now: HolderTime, out: &mut Outbox) {
         self.ttl = Some(ttl);
         self.check_length(now, out);
     }
 
-    /// Pets it if that is due, unless something has been up for too long that must be down: `left`, in words. Answers
-    /// whether there is news for others.
+    /// Pets the watchdog when due, unless the resources described by `left` have outlived the grace period. Returns
+    /// whether the reported state changed.
     fn mind(&mut self, left: Option<String>, now: HolderTime, out: &mut Outbox) -> bool {
         self.overdue = left.as_ref().map(|_| self.overdue.unwrap_or(now));
         let starve = left.filter(|_| self.starves_at().is_some_and(|at| at <= now));
@@ -128,7 +125,7 @@ impl Watchdog {
             }
             (Stage::Armed { timeout, is_chosen, pet_at }, None) => {
                 if *pet_at <= now {
-                    // Again with every pet until the answer comes: an order may find another one under way.
+                    // Repeated until it is confirmed, because a busy watchdog thread drops orders.
                     let longer = least.filter(|least| !*is_chosen && *timeout < *least);
                     let order = longer.map_or(WatchdogOrder::Pet, |timeout| WatchdogOrder::Stretch { timeout });
                     out.push(Effect::Watchdog(order));
@@ -144,7 +141,7 @@ impl Watchdog {
         self.overdue.map(|since| since + WATCHDOG_GRACE)
     }
 
-    /// When to be called with [`Self::mind`].
+    /// When [`Self::mind`] is next due.
     pub(super) fn wake(&self) -> Option<HolderTime> {
         match &self.stage {
             Stage::Armed { pet_at, .. } => Some(self.starves_at().map_or(*pet_at, |at| at.min(*pet_at))),
@@ -152,7 +149,7 @@ impl Watchdog {
         }
     }
 
-    /// As others are told.
+    /// The state reported to the agent.
     pub(super) fn view(&self) -> Option<state::Watchdog> {
         match &self.stage {
             Stage::None => None,
@@ -162,7 +159,7 @@ impl Watchdog {
         }
     }
 
-    /// The process ends in good order, with everything down.
+    /// Disarms the watchdog for a graceful exit, after all resources have stopped.
     pub(super) fn end(&mut self, out: &mut Outbox) {
         match std::mem::take(&mut self.stage) {
             Stage::Armed { .. } | Stage::Starved { .. } => out.push(Effect::Watchdog(WatchdogOrder::Disarm)),
@@ -185,7 +182,7 @@ impl Core {
         self.watchdog.set_ttl(ttl, now.holder, &mut self.out);
     }
 
-    /// What must be down is whatever a session leaves that has ended.
+    /// Only the resources of a session that has ended can starve the watchdog.
     pub(super) fn mind_watchdog(&mut self, now: Now) {
         let left = self.tenure.is_ending().then(|| self.holdings.leased.left()).flatten();
         if self.watchdog.mind(left, now.holder, &mut self.out) {

@@ -1,4 +1,4 @@
-//! The address worker as the core sees it: effects become its orders, its events become inputs.
+//! Translates the core's effects into orders for the address worker, and the worker's events into inputs.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -12,17 +12,15 @@ use crate::package::{IpResource, Millis};
 
 /// The worker, or why there is none.
 pub enum Addresses {
-    /// It works.
     Guarded(IpWorker),
     /// This host cannot guard addresses; programs can run nevertheless.
     Unguarded {
-        /// Why not.
         why: String,
     },
 }
 
 impl Addresses {
-    /// What is to be watched.
+    /// The descriptor to poll for events.
     pub fn watched(&self) -> Option<BorrowedFd<'_>> {
         match self {
             Addresses::Guarded(worker) => Some(worker.as_fd()),
@@ -30,18 +28,18 @@ impl Addresses {
         }
     }
 
-    /// Sets the options for the next start at that place, which fails too if the worker takes no orders.
+    /// Sets the options for the next start. Errors are ignored because that start will report them.
     pub fn configure(&self, place: Place, options: IpOptions) {
         let _ = self.order(Order::Configure { place, options });
     }
 
-    /// Takes an address over. Answers what to tell the core if it could not even be ordered.
+    /// Requests a takeover. Returns a failure event if the order cannot be sent.
     pub fn start(&self, place: Place, ip: IpResource, vacated: bool) -> Option<Input> {
         let order = Order::Up { place: place.clone(), ip, vacated };
         self.order(order).err().map(|why| Input::Address { place, event: AddressEvent::Failed { why } })
     }
 
-    /// Gives an address up. Answers what to tell the core if it could not even be ordered.
+    /// Requests a removal. Returns a failure event if the order cannot be sent.
     pub fn stop(&self, place: Place) -> Option<Input> {
         let order = Order::Down { place: place.clone() };
         self.order(order).err().map(|why| Input::Address { place, event: AddressEvent::Stuck { why } })
@@ -54,7 +52,7 @@ impl Addresses {
         }
     }
 
-    /// These interfaces matter to packages of this node.
+    /// Sets the interfaces whose link state is monitored.
     pub fn watch(&self, devices: BTreeSet<String>) {
         let nothing = devices.is_empty();
         if let Err(why) = self.order(Order::Watch(devices))
@@ -64,7 +62,7 @@ impl Addresses {
         }
     }
 
-    /// The lease has moved on, or has ended.
+    /// Passes on the lease's new expiry time, or its loss.
     pub fn set_lease(&self, until: Option<HolderTime>, ttl: Millis) {
         // Without a worker there is no element to be extended.
         let _ = self.order(Order::SetLease(until.map(|until| Lease { until, ttl })));
@@ -77,7 +75,6 @@ impl Addresses {
         }
     }
 
-    /// The next thing that the worker has to tell.
     pub fn next_event(&self) -> Option<Input> {
         let Addresses::Guarded(worker) = self else { return None };
         let address = |place, event| Input::Address { place, event };

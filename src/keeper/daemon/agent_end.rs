@@ -1,4 +1,4 @@
-//! The agent's connection: one at a time, a new one replaces the old. Nothing here waits.
+//! The non-blocking socket to the agent. A new connection replaces the previous one.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -14,19 +14,18 @@ use crate::host::own_files;
 use crate::keeper_protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper};
 use crate::net::socket_path::{Found, SocketFile, look};
 
-/// What may wait to be read by an agent; one that falls further behind is disconnected.
+/// An agent that leaves more output than this unread is disconnected.
 const OUT_MAX_BYTES: usize = 4 * FRAME_MAX_BYTES;
-/// Read at one time.
 const READ_BYTES: usize = 64 << 10;
-/// Only the keeper's own user may connect: whoever can is root here.
+/// Only the keeper's user may connect, because a client can run commands as root.
 const SOCKET_MODE: u32 = 0o600;
 
-/// The listening socket and who is connected.
+/// The listening socket and the current connection.
 #[derive(Debug)]
 pub struct AgentEnd {
     listener: UnixListener,
     path: PathBuf,
-    /// The socket that had the name when it was bound.
+    /// Identifies the socket file that was bound at `path`.
     socket: SocketFile,
     current: Option<Connection>,
 }
@@ -38,32 +37,29 @@ struct Connection {
     /// Bytes to write, and how many of them have been written.
     out: Vec<u8>,
     written: usize,
-    /// Nothing more is read; it is closed once everything is written.
+    /// Input is discarded, and the connection is closed once `out` is flushed.
     closing: bool,
 }
 
-/// Why a connection is over.
+/// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub enum Lost {
-    /// The other side closed it, or it was told to go.
+    /// Closed by the agent, or at the core's request.
     #[error("closed")]
     Closed,
-    /// It does not speak our protocol.
     #[error("{0}")]
     Frame(#[from] FrameError),
-    /// The system said so.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// It does not read what it is told.
     #[error("the agent has left {OUT_MAX_BYTES} bytes of messages unread")]
     Slow,
 }
 
 impl AgentEnd {
-    /// Listens. The lock is held, so that a socket file that is there belongs to nobody.
+    /// Replaces any existing socket file, which must be stale because the caller holds the keeper's lock.
     ///
     /// # Errors
-    /// The socket cannot be made.
+    /// The socket cannot be created.
     pub fn listen(path: &Path) -> Result<Self, KeeperError> {
         match std::fs::remove_file(path) {
             Err(e) if e.kind() != ErrorKind::NotFound => return Err(file("remove the old socket", path)(e)),
@@ -73,17 +69,17 @@ impl AgentEnd {
         Ok(Self { listener, path: path.to_owned(), socket, current: None })
     }
 
-    /// Listens again where something has taken the socket's name away; who is connected stays. Returns whether the
-    /// listening socket is another one now, to be watched instead of the old one.
+    /// Binds the socket again if its file was removed, keeping the current connection. Returns true if there is a new
+    /// listener, which the caller must poll.
     ///
     /// # Errors
-    /// The name is lost and cannot be had: another live process has it, or the system refuses.
+    /// Another process listens on the path, or binding fails.
     pub fn keep_name(&mut self) -> io::Result<bool> {
         if self.socket.is_at(&self.path) {
             return Ok(false);
         }
         if let Some(dir) = self.path.parent() {
-            // Whoever took the name may have taken the directory too; if it cannot be made, binding says why.
+            // The directory may have been removed too. If it cannot be created, `bind` reports the error.
             let _ = own_files::dir(dir, RUN_MODE);
         }
         match look(&self.path)? {
@@ -98,32 +94,29 @@ impl AgentEnd {
         Ok(true)
     }
 
-    /// Where it listens.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The listening socket, to be watched for connections.
     pub fn listener(&self) -> BorrowedFd<'_> {
         self.listener.as_fd()
     }
 
-    /// The current connection, to be watched.
     pub fn stream(&self) -> Option<BorrowedFd<'_>> {
         self.current.as_ref().map(|c| c.stream.as_fd())
     }
 
-    /// Whether something waits to be written.
+    /// Whether output is pending.
     pub fn wants_to_write(&self) -> bool {
         self.current.as_ref().is_some_and(|c| c.written < c.out.len())
     }
 
-    /// Takes a connection, if one waits; it replaces the current one. Returns whether the current one has changed.
+    /// Accepts a pending connection in place of the current one. Returns whether the current connection changed.
     pub fn accept(&mut self) -> bool {
         let stream = match self.listener.accept() {
             Ok((stream, _)) => stream,
             Err(e) if e.kind() == ErrorKind::WouldBlock => return false,
-            // Out of descriptors, as a rule. The old connection gives one back; who waits is taken at the next turn.
+            // Usually a lack of descriptors. Closing the old connection frees one for the next attempt.
             Err(e) => {
                 tracing::error!("cannot accept a connection: {e}");
                 return self.current.take().is_some();
@@ -138,10 +131,10 @@ impl AgentEnd {
         true
     }
 
-    /// Reads what has come.
+    /// Reads available bytes into the frame buffer.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The connection is lost.
     pub fn read(&mut self) -> Result<(), Lost> {
         let Some(connection) = &mut self.current else { return Ok(()) };
         let mut buffer = [0; READ_BYTES];
@@ -157,10 +150,10 @@ impl AgentEnd {
         }
     }
 
-    /// The next frame, if one has come whole.
+    /// The next complete frame, if any.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The frame is invalid.
     pub fn next_frame(&mut self) -> Result<Option<ToKeeper>, Lost> {
         match &mut self.current {
             Some(connection) if !connection.closing => Ok(connection.frames.pop()?),
@@ -168,10 +161,10 @@ impl AgentEnd {
         }
     }
 
-    /// Says something, as soon as the agent reads it.
+    /// Queues a frame and writes as much as possible.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The connection is lost, or the agent has fallen too far behind.
     pub fn tell(&mut self, word: &FromKeeper) -> Result<(), Lost> {
         let Some(connection) = &mut self.current else { return Ok(()) };
         connection.out.extend_from_slice(&frame::encode(word, FRAME_MAX_BYTES)?);
@@ -181,10 +174,10 @@ impl AgentEnd {
         self.write()
     }
 
-    /// Writes what can be written now.
+    /// Writes pending output without blocking.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The connection is lost.
     pub fn write(&mut self) -> Result<(), Lost> {
         let Some(connection) = &mut self.current else { return Ok(()) };
         while connection.written < connection.out.len() {
@@ -200,10 +193,10 @@ impl AgentEnd {
         if connection.closing { Err(Lost::Closed) } else { Ok(()) }
     }
 
-    /// Reads no more, and closes the connection once everything is written.
+    /// Discards further input, and closes the connection once the output is flushed.
     ///
     /// # Errors
-    /// [`Lost::Closed`] if that is now.
+    /// [`Lost::Closed`] if the output is flushed immediately.
     pub fn close_when_written(&mut self) -> Result<(), Lost> {
         if let Some(connection) = &mut self.current {
             connection.closing = true;
@@ -211,7 +204,6 @@ impl AgentEnd {
         self.write()
     }
 
-    /// The connection is over.
     pub fn close(&mut self) {
         self.current = None;
     }
@@ -220,14 +212,15 @@ impl AgentEnd {
 impl Drop for AgentEnd {
     fn drop(&mut self) {
         if self.socket.is_at(&self.path) {
-            // The next keeper removes it otherwise.
+            // On failure, the next keeper removes the file.
             let _ = std::fs::remove_file(&self.path);
         }
     }
 }
 
-/// The only thread that starts processes is this one, so that none of them gets the narrow mask; a file that another
-/// thread makes meanwhile is only less readable. Nobody sees the socket with wider permissions.
+/// Binds under a restrictive umask, so the socket never has wider permissions. The umask is process-wide, but this
+/// thread also starts the fork server, so no program inherits it. A file that another thread creates meanwhile is
+/// merely less accessible.
 fn bind(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
     let before = umask(Mode::from_bits_truncate(0o777 & !SOCKET_MODE));
     let bound = UnixListener::bind(path);

@@ -1,20 +1,20 @@
-//! Which nodes are heard over their further networks alone: that of `listen` is cut, here or there. Pure.
+//! Detects nodes that are reachable only over additional networks, which means that the `listen` network has failed at
+//! one end. No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::engine::{HolderTime, NodeId};
 
-/// Since when each is heard so.
 #[derive(Debug, Default)]
 pub(super) struct Apart {
-    /// What is shorter is no cut: without further networks a lease bears as much.
+    /// The lease duration. Shorter outages are ignored, because a lease survives them even without additional networks.
     bears: Duration,
     heard: BTreeMap<NodeId, Heard>,
     told: BTreeMap<NodeId, HolderTime>,
 }
 
-/// Datagrams since the last one over the network of `listen`.
+/// The first and last datagram from a node since its last one over the `listen` network.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     first: HolderTime,
@@ -22,12 +22,11 @@ struct Heard {
 }
 
 impl Apart {
-    /// Takes how long a lease is.
     pub(super) fn configure(&mut self, ttl: Duration) {
         self.bears = ttl;
     }
 
-    /// A node was heard. Whether that ends what was told of it.
+    /// Records a datagram. Returns true if it ends a reported partition.
     pub(super) fn heard(&mut self, from: NodeId, is_first_network: bool, now: HolderTime) -> bool {
         if is_first_network {
             self.heard.remove(&from);
@@ -37,10 +36,10 @@ impl Apart {
         false
     }
 
-    /// All of them, each with since when, if it is not as it was told last.
+    /// The partitioned nodes and when each partition began, if they differ from the last report.
     pub(super) fn news(&mut self, now: HolderTime) -> Option<BTreeMap<NodeId, HolderTime>> {
         let bears = self.bears;
-        // One that is not heard at all is not there.
+        // A node that is unreachable on every network is down.
         self.heard.retain(|_, heard| now.since(heard.last) < bears);
         let apart = self.heard.iter().filter(|(_, heard)| heard.last.since(heard.first) >= bears);
         let apart: BTreeMap<_, _> = apart.map(|(node, heard)| (*node, heard.first)).collect();
@@ -92,7 +91,7 @@ mod tests {
         }
         assert!(apart.news(at(1500)).is_some());
         assert_eq!(apart.news(at(3000)), Some(BTreeMap::new()), "it has lost power");
-        // What waited on one socket is read before what waited on the other.
+        // After a stall, one socket's backlog is read before the other's.
         apart.heard(NODE, false, at(9000));
         apart.heard(NODE, false, at(9000));
         assert_eq!(apart.news(at(9000)), None);

@@ -1,5 +1,4 @@
-//! What the descriptors of the loop bring, each in bounded portions so that none keeps the others waiting; and the
-//! service manager, if there is one.
+//! Handles ready descriptors in bounded batches, so that none starves the others, and reports status to systemd.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,24 +12,23 @@ use crate::host::systemd::Systemd;
 use crate::keeper::core::{Input, ProgramEvent};
 use crate::keeper_protocol::Place;
 
-/// Datagrams taken from one socket at one time; the rest waits for the next turn.
+/// Maximum datagrams read from one socket at a time.
 const DATAGRAMS_MAX: usize = 256;
-/// Whatever else comes is taken in portions of so many, with a look at the datagrams after each.
+/// Batch size for other events. Datagrams are read between batches.
 const PORTION: usize = 16;
-/// The longest wait of the loop; the core and the service manager ask for less.
+/// The loop's longest wait. The core or systemd may require a shorter one.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How much a source had to say.
+/// Whether a batch drained its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Portion {
-    /// Everything was taken.
     Done,
-    /// There may be more, which no descriptor says.
+    /// More events may be buffered even if the descriptor is not readable.
     Full,
 }
 
 impl Daemon {
-    /// Takes a portion of what a ready descriptor brings.
+    /// Handles one batch of events from `source`.
     pub(super) fn attend(&mut self, source: Source, flags: EpollFlags) -> Portion {
         match source {
             Source::Signals => self.signalled(),
@@ -64,14 +62,15 @@ impl Daemon {
         Portion::Full
     }
 
-    /// Takes what other keepers say.
+    /// Receives datagrams from other keepers.
     pub(super) fn hear_links(&mut self) {
         for number in 0..self.links.count() {
             for _ in 0..DATAGRAMS_MAX {
                 match self.links.receive(number) {
                     Received::Message(from, message) => {
                         if self.links.count() > 1 && self.apart.heard(from, number == 0, self.time()) {
-                            // Before what it says: it may look for a node that was cut off until now.
+                            // Report the recovery first, because the message may be a ping for this previously
+                            // partitioned node.
                             self.mind_apart();
                         }
                         self.take(Input::Datagram { from, message });
@@ -86,7 +85,7 @@ impl Daemon {
 
     fn signalled(&mut self) {
         while let Ok(Some(signal)) = self.signals.read_signal() {
-            // There is no terminal to hang up and nothing to be read again.
+            // The keeper has no terminal and no configuration to reload.
             if signal.ssi_signo == Signal::SIGHUP as u32 {
                 continue;
             }
@@ -107,7 +106,7 @@ impl Daemon {
         Portion::Done
     }
 
-    /// Reads more only once everything that was read before has been taken.
+    /// Reads from the socket only after all buffered frames have been handled.
     fn read_agent(&mut self) -> Portion {
         if self.is_pausing() {
             return Portion::Done;
@@ -119,7 +118,7 @@ impl Daemon {
         if read.is_ok() {
             return self.take_frames();
         }
-        // What it said last still counts.
+        // Frames received before the disconnect are still valid.
         while self.take_frames() == Portion::Full {}
         self.after_agent(read);
         Portion::Done
@@ -144,10 +143,10 @@ fn program((place, event): (Place, ProgramEvent)) -> Input {
     Input::Program { place, event }
 }
 
-/// What the service manager shows of the keeper, if one started it.
+/// The keeper's status in systemd, if systemd started it.
 pub(super) struct Shown {
     systemd: Systemd,
-    /// What it was told last: whether there is a lease, and how many programs.
+    /// The last reported status: whether a lease is held, and the number of programs.
     last: Cell<Option<(bool, usize)>>,
     leaving: Cell<bool>,
 }
@@ -157,17 +156,17 @@ impl Shown {
         Self { systemd, last: Cell::new(None), leaving: Cell::new(false) }
     }
 
-    /// Says that the keeper is ready: its socket listens, and nothing of an earlier life is left.
+    /// Reports readiness: the socket is listening and the previous keeper's resources are gone.
     pub(super) fn ready(&self) {
         self.systemd.ready();
     }
 
-    /// The longest wait between two turns.
+    /// The longest permitted wait between loop iterations.
     pub(super) fn turn_within(&self) -> Duration {
         self.systemd.turn_within().map_or(WAIT_MAX, |within| within.min(WAIT_MAX))
     }
 
-    /// Says that the loop turns, and what it has come to.
+    /// Reports that the loop is alive, and updates the status line.
     pub(super) fn turned(&self, leased: bool, programs: usize) {
         if self.last.replace(Some((leased, programs))) != Some((leased, programs)) {
             let leaving = if self.leaving.get() { "stopping; " } else { "" };
@@ -178,7 +177,7 @@ impl Shown {
         self.systemd.turned();
     }
 
-    /// Says that the keeper is to end.
+    /// Reports that a shutdown has begun.
     fn leaving(&self) {
         if !self.leaving.replace(true) {
             self.last.set(None);

@@ -1,5 +1,5 @@
-//! Commands that run beside programs, in their leashes. The end of what each writes is kept until it has ended: that says most
-//! about a check that has failed. What it leaves running, a daemon that a script has started, goes on writing to the log.
+//! Runs commands in programs' leashes and captures the tail of their output, which best explains a failed check.
+//! Processes that a command leaves running, such as a daemon started by a script, continue to write to the log.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,14 +18,14 @@ use crate::keeper::core::ProgramEvent;
 use crate::keeper::leash::{Leash, OpId, output_pipe};
 use crate::keeper_protocol::{Exit, ProgramSpec};
 
-/// Bytes kept of what a command writes.
+/// Bytes of output retained per command.
 const KEPT_BYTES: usize = 2048;
-/// Characters of it that are told.
+/// Characters of output reported to the agent.
 const SAID_MAX_CHARS: usize = 300;
-/// Reads before others get their turn.
+/// Maximum consecutive reads, so that one command cannot monopolize the loop.
 const READS_MAX: usize = 16;
 
-/// Those that have not ended, or have left somebody who can still write, by number.
+/// The commands that are running or whose output pipe still has writers, by number.
 #[derive(Debug, Default)]
 pub(super) struct Beside {
     all: BTreeMap<u64, Command>,
@@ -33,21 +33,21 @@ pub(super) struct Beside {
 
 #[derive(Debug)]
 struct Command {
-    /// The leash in which it runs, and what it is there.
+    /// The number of the leash. `op` identifies the command within it.
     leash: u64,
     op: OpId,
-    /// Its process, once it runs.
+    /// `None` until the command has started.
     pid: Option<i32>,
     is_killed: bool,
     has_ended: bool,
-    /// What it writes; none once nobody can write any more.
+    /// The output pipe; `None` after EOF.
     output: Option<File>,
-    /// Where its program's output goes, which this is passed on to.
+    /// The program's log pipe, to which the output is copied.
     log: Option<File>,
     kept: Vec<u8>,
 }
 
-/// A command that has ended and left somebody who goes on writing, by the number of the descriptor.
+/// The upgrade state of an exited command whose output pipe still has writers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LeftState {
     number: u64,
@@ -60,14 +60,13 @@ impl LeftState {
         self.number
     }
 
-    /// In which it runs.
     pub fn leash(&self) -> u64 {
         self.leash
     }
 }
 
 impl Beside {
-    /// What commands have left, if none is under way.
+    /// The state for an in-place upgrade, or `None` while a command is running.
     pub fn state(&self, kept: &mut Descriptors) -> Option<Vec<LeftState>> {
         let left = self.all.iter().map(|(number, command)| {
             let output = command.output.as_ref().filter(|_| command.has_ended)?;
@@ -76,10 +75,10 @@ impl Beside {
         left.collect()
     }
 
-    /// Goes on passing on what those write.
+    /// Resumes copying output after an in-place upgrade.
     ///
     /// # Errors
-    /// The descriptor is not there, or cannot be watched.
+    /// The descriptor is missing or cannot be polled.
     pub fn resume(&mut self, left: &LeftState, log: Option<&File>, (poll, key): (&Epoll, u64)) -> Result<(), Errno> {
         let output = take(left.output)?;
         poll.add(&output, EpollEvent::new(EpollFlags::EPOLLIN, key))?;
@@ -97,10 +96,10 @@ impl Beside {
         Ok(())
     }
 
-    /// Has a leash run it; its output is watched under `key`.
+    /// Starts a command in a leash, and polls its output under `key`.
     ///
     /// # Errors
-    /// Why it does not run.
+    /// The command cannot be started.
     pub fn begin(
         &mut self,
         number: u64,
@@ -119,7 +118,7 @@ impl Beside {
         Ok(())
     }
 
-    /// Takes what it has written, before it would have to wait for that.
+    /// Reads a command's output, so that it does not block on a full pipe.
     pub fn hear(&mut self, number: u64) {
         if let Some(command) = self.all.get_mut(&number) {
             command.read();
@@ -129,7 +128,7 @@ impl Beside {
         }
     }
 
-    /// Kills it, and what it has started and left in its session.
+    /// Kills a command and its process group.
     pub fn kill(&mut self, number: u64) {
         if let Some(command) = self.all.get_mut(&number) {
             command.is_killed = true;
@@ -137,13 +136,13 @@ impl Beside {
         }
     }
 
-    /// The number of what runs there as that; none if it is no command.
+    /// The number of the running command with this `op`; `None` for the leash's main program.
     fn find(&self, leash: u64, op: OpId) -> Option<u64> {
         let is_it = |command: &Command| command.leash == leash && command.op == op && !command.has_ended;
         self.all.iter().find(|(_, command)| is_it(command)).map(|(number, _)| *number)
     }
 
-    /// Takes note that it runs, if it is one of these.
+    /// Records a command's PID. Returns false if `op` is not a command.
     pub fn started(&mut self, leash: u64, op: OpId, pid: i32) -> bool {
         let Some(command) = self.find(leash, op).and_then(|number| self.all.get_mut(&number)) else { return false };
         command.pid = Some(pid);
@@ -153,7 +152,7 @@ impl Beside {
         true
     }
 
-    /// What there is to tell of its end, if it is one of these.
+    /// Records a command's exit and returns its event, or `None` if `op` is not a command.
     pub fn ended(&mut self, leash: u64, op: OpId, how: Result<Exit, String>) -> Option<ProgramEvent> {
         let number = self.find(leash, op)?;
         let command = self.all.get_mut(&number)?;
@@ -166,7 +165,7 @@ impl Beside {
         Some(ProgramEvent::Ran { number, how, said })
     }
 
-    /// The leash is gone, and all of them that ran in it.
+    /// Removes the commands of a leash that is gone, and returns failures for those that were still running.
     pub fn gone(&mut self, leash: u64) -> Vec<ProgramEvent> {
         let gone: Vec<u64> = self.all.iter().filter(|(_, c)| c.leash == leash).map(|(number, _)| *number).collect();
         let why = "the command was terminated when the resource's program exited";
@@ -182,7 +181,7 @@ impl Beside {
 }
 
 impl Command {
-    /// Nobody will write any more.
+    /// Whether the command has exited and its pipe has no writers.
     fn is_over(&self) -> bool {
         self.has_ended && self.output.is_none()
     }
@@ -192,13 +191,13 @@ impl Command {
         let mut bytes = [0; 4096];
         for _ in 0..READS_MAX {
             match output.read(&mut bytes) {
-                // A pipe that nobody can write to is readable for ever.
+                // Close the pipe, which would otherwise stay readable forever.
                 Ok(0) => {
                     self.output = None;
                     return;
                 }
                 Ok(count) => {
-                    // What finds no room there is lost to the log, and holds nobody up.
+                    // Output is dropped if the log pipe is full, to avoid blocking.
                     if let Some(log) = &mut self.log {
                         let _ = log.write(&bytes[..count]);
                     }
@@ -213,13 +212,13 @@ impl Command {
     }
 
     fn kill(&self) {
-        // It leads a session of its own, whose number nobody else has while any process of it is there.
+        // The command is a session leader, so its PID cannot be reused while any process of the session exists.
         if let Some(pid) = self.pid {
             let _ = killpg(Pid::from_raw(pid), Signal::SIGKILL);
         }
     }
 
-    /// The end of what it wrote, in one line.
+    /// The tail of the output, as a single line.
     fn said(&self) -> String {
         let text = String::from_utf8_lossy(&self.kept);
         let line = text.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -1,4 +1,4 @@
-//! `pkgctl keeper`, as systemd or an agent starts it: its command line, its log, its exit code.
+//! The entry point of `pkgctl keeper`: command line, logging and exit code.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -21,7 +21,7 @@ use crate::package::Millis;
 
 /// The command line is wrong.
 const EXIT_USAGE: u8 = 2;
-/// Options of the keeper's own, for an upgrade.
+/// Internal options for in-place upgrades.
 pub const RESUME: &str = "resume";
 pub const CAN_RESUME: &str = "can-resume";
 
@@ -59,7 +59,7 @@ struct Arguments {
 }
 
 impl Arguments {
-    /// The configuration file with what the options say put over it.
+    /// Loads the configuration file and applies the command-line overrides.
     fn settle(self) -> Result<(Options, String), String> {
         let places = Places::under(self.root.as_deref());
         // The systemd unit names the default file, which is optional. A failed in-place upgrade would stop all resources.
@@ -99,13 +99,13 @@ fn scheduling(word: &str) -> Result<Scheduling, String> {
     known.into_iter().find(|s| s.word() == word).ok_or_else(|| "must be auto, fifo or best-effort".to_owned())
 }
 
-/// Runs a keeper with these arguments, until it is told to end.
+/// Parses the arguments and runs a keeper until it is stopped.
 pub fn main(arguments: &[OsString]) -> ExitCode {
     let name = OsString::from("pkgctl keeper");
     let arguments = match Arguments::try_parse_from(std::iter::once(&name).chain(arguments)) {
         Ok(arguments) => arguments,
         Err(e) => {
-            // Nobody is left to be told that nobody reads.
+            // A failure to print cannot be reported anywhere.
             let _ = e.print();
             let asked = matches!(e.kind(), Wrong::DisplayHelp | Wrong::DisplayVersion);
             return if asked { ExitCode::SUCCESS } else { ExitCode::from(EXIT_USAGE) };
@@ -123,7 +123,7 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
     }
 }
 
-/// Runs a keeper until it is told to end, and answers the exit code. `log` is the least severity that is logged.
+/// Runs a keeper until it is stopped. `log` is the minimum severity to log.
 pub fn serve(options: &Options, log: &str) -> ExitCode {
     let blocked = block_signals();
     if let Ok(lines) = Lines::start(std::io::stderr()) {
@@ -133,7 +133,7 @@ pub fn serve(options: &Options, log: &str) -> ExitCode {
     match blocked.and_then(|()| run(options)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
-            // Straight to standard error: the queue's thread ends with the process.
+            // Bypass the log queue, whose thread dies when the process exits.
             eprintln!("pkgctl keeper: {why}");
             ExitCode::FAILURE
         }

@@ -1,9 +1,8 @@
-//! A record of the namespaces that programs run in, and of the processes that mount and take, so that the next keeper life can make sure that nothing of this
-//! one is left (rule 5).
+//! Records namespace inits and storage helpers on disk, so that the next keeper can verify that they are gone (rule 5).
 //!
-//! One empty file each, named by its (init's) process number and start time, in a directory named by the boot:
-//! together they name one process and no other, ever. It is made before anything runs in the namespace. No fsync: it
-//! matters after a crash of the keeper, not of the node.
+//! Each process has an empty file `BOOT_ID/PID-START_TIME`, which identifies it uniquely. The file is created before
+//! anything runs in the namespace. No fsync is needed, because the record matters only after a keeper crash, not a
+//! machine crash.
 
 use std::fs;
 use std::io;
@@ -16,25 +15,24 @@ use super::{KeeperError, file};
 use crate::host::own_files;
 use crate::host::process::{Process, pid_of};
 
-/// Nobody else has a use for it.
 const PRIVATE_MODE: u32 = 0o700;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The record.
+/// The record's directory for the current boot.
 #[derive(Clone, Debug)]
 pub struct Inits {
     dir: PathBuf,
 }
 
-/// One namespace in the record.
+/// One process in the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitEntry(PathBuf);
 
 impl Inits {
-    /// Opens the record. What other boots left in it is deleted.
+    /// Opens the record and deletes the entries of earlier boots.
     ///
     /// # Errors
-    /// The directory cannot be made or read.
+    /// The directory cannot be created or read.
     pub fn open(run_dir: &Path) -> Result<Self, KeeperError> {
         let all = run_dir.join("inits");
         let boot = fs::read_to_string(BOOT_ID).unwrap_or_default();
@@ -48,10 +46,10 @@ impl Inits {
         Ok(Self { dir })
     }
 
-    /// Records the namespace of an init held by descriptor, before anything runs in it.
+    /// Records a process, given its pidfd. Call this before anything runs in its namespace.
     ///
     /// # Errors
-    /// The init has ended, or the file cannot be made.
+    /// The process has exited, or the file cannot be created.
     pub fn add(&self, init: BorrowedFd<'_>) -> io::Result<InitEntry> {
         let pid = pid_of(init)?;
         let path = self.dir.join(format!("{pid}-{}", start_time(pid)?));
@@ -59,13 +57,12 @@ impl Inits {
         Ok(InitEntry(path))
     }
 
-    /// The namespace is gone.
     pub fn remove(&self, entry: &InitEntry) {
-        // A file that stays names a process that is no more, which the next life finds out.
+        // A stale file is harmless: the next keeper finds that its process is gone.
         let _ = fs::remove_file(&entry.0);
     }
 
-    /// The inits of an earlier life that still run. Those that do not are struck off.
+    /// Returns the recorded processes that are still running, and deletes the other entries.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -86,7 +83,7 @@ impl Inits {
 fn running(name: &str) -> Option<Process> {
     let (pid, started) = name.split_once('-')?;
     let pid = pid.parse().ok()?;
-    // Opened first and compared then: if the number was used again in between, the start times differ.
+    // Open the pidfd before comparing start times, so that PID reuse is always detected.
     let process = Process::open(Pid::from_raw(pid)).ok()?;
     (start_time(pid).ok()?.to_string() == started && !process.ended()).then_some(process)
 }
@@ -94,7 +91,7 @@ fn running(name: &str) -> Option<Process> {
 /// When a process started, in clock ticks since the boot.
 fn start_time(pid: i32) -> io::Result<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The second field is the name, in parentheses and with anything in it; the start time is field 22.
+    // Field 2 is the name in parentheses and may contain any character. The start time is field 22.
     let after = text.rsplit_once(')').map(|(_, rest)| rest);
     let field = after.and_then(|rest| rest.split_whitespace().nth(22 - 3));
     field.and_then(|f| f.parse().ok()).ok_or_else(|| io::Error::other("no start time in /proc"))

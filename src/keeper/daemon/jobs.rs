@@ -1,6 +1,5 @@
-//! What may wait for a disk or for another process, done on a thread of its own, in order. The loop hands a job over and
-//! hears by a descriptor what came of it: neither a log on a disk that hangs nor a program that is being loaded keeps a
-//! renewal waiting.
+//! A worker thread that runs blocking jobs in order and signals their results through an eventfd. It keeps a hung disk
+//! or a slow exec from delaying renewals.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -12,7 +11,8 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 
 type Job<S, D> = Box<dyn FnOnce(&mut S) -> Option<D> + Send>;
 
-/// A thread with what it works on, `S`, as the loop sees it. It lives as long as the process, and so does what it starts.
+/// The handle of a worker with state `S` and results `D`. The thread lives as long as the process, so its children do
+/// too.
 pub struct Jobs<S, D> {
     orders: Sender<Job<S, D>>,
     done: Receiver<D>,
@@ -23,7 +23,7 @@ impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
     /// Starts the thread.
     ///
     /// # Errors
-    /// No thread or descriptor can be had.
+    /// The thread or its eventfd cannot be created.
     pub fn start(name: &str, mut state: S) -> io::Result<Self> {
         let (orders, to_do) = channel::<Job<S, D>>();
         let (say, done) = channel();
@@ -32,7 +32,7 @@ impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
         Builder::new().name(name.into()).spawn(move || {
             for job in to_do {
                 if let Some(outcome) = job(&mut state) {
-                    // The loop ends first, and then the process.
+                    // Fails only while the process is exiting.
                     let _ = say.send(outcome);
                     // A full counter is readable anyway.
                     let _ = ring.write(1);
@@ -42,16 +42,16 @@ impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
         Ok(Self { orders, done, bell })
     }
 
-    /// Hands a job over; what it answers comes back.
+    /// Queues a job. [`Self::next_done`] returns its result, if it has one.
     pub fn send(&self, job: impl FnOnce(&mut S) -> Option<D> + Send + 'static) {
-        // The thread ends with this value.
+        // The thread runs until `self` is dropped.
         let _ = self.orders.send(Box::new(job));
     }
 
-    /// What came of a job, if there is something new. To be asked until there is nothing.
+    /// The next result. Call this until it returns `None`.
     pub fn next_done(&self) -> Option<D> {
         self.done.try_recv().ok().or_else(|| {
-            // Cleared before the last look, so that what comes meanwhile rings again.
+            // Reset the eventfd before the final check, so that no wakeup is lost.
             let _ = self.bell.read();
             self.done.try_recv().ok()
         })
@@ -59,7 +59,7 @@ impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
 }
 
 impl<S, D> AsFd for Jobs<S, D> {
-    /// Readable when something came of a job.
+    /// Readable when a result is available.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.bell.as_fd()
     }

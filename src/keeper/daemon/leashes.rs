@@ -1,7 +1,7 @@
-//! The leashes of this keeper life, by the place they run for. Nothing here waits: the fork server starts them, and what
-//! needs the disk is a job.
+//! Manages the keeper's leashes without blocking the loop. The fork server starts them, and a worker thread does the
+//! disk I/O.
 //!
-//! - `state`: all of them, for the program that goes on as their keeper.
+//! - `state`: saving and restoring for in-place upgrades.
 //! - `stops`: graceful stops.
 
 mod state;
@@ -33,33 +33,33 @@ use crate::keeper::fork_server::{ForkServer, ForkServerEvent, Forked};
 use crate::keeper::leash::{End, Ends, Leash, LeashEvent, OpId, Outputs};
 use crate::keeper_protocol::{Exit, Place, ProgramSpec};
 
-/// This program, whatever was installed over its file since.
+/// The running binary, even if its file has since been replaced.
 pub const OWN_EXE: &str = "/proc/self/exe";
 
-/// Descriptors that are ready, taken at one time.
+/// Maximum events per epoll call.
 const READY_MAX: usize = 16;
-/// How long the keeper's end waits for the last words of its programs, whatever holds up the thread that sees to them.
+/// How long an exiting keeper waits for program output to be flushed, in case the worker is blocked.
 const FINISH_WITHIN: Duration = Duration::from_secs(2);
-/// Numbers in the poll set; leashes follow, and theirs are never used again.
+/// Epoll keys. Leashes use the following numbers, which are never reused.
 const JOBS: u64 = 0;
 const SERVER: u64 = 1;
 
-/// Added to the number of a command beside a program, whose output is in the poll set too.
+/// Marks an epoll key as the number of a command, whose output is polled too.
 const BESIDE: u64 = 1 << 63;
 
-/// The same pipe, opened once more, so that only this end never waits.
+/// Reopens a pipe, so that `O_NONBLOCK` does not affect its other writers.
 fn without_waiting(output: &OwnedFd) -> Option<File> {
     let path = format!("/proc/self/fd/{}", output.as_raw_fd());
     File::options().write(true).custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC).open(path).ok()
 }
 
-/// Every leash, by number.
+/// A set of leashes that share a fork server and a deadline.
 pub struct Leashes {
     jobs: Jobs<Ground, Recorded>,
-    /// Starts them. It dies with the thread that started it: that is the loop's, the first one of the process, which is also the
-    /// one that goes on when the process becomes another program.
+    /// The fork server dies with the thread that started it. That is the main thread, which also survives the exec of
+    /// an upgrade.
     server: Option<ForkServer>,
-    /// When everything here dies, as the kernel was told last.
+    /// The most recently requested kill deadline.
     armed: Option<BootTime>,
     asked: BTreeMap<u64, Asked>,
     live: BTreeMap<u64, Live>,
@@ -74,7 +74,7 @@ pub struct Leashes {
     events: VecDeque<(Place, ProgramEvent)>,
 }
 
-/// A leash that has been asked for.
+/// A leash that the fork server has not forked yet.
 struct Asked {
     place: Place,
     program: ProgramSpec,
@@ -85,32 +85,31 @@ struct Asked {
 struct Live {
     leash: Leash,
     place: Place,
-    /// What is to be run once the namespace is ready and recorded.
+    /// The program to start once the namespace is ready and recorded.
     program: Option<ProgramSpec>,
     op: Option<OpId>,
     entry: Option<InitEntry>,
-    /// Where its program's output goes, for what runs beside it; nobody waits for room there.
+    /// A non-blocking handle to the program's log pipe, for the output of commands.
     log: Option<File>,
 }
 
-/// What jobs are about.
+/// The state of the worker thread.
 struct Ground {
     inits: Inits,
-    /// What programs write.
     outputs: Outputs,
 }
 
-/// A namespace is recorded, and this is where its program writes to.
+/// The result of recording a namespace and creating its output pipe.
 struct Recorded {
     number: u64,
     outcome: Result<(InitEntry, OwnedFd), String>,
 }
 
 impl Leashes {
-    /// None yet.
+    /// Starts the worker threads.
     ///
     /// # Errors
-    /// No thread or descriptor can be had.
+    /// A thread or descriptor cannot be created.
     pub fn start(inits: Inits) -> io::Result<Self> {
         Self::over(Ground { inits, outputs: Outputs::new(Path::new(OWN_EXE)) })
     }
@@ -136,25 +135,24 @@ impl Leashes {
         })
     }
 
-    /// How many there are.
     pub fn count(&self) -> usize {
         self.asked.len() + self.live.len()
     }
 
-    /// Moves the deadline of all of them, and of those to come. One that cannot be moved stands.
+    /// Sets the deadline of all current and future leashes. On failure, the old deadline stays in force.
     pub fn arm(&mut self, deadline: BootTime) {
         self.armed = Some(deadline);
         if let Some(server) = &self.server {
             if let Err(why) = server.arm(deadline) {
                 tracing::warn!("cannot update the kill deadline of this node's programs: {}", why.desc());
             }
-        // So that it is there when the first program is to start.
+        // Start the fork server early, so that it is ready for the first program.
         } else if let Err(why) = self.start_server(deadline) {
             tracing::error!("{why}");
         }
     }
 
-    /// One process is started in a keeper's life, and another one after everything here has ended: that takes a millisecond.
+    /// Blocks for about a millisecond. Needed only once, and again after the fork server has died with all its leashes.
     fn start_server(&mut self, deadline: BootTime) -> Result<(), String> {
         let failed = |why: &str| format!("cannot start programs on this node: {why}");
         let server = ForkServer::start(Path::new(OWN_EXE)).map_err(|why| failed(&why.to_string()))?;
@@ -165,7 +163,7 @@ impl Leashes {
         Ok(())
     }
 
-    /// Starts a leash for a program. What comes of it is among the events.
+    /// Starts a leash for a program. The result arrives as an event.
     pub fn spawn(&mut self, place: Place, program: ProgramSpec, deadline: BootTime) {
         let (ends, leash_end, init_end) = match Ends::new() {
             Ok(ends) => ends,
@@ -187,7 +185,7 @@ impl Leashes {
         }
     }
 
-    /// A leash that was asked for does not come.
+    /// Reports that a requested leash could not be started.
     fn give_up(&mut self, number: u64, why: String) {
         if let Some(Asked { place, .. }) = self.asked.remove(&number) {
             self.numbers.remove(&place);
@@ -223,7 +221,7 @@ impl Leashes {
         }
     }
 
-    /// Runs a command beside a program. What comes of it is among the events.
+    /// Runs a command in a program's leash. The result arrives as an event.
     pub fn run(&mut self, number: u64, place: &Place, command: &ProgramSpec) {
         let begun = match self.numbers.get(place).and_then(|leash| Some((*leash, self.live.get_mut(leash)?))) {
             Some((leash, live)) => {
@@ -237,12 +235,12 @@ impl Leashes {
         }
     }
 
-    /// Kills such a command.
+    /// Kills a command started by [`Self::run`].
     pub fn end_run(&mut self, number: u64) {
         self.beside.kill(number);
     }
 
-    /// Ends a leash and everything in it.
+    /// Kills a leash and all its processes.
     pub fn kill(&mut self, place: &Place) {
         let Some(number) = self.numbers.get(place) else { return };
         if let Some(live) = self.live.get_mut(number) {
@@ -253,7 +251,6 @@ impl Leashes {
         }
     }
 
-    /// The next thing that there is to tell of a program.
     pub fn next_event(&mut self) -> Option<(Place, ProgramEvent)> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -272,7 +269,7 @@ impl Leashes {
         }
     }
 
-    /// The first of those that have something to say; the others follow.
+    /// Polls without blocking. Returns the first ready key and queues the rest.
     fn look(&mut self) -> Option<u64> {
         let mut ready = [EpollEvent::empty(); READY_MAX];
         let count = self.poll.wait(&mut ready, EpollTimeout::ZERO).unwrap_or(0);
@@ -293,7 +290,7 @@ impl Leashes {
             None => {}
             Some(ForkServerEvent::Forked(Forked { number, process })) => self.forked(number, process),
             Some(ForkServerEvent::Ended) => {
-                // Its leashes say themselves that they are gone; closing it takes it out of the poll set.
+                // Each leash reports its own death. Dropping the server removes it from the poll set.
                 self.server = None;
                 self.none_comes("the helper process that starts programs has exited");
                 if !self.is_past_deadline() {
@@ -375,7 +372,7 @@ impl Leashes {
         }
     }
 
-    /// The namespace is ready: it is recorded first, and only then does anything run in it (rule 5).
+    /// Records a new namespace. Nothing may run in it before that is done (rule 5).
     fn record(&mut self, number: u64, random_pids: bool) {
         let Some(live) = self.live.get_mut(&number) else { return };
         if !random_pids {
@@ -407,7 +404,7 @@ impl Leashes {
                 }
             }
             (Some(_), Err(why)) => why,
-            // It has ended meanwhile.
+            // The leash has died in the meantime.
             (None, Ok((entry, _))) => return self.clear(number, Some(entry)),
             (None, Err(_)) => return,
         };
@@ -416,7 +413,7 @@ impl Leashes {
         }
     }
 
-    /// Nothing of a program is left.
+    /// Closes the output and removes the record of a program that is gone.
     fn clear(&self, number: u64, entry: Option<InitEntry>) {
         self.jobs.send(move |ground| {
             ground.outputs.close(number);
@@ -425,7 +422,7 @@ impl Leashes {
         });
     }
 
-    /// What programs write finds its way, whatever has become of the process that writes it down. To be called every second.
+    /// Restarts the output process if it has died. Call this every second.
     pub fn mind_output(&self) {
         if !self.live.is_empty() {
             self.jobs.send(|ground| {
@@ -435,12 +432,12 @@ impl Leashes {
         }
     }
 
-    /// Waits for a moment until everything that programs have written is in their logs.
+    /// Waits briefly for all program output to reach the logs.
     pub fn finish_output(&self) {
         let (say, heard) = channel();
         self.jobs.send(move |ground| {
             ground.outputs.finish();
-            // Nobody waits for ever.
+            // The receiver may have timed out.
             let _ = say.send(());
             None
         });
@@ -470,7 +467,7 @@ impl Leashes {
 }
 
 impl Ground {
-    /// Records a namespace, and makes a pipe for what its program writes.
+    /// Records a namespace and creates its program's output pipe.
     fn prepare(&mut self, number: u64, init: &OwnedFd, log: &str) -> Result<(InitEntry, OwnedFd), String> {
         let entry =
             self.inits.add(init.as_fd()).map_err(|e| format!("cannot record the resource's PID namespace: {e}"))?;

@@ -1,5 +1,5 @@
-//! Datagrams to and from other keepers, one socket per network this node is on, or a way to who holds its port. A datagram that
-//! cannot be sent now is dropped: the rules bear losses, and never a wait.
+//! Exchanges datagrams with other keepers, over one socket per network or through the process that holds a shared port.
+//! A datagram that cannot be sent immediately is dropped: the protocol tolerates loss, but the loop must not block.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,15 +21,15 @@ pub struct Links {
     known: Option<Known>,
     sockets: Vec<Link>,
     drops: Drops,
-    /// What of it was told.
+    /// The value of `drops` when it was last logged.
     told: Drops,
     /// The last drop, and where it came from.
     dropped: Option<(Dropped, SocketAddr)>,
     /// Where the last datagram came from, for answers to nodes without an id.
     last: Option<(usize, SocketAddr)>,
-    /// Where somebody may hold the port for this node.
+    /// The Unix socket of the shared port's holder, if there is one.
     shared_port: PathBuf,
-    /// Whether somebody has.
+    /// Whether this node has ever had a shared port.
     is_shared: bool,
 }
 
@@ -52,7 +52,7 @@ struct Link {
 #[derive(Debug)]
 enum Port {
     Own(UdpSocket),
-    /// Somebody holds it for this node, and for others.
+    /// Another process holds the port for several nodes.
     Shared(SharedPort),
 }
 
@@ -65,20 +65,20 @@ impl AsFd for Port {
     }
 }
 
-/// What was read of a port.
+/// The result of reading from a port.
 enum Read {
     Nothing,
-    /// The network's word on something that was sent.
+    /// An ICMP error for an earlier send, or another message that is not a datagram.
     Refusal,
-    /// So many bytes.
+    /// A datagram's length and sender.
     Datagram(usize, SocketAddr),
-    /// Whoever held it has ended.
+    /// The shared port's holder has exited.
     Over,
 }
 
 impl Port {
     fn send_to(&self, bytes: &[u8], to: SocketAddr) {
-        // Lost here is lost like anywhere on the way.
+        // A send error is equivalent to packet loss.
         match self {
             Port::Own(socket) => drop(socket.send_to(bytes, to)),
             Port::Shared(port) => drop(port.send_to(bytes, to)),
@@ -107,12 +107,12 @@ impl Port {
 }
 
 impl Links {
-    /// None yet. `shared_port` leads to who holds the port of `listen`, if there is such a way.
+    /// `shared_port` is the socket of the process that holds the `listen` port, if that port is shared.
     pub fn new(shared_port: PathBuf) -> Self {
         Self { shared_port, ..Self::default() }
     }
 
-    /// Takes who this node is and whom it talks to. Returns whether the sockets changed.
+    /// Applies the node's identity, keys and peers. Returns whether the local addresses changed.
     pub fn configure(&mut self, new: Configuration) -> bool {
         let mine = new.peers.get(&new.node).cloned().unwrap_or_default();
         let Configuration { cluster, node, keys, sealing_key, peers, .. } = new;
@@ -124,7 +124,7 @@ impl Links {
         true
     }
 
-    /// Binds what is not bound yet (rule 9: nobody else may have the port). Returns which addresses failed, and why.
+    /// Binds the unbound addresses exclusively (rule 9), and returns the failures.
     pub fn bind(&mut self) -> Vec<(SocketAddr, io::Error)> {
         let mut failed = Vec::new();
         let cluster = self.known.as_ref().map(|known| known.cluster);
@@ -150,17 +150,17 @@ impl Links {
         self.sockets.iter().any(|link| link.socket.is_none())
     }
 
-    /// Whether the port was held for this node, and the way there was taken away: then nobody is to be reached here any more.
+    /// Whether the path to the shared port was removed, which leaves this keeper unreachable.
     pub fn is_cut_off(&self) -> bool {
         self.is_shared && !is_held(&self.shared_port)
     }
 
-    /// How many there are, bound or not.
+    /// The number of links, including unbound ones.
     pub fn count(&self) -> usize {
         self.sockets.len()
     }
 
-    /// The sockets, to be watched, by their numbers.
+    /// The bound sockets with their link numbers.
     pub fn sockets(&self) -> impl Iterator<Item = (usize, BorrowedFd<'_>)> {
         self.sockets.iter().enumerate().filter_map(|(n, link)| link.socket.as_ref().map(|s| (n, s.as_fd())))
     }
@@ -183,7 +183,7 @@ impl Links {
         }
     }
 
-    /// Over the link of that number, or the last one: a node with more networks than this one hears it on all of its.
+    /// Sends over link `number`, or else the last link, so that a peer with more networks receives on all of them.
     fn send_from(&self, number: usize, to: SocketAddr, bytes: &[u8]) {
         let own = self.sockets.get(number).or(self.sockets.last());
         let able = own.filter(|link| link.address.is_ipv4() == to.is_ipv4());
@@ -193,16 +193,15 @@ impl Links {
         }
     }
 
-    /// The next datagram of a socket. One call takes one datagram, whatever it is, so that the caller's bound is one on
-    /// a stranger's flood as well.
+    /// Reads at most one datagram, valid or not, so that the caller's limit also bounds a flood of invalid ones.
     pub fn receive(&mut self, number: usize) -> Received {
         let Some(link) = self.sockets.get_mut(number) else { return Received::Nothing };
         let Some(port) = &link.socket else { return Received::Nothing };
-        // One byte more than allowed, so that a longer one is told apart.
+        // The extra byte detects oversized datagrams.
         let mut buffer = [0; MAX_BYTES + 1];
         let (bytes, from) = match port.read(&mut buffer) {
             Read::Datagram(bytes, from) => (bytes, from),
-            // Says nothing about what waits here.
+            // More datagrams may be queued.
             Read::Refusal => return Received::Dropped,
             Read::Nothing => return Received::Nothing,
             Read::Over => {
@@ -224,7 +223,7 @@ impl Links {
         }
     }
 
-    /// What was dropped since the last call, in one line for people.
+    /// A log line about the datagrams dropped since the last call.
     pub fn drops_to_tell(&mut self) -> Option<String> {
         let new = self.drops.since(&self.told);
         let (why, from) = self.dropped.filter(|_| new.total() > 0)?;
@@ -239,18 +238,17 @@ impl Links {
     }
 }
 
-/// What waited on a socket.
+/// The result of [`Links::receive`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
-    /// Nothing.
     Nothing,
-    /// Something that is not for the core.
+    /// An invalid datagram or an error notification.
     Dropped,
-    /// An authentic message of that node.
+    /// An authenticated message and its sender.
     Message(NodeId, Message),
 }
 
-/// A socket of exactly that address, whether its interface is up already or not.
+/// Binds to `address`, even if its interface is not up yet.
 fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM.cloexec(), Some(Protocol::UDP))?;
     match address {
@@ -274,8 +272,7 @@ mod tests {
     use crate::engine::state::DatagramKey;
     use crate::engine::{LogIndex, Nonce, Profile};
 
-    /// Loopback addresses that nobody else has: the process's number is in the host's part, the port is below those the
-    /// kernel gives away.
+    /// Unique loopback addresses: the host part contains the PID, and the ports are below the ephemeral range.
     fn addresses() -> Vec<SocketAddr> {
         static NEXT: AtomicU16 = AtomicU16::new(10_000);
         let [_, a, b, c] = std::process::id().to_be_bytes();
@@ -351,7 +348,7 @@ mod tests {
         assert_eq!(two.receive(0), Received::Nothing);
     }
 
-    /// Sends datagrams to node 2 and counts which of them are taken.
+    /// Sends datagrams to node 2 and counts those that it accepts.
     fn taken(two: &mut Links, datagrams: &[Vec<u8>]) -> usize {
         let to = two.sockets[0].address;
         let sender = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -1,4 +1,4 @@
-//! The lock file that keeps two keepers of one node from living at once (rule 9).
+//! The lock file that allows only one keeper per node (rule 9).
 
 use std::fs::File;
 use std::io::{Read, Seek, Write};
@@ -12,11 +12,11 @@ use super::{KeeperError, file};
 use crate::host::inherited::take as take_fd;
 use crate::host::own_files;
 
-/// The lock; held until the process ends, however it ends.
+/// Held until the process exits or crashes.
 #[derive(Debug)]
 pub struct Lock(Flock<File>);
 
-/// Takes the lock and writes this process's number into it, for people.
+/// Takes the lock and writes the PID to the file, for diagnostics.
 ///
 /// # Errors
 /// [`KeeperError::Running`] if another process holds it.
@@ -42,10 +42,10 @@ pub fn take(run_dir: &Path) -> Result<Lock, KeeperError> {
 }
 
 impl Lock {
-    /// The lock of the program before, which nobody else could take meanwhile.
+    /// Adopts the lock after an in-place upgrade, during which it stayed held.
     ///
     /// # Errors
-    /// The descriptor is not there, or is no lock.
+    /// The descriptor is missing or cannot be locked.
     pub fn resume(number: RawFd) -> Result<Self, Errno> {
         Flock::lock(File::from(take_fd(number)?), FlockArg::LockExclusiveNonblock).map(Self).map_err(|(_, why)| why)
     }

@@ -1,5 +1,5 @@
-//! Where the keeper's log lines go: to standard error by way of a thread of their own. A reader that does not read must
-//! not make the keeper wait; lines that find the queue full are dropped and counted.
+//! Writes the keeper's log from a separate thread, so that a stalled reader cannot block the keeper. Lines that do not
+//! fit in the queue are dropped and counted.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Lines that may wait.
+/// Capacity of the queue.
 const LINES_MAX: usize = 1024;
 
-/// A line, and who is told once it has been written.
+/// A line, and an optional channel to notify once it is written.
 type Queued = (Vec<u8>, Option<SyncSender<()>>);
 
-/// Writes lines without waiting.
+/// A non-blocking log writer.
 #[derive(Clone, Debug)]
 pub struct Lines {
     queue: SyncSender<Queued>,
@@ -24,7 +24,7 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// Starts the thread that writes to `sink`, standard error as a rule.
+    /// Starts the thread that writes to `sink`, normally standard error.
     ///
     /// # Errors
     /// No thread can be started.
@@ -48,7 +48,7 @@ impl Lines {
 fn write_all(mut sink: impl Write, lines: &Receiver<Queued>, dropped: &AtomicU64) {
     while let Ok((line, written)) = lines.recv() {
         let lost = dropped.swap(0, Ordering::Relaxed);
-        // Nobody is left to be told that nobody reads.
+        // Write errors cannot be reported anywhere.
         if lost > 0 {
             let _ = writeln!(sink, "{lost} lines were lost because the log reader was too slow");
         }
@@ -85,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    /// Lets each write wait for a word, then passes it on.
+    /// A sink that blocks each write until `go` receives a message.
     struct Slow {
         go: Receiver<()>,
         written: mpsc::Sender<String>,
@@ -108,7 +108,7 @@ mod tests {
         let (let_go, go) = mpsc::channel();
         let (written, read) = mpsc::channel();
         let mut lines = Lines::start(Slow { go, written }).unwrap();
-        // One line is with the writer or on its way, LINES_MAX wait, the rest is lost.
+        // The writer holds at most one line and the queue LINES_MAX. The rest are dropped.
         for n in 0..LINES_MAX + 10 {
             lines.write_all(format!("{n}\n").as_bytes()).unwrap();
         }

@@ -1,16 +1,16 @@
-//! The keeper process: one thread around the core, waiting for whatever comes first. Nothing it does waits for disk,
-//! network or another process: slow things about addresses are the address worker's, and others are jobs.
+//! The keeper process: a single-threaded event loop around the core. Work that can block on a disk, the network or
+//! another process runs on worker threads.
 //!
-//! - `start`: what happens before the first turn: lock, privileges, and an end of everything an earlier life left.
-//! - `resume`: the same for a program that goes on in a keeper's process.
-//! - `turn`: the loop. `attend`: what its descriptors bring.
-//! - `links`: datagrams; `apart`: whom only further networks reach. `agent_end`: the agent's connection. `leashes`: programs; `beside`: commands that run with them. `addresses`: the address worker.
-//! - `storages`: processes that mount and take. `jobs`, `storage_jobs`: threads for what may wait.
-//! - `watchdog`: the machine's watchdog.
-//! - `upgrade`: becoming another program, with everything under it running on.
-//! - `waits`: what is said of a start that takes its time.
-//! - `lock`, `inits`: what one life leaves for the next to find.
-//! - [`command`]: `pkgctl keeper`. [`log`]: lines for people that never make the keeper wait.
+//! - `start`: the lock, privileges and cleanup after a previous keeper. `startup_status` reports its progress.
+//! - `upgrade`, `resume`: an in-place upgrade, before and after the exec.
+//! - `event_loop`, `dispatch`: the loop and the handling of ready descriptors.
+//! - `links`, `partitions`: datagrams, and failures of the `listen` network.
+//! - `agent_socket`: the agent's connection.
+//! - `leashes`, `leash_commands`: programs, and the commands that run in their leashes.
+//! - `addresses`, `storages`, `watchdog`: the address worker, the storage helpers and the watchdog device.
+//! - `jobs`, `storage_jobs`: worker threads.
+//! - `lock`, `inits`: files that the next keeper checks.
+//! - [`command`], [`log`]: the entry point and non-blocking logging.
 //!
 //! Nothing may delay a renewal, so the loop does bounded work between lease steps. It limits concurrent starts, reads
 //! at most 256 datagrams at a time, and logs dropped datagrams once per ten seconds.
@@ -51,34 +51,34 @@ use crate::keeper::core::Enforcement;
 pub use start::run;
 pub use watchdog::WatchdogOptions;
 
-/// Permissions of the run directory when the keeper makes it.
+/// Permissions of the run directory, if the keeper creates it.
 const RUN_MODE: u32 = 0o755;
 
-/// What the command line says.
+/// Settings from the command line and the configuration file.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where files lie.
+    /// File locations.
     pub places: Places,
     /// Whether real-time scheduling is used.
     pub scheduling: Scheduling,
-    /// Silence of the agent after which renewals stop.
+    /// How long the agent may be unresponsive before renewals stop.
     pub agent_grace: Duration,
     /// The machine's watchdog, if one is to be used.
     pub watchdog: Option<WatchdogOptions>,
-    /// The descriptor with what the program before has left, if this one goes on in its process.
+    /// After an in-place upgrade, the descriptor that holds the previous binary's state.
     pub inherited: Option<RawFd>,
-    /// Whether a lease's end ends anything; anything but [`Enforcement::Kernel`] is for the lab.
+    /// Always [`Enforcement::Kernel`] outside the lab.
     pub enforcement: Enforcement,
 }
 
-/// Why a keeper did not start or could not go on. Programs under it have ended, or do so with it.
+/// Why a keeper could not start or continue. Its programs die with it.
 #[derive(Debug, thiserror::Error)]
 pub enum KeeperError {
-    /// Rule 9: two keepers of one node never live at once.
+    /// Only one keeper may run per node (rule 9).
     #[error("another keeper is already running on this node (process {pid}, lock file {}), and only one is allowed; \
          nothing was changed", path.display())]
     Running {
-        /// Its process, as the lock file says.
+        /// The PID in the lock file.
         pid: String,
         /// The lock file.
         path: PathBuf,
@@ -89,43 +89,34 @@ pub enum KeeperError {
         path.display()
     )]
     File {
-        /// What was tried.
+        /// The failed action.
         what: &'static str,
-        /// On what.
         path: PathBuf,
-        /// What the system said.
         why: std::io::Error,
     },
-    /// `scheduling = "fifo"`, and it is refused.
+    /// `scheduling = "fifo"` is configured, but the kernel refuses it.
     #[error(
         "{refusal}, but the configuration requires real-time scheduling; grant CAP_SYS_NICE or set scheduling = \
          \"auto\""
     )]
-    Scheduling {
-        /// What the kernel said.
-        refusal: String,
-    },
-    /// The kernel refused something that the keeper cannot do without.
+    Scheduling { refusal: String },
+    /// An essential system call failed.
     #[error("cannot {what}: {}; nothing was started", why.desc())]
     System {
-        /// What was tried.
+        /// The failed action.
         what: &'static str,
-        /// What it said.
         why: Errno,
     },
-    /// What the program before has left cannot be used.
+    /// The state of an in-place upgrade cannot be restored.
     #[error(
         "cannot restore the keeper's state after the upgrade: {why}; the keeper exits, which terminates this node's \
          resources"
     )]
-    Inherited {
-        /// What is wrong with it.
-        why: String,
-    },
-    /// Told to end while an earlier life's leavings were still there.
+    Inherited { why: String },
+    /// A signal interrupted the cleanup after a previous keeper.
     #[error("stopped by a signal while waiting to clean up after a previous keeper: {what}")]
     NotClean {
-        /// What is left.
+        /// The remaining resources.
         what: String,
     },
 }

@@ -1,5 +1,4 @@
-//! The start of a program that goes on where another one has stopped, in the same process: nothing is cleaned up, because
-//! everything is in use.
+//! Startup after an in-place upgrade. Nothing is cleaned up, because all resources are still in use.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +25,7 @@ use crate::keeper::ip::{IpWorker, Lease, Order};
 use crate::keeper::storage::mounted;
 use crate::keeper::storage::record::Record;
 
-/// Goes on. Only a fault of the system itself keeps it from that; then everything under it ends with this process.
+/// Restores the daemon. Only a system error makes this fail; the resources then die with the process.
 pub(super) fn resume(
     options: &Options,
     inherited: Inherited,
@@ -37,7 +36,7 @@ pub(super) fn resume(
     let Inherited { core, clock, lock, are_leashes_fifo, leashes, unleased, storages } = inherited;
     let clock = Arc::new(Clock::resume(clock));
     let lock = Lock::resume(lock).map_err(|errno| broken(errno.desc().to_owned()))?;
-    // First, because the kernel closes the guard by itself.
+    // Addresses come first, because the guard's element expires unless it is renewed.
     let addresses = if loopback_demo::is_node() {
         Addresses::Unguarded { why: LOOPBACK_DEMO.to_owned() }
     } else if options.places.is_witness() {
@@ -71,7 +70,7 @@ pub(super) fn resume(
     Ok(daemon)
 }
 
-/// The address worker, with every address that is up.
+/// Starts the address worker and has it adopt the active addresses.
 fn addresses(run_dir: &Path, clock: &Arc<Clock>, fifo: bool, core: &Snapshot) -> Result<Addresses, KeeperError> {
     let held = core.up.iter().filter_map(|item| match &item.what {
         Up::Address(ip) | Up::AddressWithOptions(ip, _) => Some((item.place.clone(), ip.clone())),

@@ -1,4 +1,4 @@
-//! Before the first turn: the lock, privileges, and an end of everything an earlier life left (rules 5 and 9).
+//! Startup: takes the lock, sets up privileges and cleans up after a previous keeper (rules 5 and 9).
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -37,21 +37,21 @@ use crate::keeper::leash::{Leash, LeashEvent, leash_margin};
 use crate::keeper::storage::mounted;
 use crate::net::random;
 
-/// What is known of addresses that a keeper has set, in the run directory.
+/// The file in the run directory that lists the addresses added by the keeper.
 const ADDRESS_RECORD: &str = "addresses.json";
-/// Time between two looks at what an earlier life left.
+/// Retry interval of the cleanup.
 const CLEAN_RETRY: Duration = Duration::from_secs(1);
-/// Why a keeper guards no addresses, asks for no real time and pets no watchdog.
+/// Why a witness uses no guard, real-time scheduling or watchdog.
 pub(super) const WITNESS: &str = "this node is a witness, which only votes";
 /// Why a keeper of the demo guards no addresses.
 pub(super) const LOOPBACK_DEMO: &str = "the loopback demo has no floating addresses";
 /// How long the trial leash may live.
 const TRIAL: Duration = Duration::from_secs(5);
 
-/// Runs a keeper until it is told to end. [`block_signals`] comes first.
+/// Runs a keeper until it is stopped. Call [`block_signals`] first.
 ///
 /// # Errors
-/// It did not start; nothing was changed that matters. Once it runs, only a fault of the system itself ends it.
+/// Startup failed without making significant changes, or a system error stopped the running keeper.
 pub fn run(options: &Options) -> Result<(), KeeperError> {
     let inherited = options.inherited.map(Inherited::read).transpose();
     let inherited = inherited.map_err(|why| KeeperError::Inherited { why })?;
@@ -60,7 +60,7 @@ pub fn run(options: &Options) -> Result<(), KeeperError> {
     let scheduling = if options.places.is_witness() { best_effort(WITNESS) } else { privileges(options.scheduling)? };
     // Every leash takes a handful of descriptors; programs get the usual limit back.
     raise_limit(Resource::RLIMIT_NOFILE);
-    // Whatever a dying leash leaves becomes this process's child and is reaped by descriptor.
+    // The orphans of a dying leash are reparented to the keeper, which reaps them by pidfd.
     prctl::set_child_subreaper(true).map_err(system("become the subreaper for leash processes"))?;
     match inherited {
         Some(inherited) => resume(options, inherited, &scheduling, &run_dir)?.run(),
@@ -68,7 +68,7 @@ pub fn run(options: &Options) -> Result<(), KeeperError> {
     }
 }
 
-/// A keeper's life begins, with nothing of an earlier one left.
+/// Cleans up after the previous keeper and creates a new daemon.
 fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<Daemon, KeeperError> {
     let systemd = Systemd::of_environment();
     let lock = lock::take(run_dir)?;
@@ -79,7 +79,7 @@ fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<D
     await_inits(&inits, &signals, &status)?;
     let record = storages::clean(run_dir, &signals, &status)?;
     status.say("removing addresses left by a previous keeper");
-    // What an earlier life may have left of addresses only the guard can take away.
+    // Even a witness needs the worker if a previous keeper may have left addresses.
     let addresses = if loopback_demo::is_node() {
         // The nftables tables here are the host's, and may belong to a real keeper.
         Addresses::Unguarded { why: LOOPBACK_DEMO.to_owned() }
@@ -90,7 +90,7 @@ fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<D
     };
     let fifo = scheduling.is_fifo() && trial(&signals)?;
 
-    // Not before: what is left of an earlier life must not be kept alive by petting.
+    // Only after the cleanup: petting earlier would keep a previous keeper's resources alive.
     let watchdog = start_watchdog(options, scheduling.is_fifo());
     status.over();
     let agent = AgentEnd::listen(&options.places.keeper_socket())?;
@@ -115,7 +115,7 @@ fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<D
     Ok(daemon)
 }
 
-/// What is fixed for this keeper. `fifo`: whether leashes have real-time scheduling.
+/// `fifo` is whether leashes have real-time scheduling.
 pub(super) fn settings(options: &Options, fifo: bool) -> Settings {
     let scheduling = if fifo { Scheduling::Fifo } else { Scheduling::BestEffort { refusal: String::new() } };
     Settings {
@@ -134,16 +134,16 @@ pub(super) fn start_watchdog(options: &Options, fifo: bool) -> Watchdog {
     Watchdog::start(watchdog, realtime(fifo, KEEPER_PRIORITY))
 }
 
-/// Signals that ask for an orderly end, and the one that asks for nothing here.
+/// The shutdown signals, and SIGHUP, which the loop ignores.
 fn end_signals() -> SigSet {
     SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])
 }
 
-/// Has signals come as a descriptor and not as an interruption. To be called before any thread is started: a thread
-/// that does not block them gets them. Leashes reset their signals themselves.
+/// Blocks signals so that they arrive through a signalfd. Call this before starting any thread, which would otherwise
+/// receive them. Leashes reset their own signal masks.
 ///
 /// # Errors
-/// As the kernel gives them.
+/// The signal mask cannot be set.
 pub fn block_signals() -> Result<(), KeeperError> {
     end_signals().thread_block().map_err(system("block signals"))
 }
@@ -183,7 +183,7 @@ fn privileges(wanted: config::Scheduling) -> Result<Scheduling, KeeperError> {
     Ok(scheduling)
 }
 
-/// Raises a soft limit to the hard one, for which nobody has to be asked.
+/// Raises a soft limit to the hard limit, which needs no privileges.
 fn raise_limit(resource: Resource) {
     let raised = getrlimit(resource).and_then(|(_, hard)| setrlimit(resource, hard, hard));
     if let Err(why) = raised {
@@ -191,8 +191,8 @@ fn raise_limit(resource: Resource) {
     }
 }
 
-/// Waits until nothing of an earlier life runs. They have been told to die by the kernel; one that cannot die yet is
-/// waited for, however long it takes: until then nobody may say that the node is clean.
+/// Waits until the previous keeper's processes, which the kernel has already sent SIGKILL, are gone. There is no
+/// timeout, because the node must not be reported as clean before then.
 fn await_inits(inits: &Inits, signals: &SignalFd, status: &StartupStatus<'_>) -> Result<(), KeeperError> {
     loop {
         let left = inits.left()?;
@@ -203,18 +203,18 @@ fn await_inits(inits: &Inits, signals: &SignalFd, status: &StartupStatus<'_>) ->
         tracing::warn!("waiting for {what}");
         status.say(&format!("waiting for {what}, left by a previous keeper"));
         for init in &left {
-            // It may have ended meanwhile.
+            // It may have exited in the meantime.
             let _ = init.kill();
         }
         wait(left[0].as_fd(), signals, CLEAN_RETRY, &what)?;
     }
 }
 
-/// Waits for a descriptor or some time, whichever comes first; a signal ends the start.
+/// Waits until `fd` is readable or `time` has passed. A signal aborts the startup.
 pub(super) fn wait(fd: impl AsFd, signals: &SignalFd, time: Duration, what: &str) -> Result<(), KeeperError> {
     let timeout = PollTimeout::try_from(time).unwrap_or(PollTimeout::MAX);
     let mut fds = [PollFd::new(fd.as_fd(), PollFlags::POLLIN), PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
-    // An interruption only means another look.
+    // Callers loop, so EINTR is harmless.
     let _ = poll(&mut fds, timeout);
     match fds[1].any() {
         Some(true) => Err(KeeperError::NotClean { what: what.to_owned() }),
@@ -222,7 +222,7 @@ pub(super) fn wait(fd: impl AsFd, signals: &SignalFd, time: Duration, what: &str
     }
 }
 
-/// Schedules a thread like the keeper's main one, with this priority.
+/// Returns a closure that gives its thread SCHED_FIFO at `priority`, if `fifo` is set.
 fn realtime(fifo: bool, priority: i32) -> impl FnOnce() + Send + 'static {
     move || {
         if fifo {
@@ -237,13 +237,13 @@ pub(super) fn address_setup(run_dir: &Path, clock: &Arc<Clock>, fifo: bool) -> S
         clock: ip::Clock::of(Arc::clone(clock)),
         record: run_dir.join(ADDRESS_RECORD),
         on_thread: Arc::new(move |name| {
-            // What takes addresses over keeps no renewal waiting.
+            // The worker has a lower priority, so that takeovers cannot delay renewals.
             realtime(fifo, if name == ip::RENEWER { KEEPER_PRIORITY } else { HANDS_PRIORITY })();
         }),
     }
 }
 
-/// Starts the address worker and lets it take away everything an earlier life left.
+/// Starts the address worker and waits until it has cleaned up after the previous keeper.
 fn addresses(run_dir: &Path, clock: &Arc<Clock>, fifo: bool, signals: &SignalFd) -> Result<Addresses, KeeperError> {
     let worker = match IpWorker::start(address_setup(run_dir, clock, fifo)) {
         Ok(worker) => worker,
@@ -281,8 +281,8 @@ fn addresses(run_dir: &Path, clock: &Arc<Clock>, fifo: bool, signals: &SignalFd)
     }
 }
 
-/// Tries a leash once: whether leashes and their inits get SCHED_FIFO too decides the margin of all of them. One that
-/// cannot be had at all is only reported: each program's start will say so again.
+/// Starts a trial leash and returns whether it and its init get SCHED_FIFO, which determines the kill margin. A failure
+/// is only logged, because every program start will report it again.
 fn trial(signals: &SignalFd) -> Result<bool, KeeperError> {
     let mut leash = match Leash::spawn(Path::new(OWN_EXE), "trial", boot_now() + TRIAL) {
         Ok(leash) => leash,

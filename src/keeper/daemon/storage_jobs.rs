@@ -1,5 +1,5 @@
-//! Storage as the loop sees it: everything about it is a job, because each operation begins with a record on disk and a
-//! process that is loaded.
+//! The loop's interface to storage. All work runs on a worker thread, because every operation begins by writing a
+//! record and spawning a helper.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -17,34 +17,33 @@ use crate::keeper::storage::mounted::Losses;
 use crate::keeper::storage::{Act, Task};
 use crate::keeper_protocol::Place;
 
-/// How long the thread may take to say what there is: nothing else is asked of it then, but its disk may hang.
+/// How long to wait for the worker's state. It has no other jobs at this point, but its disk may hang.
 const ANSWER_WITHIN: Duration = Duration::from_millis(150);
 
-/// The thread with the storages.
+/// The handle of the storage thread.
 pub struct StorageJobs {
     jobs: Jobs<Storages, Vec<Stored>>,
     told: VecDeque<Stored>,
-    /// Processes with an operation under way, as the loop watches them.
+    /// The pidfds of running helpers, which the loop polls.
     processes: BTreeMap<u64, OwnedFd>,
-    /// When starts die; newer than what one was prepared with.
+    /// The current deadline for starts, which may have moved since one was prepared.
     armed: Option<BootTime>,
-    /// Mounts that are not as they were made.
+    /// Reports mounts that have been removed or changed.
     losses: Losses,
-    /// Whether there is anything whose deadline matters.
+    /// Whether the worker has helpers or monitored LUNs, and so needs deadline updates.
     is_busy: Arc<AtomicBool>,
 }
 
-/// What comes back from that thread.
+/// A message from the storage thread.
 #[derive(Debug)]
 pub enum Stored {
-    /// An operation is prepared. It begins with [`StorageJobs::go`], once this is watched.
+    /// A helper is ready. The loop adds it to the poll set and then calls [`StorageJobs::go`].
     Prepared {
-        /// Its number.
         number: u64,
-        /// Its process.
+        /// The helper's pidfd.
         process: OwnedFd,
     },
-    /// An operation has ended, or was never begun.
+    /// An operation has finished or could not be started.
     Settled(StorageOutcome),
 }
 
@@ -52,21 +51,21 @@ impl StorageJobs {
     /// Starts the thread.
     ///
     /// # Errors
-    /// No thread or descriptor can be had.
+    /// The thread or its eventfd cannot be created.
     pub fn start(storages: Storages, losses: Losses) -> io::Result<Self> {
         let is_busy = Arc::new(AtomicBool::new(storages.is_busy()));
         let (jobs, told) = (Jobs::start("pkgctl-storages", storages)?, VecDeque::new());
         Ok(Self { jobs, told, processes: BTreeMap::new(), armed: None, losses, is_busy })
     }
 
-    /// What is taken and mounted; none while anything is under way.
+    /// The upgrade state, or `None` while an operation is in progress.
     pub fn state(&self) -> Option<StoragesState> {
         if !self.told.is_empty() {
             return None;
         }
         let (say, heard) = channel();
         self.jobs.send(move |storages| {
-            // Nobody waits for it any more if it is late.
+            // The receiver may have timed out.
             let _ = say.send(storages.state());
             None
         });
@@ -82,7 +81,7 @@ impl StorageJobs {
         });
     }
 
-    /// Has an operation prepared.
+    /// Queues the preparation of an operation.
     pub fn prepare(&self, place: Place, act: Act, task: Task, deadline: Option<BootTime>) {
         self.send(move |storages| {
             let prepared = prepare(storages, place.clone(), act, task, deadline);
@@ -90,7 +89,6 @@ impl StorageJobs {
         });
     }
 
-    /// The next thing that has come back.
     pub fn next_stored(&mut self) -> Option<Stored> {
         if self.told.is_empty() {
             self.told.extend(self.jobs.next_done().into_iter().flatten());
@@ -103,12 +101,12 @@ impl StorageJobs {
         self.losses.as_fd()
     }
 
-    /// The next mount that is not as it was made, and why.
+    /// The next lost mount, with the reason.
     pub fn next_loss(&self) -> Option<(Place, String)> {
         self.losses.next()
     }
 
-    /// Begins an operation that is watched now, or drops it, because it cannot be.
+    /// Starts a prepared operation, or abandons it if its helper could not be added to the poll set.
     pub fn go(&mut self, number: u64, watched: Result<OwnedFd, String>) {
         let armed = self.armed;
         match watched {
@@ -125,7 +123,7 @@ impl StorageJobs {
         }
     }
 
-    /// The process of an operation has ended: what came of it follows. Answers its descriptor, to be watched no more.
+    /// Requests the result of a helper that has exited. Returns its pidfd for removal from the poll set.
     pub fn ended(&mut self, number: u64) -> Option<OwnedFd> {
         self.send(move |storages| storages.settled(number).map(Stored::Settled).into_iter().collect());
         self.processes.remove(&number)
@@ -142,7 +140,7 @@ impl StorageJobs {
         }
     }
 
-    /// Has what was taken watched where it is to be, until then.
+    /// Moves the deadline of the LUN monitors to `until`, and starts any that are missing.
     pub fn watch(&self, until: BootTime) {
         if !self.is_busy.load(Ordering::Relaxed) {
             return;
@@ -154,7 +152,7 @@ impl StorageJobs {
                 match prepare(storages, place.clone(), Act::Watch, task, Some(until)) {
                     Ok(stored) => Some(stored),
                     Err(why) => {
-                        // It is tried again with the next renewal.
+                        // Retried at the next renewal.
                         tracing::debug!(package = %place.package, "cannot monitor {}: {why}", place.resource);
                         None
                     }
@@ -164,7 +162,7 @@ impl StorageJobs {
         });
     }
 
-    /// Ends a start.
+    /// Kills the helper of a start.
     pub fn kill(&self, place: &Place) {
         let place = place.clone();
         self.send(move |storages| {
@@ -195,7 +193,7 @@ fn prepare(
     Ok(Stored::Prepared { number, process })
 }
 
-/// What there is to tell of an operation that was not begun. Nobody has asked for a watch.
+/// The outcome of an operation that could not be started. The core expects no event for a monitor or an abort.
 pub fn unbegun(place: Place, act: Act, why: String) -> StorageOutcome {
     let event = match act {
         Act::Do => Some(StorageEvent::Unbegun { why }),

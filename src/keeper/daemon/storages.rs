@@ -1,5 +1,4 @@
-//! The processes that take, mount, unmount and give up, by the place they do it for; and the end of what an earlier life
-//! left of storage.
+//! Manages the storage helper processes, and cleans up storage left by a previous keeper.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
@@ -26,33 +25,32 @@ use crate::keeper::storage::{Act, Order, Task, TaskReport};
 use crate::keeper_protocol::Place;
 use crate::package::PackageName;
 
-/// Time between two attempts to undo what an earlier life left.
+/// Retry interval of the cleanup.
 const CLEAN_RETRY: Duration = Duration::from_secs(1);
-/// How long those that watch LUNs may take to end, when another program goes on.
+/// How long an upgrade waits for the LUN monitors to exit.
 const WATCHES_END_WITHIN: Duration = Duration::from_millis(50);
-/// How long one attempt is waited for before it is said again what is waited for.
+/// Interval between warnings while a cleanup helper is blocked.
 const CLEAN_WORD: Duration = Duration::from_secs(10);
 
-/// Every such process, by number: numbers name them in the poll set, and are never used again.
+/// The state of the storage thread. A helper's number is its key in the poll set and is never reused.
 #[derive(Debug)]
 pub struct Storages {
     inits: Inits,
     record: Record,
-    /// What packages have here or are about to, in the order of their starts.
+    /// Active and starting storage, in start order.
     claims: Vec<StorageClaim>,
-    /// Directories of pkgctl's own.
+    /// pkgctl's own directories.
     own: Vec<PathBuf>,
     live: BTreeMap<u64, Live>,
-    /// What is mounted.
     mounts: MountWatch,
-    /// What was taken and is to be watched, with the number of the process that does.
+    /// The LUNs to monitor, each with the number of its monitor helper if one is running.
     watched: Vec<(Place, Task, Option<u64>)>,
-    /// Processes that were never given an order or were killed, until they have ended.
+    /// Killed helpers that have not been reaped yet.
     unbegun: Vec<Child>,
     last_number: u64,
 }
 
-/// What is taken and mounted here.
+/// The upgrade state of [`Storages`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoragesState {
     claims: Vec<StorageClaim>,
@@ -65,30 +63,28 @@ struct Live {
     child: Child,
     place: Place,
     order: Order,
-    /// None if there was no room to record it.
+    /// `None` if the helper could not be recorded.
     entry: Option<InitEntry>,
 }
 
-/// What came of an operation.
+/// The result of an operation.
 #[derive(Debug)]
 pub struct StorageOutcome {
-    /// Of which resource.
     pub place: Place,
-    /// How it ended; none for one that only watched.
+    /// `None` for a monitor or an abort.
     pub event: Option<StorageEvent>,
-    /// What an operator should read besides.
+    /// An additional message for the operator.
     pub note: Option<String>,
 }
 
 impl Storages {
-    /// None yet.
     pub fn new(inits: Inits, record: Record, own: Vec<PathBuf>, mounts: MountWatch) -> Self {
         let (claims, live, watched, unbegun) = (Vec::new(), BTreeMap::new(), Vec::new(), Vec::new());
         Self { inits, record, claims, own, live, mounts, watched, unbegun, last_number: 0 }
     }
 
-    /// Where they are, for [`Storages::resume`]; none while anything is under way. What only watches is ended: the next program
-    /// has its own.
+    /// The state for [`Storages::resume`], or `None` while an operation is in progress. Kills the LUN monitors, because
+    /// the new binary starts its own.
     pub fn state(&mut self) -> Option<StoragesState> {
         if self.live.values().any(|live| live.order.act != Act::Watch) {
             return None;
@@ -98,7 +94,7 @@ impl Storages {
         let begun = boot_now();
         while !self.unbegun.is_empty() && boot_now().since(begun) < WATCHES_END_WITHIN {
             let mut ends = [PollFd::new(self.unbegun[0].as_fd(), PollFlags::POLLIN)];
-            // One that is late is a process that nobody waits for.
+            // A helper that exits too late is left unreaped.
             let _ = poll(&mut ends, PollTimeout::try_from(WATCHES_END_WITHIN).unwrap_or(PollTimeout::ZERO));
             self.unbegun.retain(|child| child.ended().is_none());
         }
@@ -106,7 +102,7 @@ impl Storages {
         Some(StoragesState { claims: self.claims.clone(), mounts: self.mounts.marks(), watched })
     }
 
-    /// Goes on with what is taken and mounted.
+    /// Restores claims and monitoring after an in-place upgrade.
     pub fn resume(self, state: StoragesState) -> Self {
         let StoragesState { claims, mounts, watched } = state;
         let watched = watched.into_iter().map(|(place, task)| (place, task, None)).collect();
@@ -119,10 +115,10 @@ impl Storages {
         new
     }
 
-    /// Prepares an operation: its process waits for [`Storages::go`]. Answers its number, to be watched.
+    /// Spawns a helper that waits for [`Storages::go`], and returns its number.
     ///
     /// # Errors
-    /// Why it cannot be begun; nothing of it is left.
+    /// The operation cannot be prepared. Nothing is left behind.
     pub fn prepare(&mut self, place: Place, act: Act, task: Task, deadline: Option<BootTime>) -> Result<u64, String> {
         self.unbegun.retain(|child| child.ended().is_none());
         let after = if act == Act::Undo { self.end_watch(&place) } else { None };
@@ -132,7 +128,7 @@ impl Storages {
         let mark = if matches!(act, Act::Undo | Act::Abort) { self.mounts.give_up(&place) } else { None };
         let others = self.others(&place.package, &task);
         let was_recorded = self.record.lists(&task);
-        // Recorded first, process and task: the next life waits for the one and undoes the other (rule 5).
+        // Record task and helper first: the next keeper waits for the helper and undoes the task (rule 5).
         let is_there = act == Act::Do && !was_recorded && task.is_there();
         self.record.add(&task, is_there).map_err(|e| unrecorded(&e))?;
         let prepared = self.spawn(act, task.name(), deadline);
@@ -152,8 +148,8 @@ impl Storages {
         Ok(self.last_number)
     }
 
-    /// What packages have here that was there before this start. So of two that claim the same the first has
-    /// it, also when the second is undone.
+    /// The claims that precede this task's. Of two conflicting claims the first wins, even while the second is being
+    /// undone.
     fn others(&self, package: &PackageName, task: &Task) -> Others {
         let is_own = |claim: &&StorageClaim| claim.package == *package && claim.task == *task;
         let before = self.claims.iter().take_while(|claim| !is_own(claim)).cloned();
@@ -170,7 +166,7 @@ impl Storages {
         let child = Child::spawn(Path::new(OWN_EXE), what, deadline)?;
         match (self.inits.add(child.as_fd()), act) {
             (Ok(entry), _) => Ok((child, Some(entry))),
-            // It only takes away, and what it does the next life does too: want of room must keep nothing mounted.
+            // A full disk must not keep storage mounted. This helper only releases storage, as the next keeper would.
             (Err(why), Act::Undo | Act::Abort) => {
                 tracing::warn!("cannot record the helper process that releases storage: {why}");
                 Ok((child, None))
@@ -182,15 +178,14 @@ impl Storages {
         }
     }
 
-    /// Begins an operation that was prepared and is watched. Answers what there is to tell if its process has ended without
-    /// having begun.
+    /// Sends a prepared helper its order. Returns the outcome if the helper has already died.
     pub fn go(&mut self, number: u64) -> Option<StorageOutcome> {
         let live = self.live.get(&number)?;
         let why = live.child.begin(&live.order).err()?;
         self.abandon_for(number, why)
     }
 
-    /// Drops an operation that was prepared and not begun. Answers what there is to tell.
+    /// Abandons a prepared operation and returns its failure.
     pub fn abandon_for(&mut self, number: u64, why: String) -> Option<StorageOutcome> {
         let live = self.live.get(&number)?;
         let settled = unbegun(live.place.clone(), live.order.act, why);
@@ -198,7 +193,7 @@ impl Storages {
         Some(settled)
     }
 
-    /// Drops an operation that was prepared and not begun.
+    /// Abandons a prepared operation or a monitor.
     pub fn abandon(&mut self, number: u64) {
         let Some(Live { child, place, order, entry }) = self.live.remove(&number) else { return };
         entry.iter().for_each(|entry| self.inits.remove(entry));
@@ -210,7 +205,7 @@ impl Storages {
         }
     }
 
-    /// It has no order, so that it ends without having done anything; it is reaped when the next one is prepared.
+    /// Kills a helper that has no order yet, or a monitor. A later call of `prepare` reaps it.
     fn discard(&mut self, child: Child) {
         child.kill();
         self.unbegun.push(child);
@@ -228,7 +223,7 @@ impl Storages {
         }
     }
 
-    /// Whatever watches a LUN ends, because it is to be given up. Answers its number, if it may still have something under way.
+    /// Kills a LUN's monitor before the release. Returns its PID, because it may still have a command in flight.
     fn end_watch(&mut self, place: &Place) -> Option<i32> {
         let at = self.watched.iter().position(|(watched, ..)| watched == place)?;
         let (.., number) = self.watched.swap_remove(at);
@@ -239,33 +234,33 @@ impl Storages {
         Some(pid)
     }
 
-    /// What was taken, is to be watched, and is not.
+    /// The LUNs that need a monitor and have none.
     pub fn unwatched(&self) -> Vec<(Place, Task)> {
         let without = self.watched.iter().filter(|(.., number)| number.is_none());
         without.map(|(place, task, _)| (place.clone(), task.clone())).collect()
     }
 
-    /// Remembers which process watches a LUN.
+    /// Records the helper that monitors a LUN.
     pub fn watches(&mut self, place: &Place, by: u64) {
         let watched = self.watched.iter_mut().find(|(watched, ..)| watched == place);
         watched.into_iter().for_each(|(.., number)| *number = Some(by));
     }
 
-    /// Moves the deadlines of those that watch: what they do must not come after the lease.
+    /// Moves the monitors' deadline. They must not act after the lease has expired.
     pub fn arm_watches(&self, at: BootTime) {
         self.live.values().filter(|live| live.order.act == Act::Watch).for_each(|live| live.child.arm(at));
     }
 
-    /// What is to be watched of a process.
+    /// A duplicate of a helper's pidfd, for the loop to poll.
     ///
     /// # Errors
-    /// Why it cannot be.
+    /// The helper is gone, or its pidfd cannot be duplicated.
     pub fn process(&self, number: u64) -> Result<OwnedFd, String> {
         let live = self.live.get(&number).ok_or("the storage helper process has exited")?;
         live.child.as_fd().try_clone_to_owned().map_err(|e| format!("cannot monitor the storage helper process: {e}"))
     }
 
-    /// Whether anything is under way, or watched.
+    /// Whether any helper is running or any LUN needs monitoring.
     pub fn is_busy(&self) -> bool {
         !self.live.is_empty() || !self.watched.is_empty()
     }
@@ -275,7 +270,7 @@ impl Storages {
         self.starts().for_each(|live| live.child.arm(at));
     }
 
-    /// Ends a start.
+    /// Kills the helper of a start.
     pub fn kill(&self, place: &Place) {
         self.starts().filter(|live| live.place == *place).for_each(|live| live.child.kill());
     }
@@ -284,10 +279,10 @@ impl Storages {
         self.live.values().filter(|live| live.order.act == Act::Do)
     }
 
-    /// How an operation has ended, if it has. Its number is free then.
+    /// Removes a helper that has exited and returns its result.
     pub fn settled(&mut self, number: u64) -> Option<StorageOutcome> {
         let Some(live) = self.live.get(&number) else {
-            // It was ended and forgotten; as long as its descriptor is there, it calls.
+            // A discarded helper. Its pidfd stays readable until it is closed.
             self.unbegun.retain(|child| child.ended().is_none());
             return None;
         };
@@ -323,7 +318,7 @@ impl Storages {
             (Act::Undo, Err(why)) => StorageEvent::Stuck { why },
             (Act::Abort, outcome) => return Some(StorageOutcome { place, event: None, note: outcome.err() }),
             (Act::Watch, outcome) => {
-                // What has told something, or died at its deadline, is followed by another while there is a lease.
+                // A monitor that has reported or reached its deadline is replaced while the node has a lease.
                 match is_watched {
                     true => self.watched.iter_mut().filter(|w| w.2 == Some(number)).for_each(|w| w.2 = None),
                     false => self.watched.retain(|w| w.2 != Some(number)),
@@ -346,11 +341,11 @@ fn unrecorded(why: &std::io::Error) -> String {
     )
 }
 
-/// Undoes what an earlier life has left, in reverse, however long it takes: until then nobody may say that the node is
-/// clean. Its processes are gone.
+/// Undoes the previous keeper's storage in reverse order, after its processes are gone. Retries indefinitely, because
+/// the node must not be reported as clean before then.
 ///
 /// # Errors
-/// The record cannot be read, or the start was ended.
+/// The record cannot be read or written, or a signal aborted the startup.
 pub fn clean(run_dir: &Path, signals: &SignalFd, status: &StartupStatus<'_>) -> Result<Record, KeeperError> {
     let mut record = Record::open(run_dir).map_err(super::file("read the storage record in", run_dir))?;
     for task in record.left() {

@@ -1,4 +1,4 @@
-//! The loop: wait for the first thing that comes, hand it to the core with the time it is, do what the core says.
+//! The event loop: passes events and the time to the core, and executes its effects.
 
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
@@ -27,19 +27,19 @@ use crate::keeper::core::{Core, Effect, Input, Now, StorageEvent};
 use crate::keeper::storage::Act;
 use crate::keeper_protocol::Place;
 
-/// Time between two lines about datagrams that were dropped.
+/// Minimum interval between log lines about dropped datagrams.
 const DROPS_EVERY: Duration = Duration::from_secs(10);
-/// Descriptors that are ready, taken at one time.
+/// Maximum events per epoll call.
 const READY_MAX: usize = 64;
 /// Time between two attempts to bind an address.
 const BIND_RETRY: Duration = Duration::from_secs(1);
-/// How long before the lease's end those that watch storage die, however slow their end is (rule 22).
+/// How long before the lease expires the LUN monitors are killed. Allows for a slow exit (rule 22).
 const WATCH_MARGIN: Duration = Duration::from_millis(150);
 
-/// Time between two looks whether the socket still has its name.
+/// Interval between checks that the socket file still exists.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What a descriptor in the poll set belongs to, as the number it is registered under.
+/// The owner of a polled descriptor, encoded in its epoll key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Signals,
@@ -89,7 +89,7 @@ impl Source {
     }
 }
 
-/// What acts on the node, and what keeps others from it.
+/// The components that act on the node, and the lock that excludes other keepers.
 pub(super) struct Hands {
     pub lock: Lock,
     /// Whether leashes have real-time scheduling.
@@ -100,7 +100,7 @@ pub(super) struct Hands {
     pub storages: StorageJobs,
 }
 
-/// One keeper's life.
+/// The core and all its I/O.
 pub(super) struct Daemon {
     core: Core,
     pub(super) clock: Arc<Clock>,
@@ -112,7 +112,7 @@ pub(super) struct Daemon {
     pub(super) agent: AgentEnd,
     pub(super) addresses: Addresses,
     pub(super) leashes: Leashes,
-    /// Of programs that are under no lease.
+    /// The leashes of programs that need no lease.
     pub(super) unleased: Leashes,
     pub(super) storages: StorageJobs,
     pub(super) links: Links,
@@ -121,20 +121,20 @@ pub(super) struct Daemon {
     pub(super) watchdog: Watchdog,
     /// Whether this node only votes.
     pub(super) is_witness: bool,
-    /// Whether the guard was told of a lease last.
+    /// Whether the guard currently has a lease.
     leased: bool,
-    /// Sources that had more to say than one portion.
+    /// Sources that their last batch did not drain.
     left: Vec<Source>,
-    /// What the effects of one input have brought, to be taken before anything else.
+    /// Inputs produced by effects. They are handled before new events.
     pub(super) inputs: VecDeque<Input>,
     bind_at: Option<HolderTime>,
-    /// What the core was told last of how unevenly the clocks run.
+    /// The clock skew last reported to the core.
     skew_ppm: Option<i32>,
-    /// When it is looked whether the socket still has its name.
+    /// When to check the socket file next.
     look_at: HolderTime,
-    /// When it is looked whether there is something to tell of datagrams that were dropped.
+    /// When to log dropped datagrams next.
     drops_at: HolderTime,
-    /// Why it has lost its name, as told.
+    /// The last reported failure to recreate the socket file.
     nameless: Option<String>,
     done: bool,
 }
@@ -196,7 +196,7 @@ impl Daemon {
         self.poll.add(fd, event).map_err(system("watch a descriptor"))
     }
 
-    /// Turns until the core says that everything is down.
+    /// Runs until the core emits [`Effect::Exit`].
     pub(super) fn run(mut self) -> Result<(), KeeperError> {
         let mut ready = [EpollEvent::empty(); READY_MAX];
         self.mind_watchdog();
@@ -224,8 +224,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// Leases come first, and again after every portion of anything else: what there is to renew, to ack and to hear of waits
-    /// for one portion at most, however much is asked for or ends at once.
+    /// Handles datagrams first and again after every batch of other events. Lease traffic therefore waits for at most
+    /// one batch, regardless of load.
     fn take_turn(&mut self, ready: &[EpollEvent]) {
         self.hear_links();
         let ready = ready.iter().map(|event| (Source::of(event.data()), event.events()));
@@ -248,14 +248,14 @@ impl Daemon {
         self.clock.now().holder
     }
 
-    /// What the agent has said may have waited.
+    /// Schedules a read of agent frames that a pause may have left buffered.
     pub(super) fn hear_agent_again(&mut self) {
         if !self.left.contains(&Source::Agent) {
             self.left.push(Source::Agent);
         }
     }
 
-    /// Whether a source had more to say than was taken.
+    /// Whether any source still has buffered events.
     pub(super) fn has_left(&self) -> bool {
         !self.left.is_empty()
     }
@@ -266,13 +266,13 @@ impl Daemon {
         }
         let wake = self.core.next_wake(now(&self.clock)).min(at_most);
         let bind = self.bind_at.map_or(wake, |_| wake.min(BIND_RETRY));
-        // Rounded up: a wait that ends too early only turns once more for nothing.
+        // Round up, because waking early would waste an iteration.
         let ms = bind.as_nanos().div_ceil(1_000_000);
         EpollTimeout::try_from(i32::try_from(ms).unwrap_or(i32::MAX)).unwrap_or(EpollTimeout::ZERO)
     }
 
-    /// Hands an input to the core with the time it is now, after its receipt (rule 3), and does what the core says;
-    /// then the same with whatever that has brought.
+    /// Passes an input to the core, with a time read after its receipt (rule 3), and executes the effects. Repeats this
+    /// for any inputs that they produce.
     pub(super) fn take(&mut self, input: Input) {
         self.inputs.push_back(input);
         while let Some(input) = self.inputs.pop_front() {
@@ -310,7 +310,7 @@ impl Daemon {
             Effect::EndRun { number, place } => self.leashes_of(&place).end_run(number),
             Effect::Arm { deadline } => {
                 let at = self.clock.arm_at(deadline);
-                // A witness starts nothing, and needs nobody to start it.
+                // A witness runs no programs and needs no fork server.
                 if !self.is_witness {
                     self.leashes.arm(at);
                 }
@@ -339,7 +339,7 @@ impl Daemon {
             Effect::Lease { until, ttl } => {
                 self.leased = until.is_some();
                 self.addresses.set_lease(until, ttl);
-                // What was taken is watched for as long as there is a lease.
+                // LUNs are monitored only while the node has a lease.
                 if let Some(until) = until {
                     self.storages.watch(self.clock.arm_at(until.back(WATCH_MARGIN)));
                 }
@@ -354,8 +354,8 @@ impl Daemon {
         if place.is_leased() { &mut self.leashes } else { &mut self.unleased }
     }
 
-    /// Something came back from the thread for storage. What is prepared is watched first: of what could not be watched
-    /// nobody would learn how it ended.
+    /// Handles a message from the storage thread. A helper joins the poll set before it starts, so that its result
+    /// cannot be missed.
     pub(super) fn take_stored(&mut self, stored: Stored) {
         match stored {
             Stored::Prepared { number, process } => {
@@ -373,22 +373,22 @@ impl Daemon {
         }
     }
 
-    /// Somebody has changed what is mounted here.
+    /// Reports lost mounts to the core.
     pub(super) fn mounts_changed(&mut self) {
         while let Some((place, why)) = self.storages.next_loss() {
             self.take(Input::Storage { place, event: StorageEvent::Lost { why } });
         }
     }
 
-    /// A process that took or mounted has ended.
+    /// Handles the exit of a storage helper.
     pub(super) fn storage_ended(&mut self, number: u64) {
         if let Some(process) = self.storages.ended(number) {
-            // The thread has the same descriptor, so that closing this one would not be enough.
+            // Closing is not enough, because the storage thread holds a duplicate of the descriptor.
             let _ = self.poll.delete(&process);
         }
     }
 
-    /// The agent's connection after a word to it or from it.
+    /// Updates or closes the agent's connection after a read or write.
     pub(super) fn after_agent(&mut self, outcome: Result<(), Lost>) {
         match outcome {
             Ok(()) => self.watch_agent(),
@@ -405,7 +405,7 @@ impl Daemon {
         self.inputs.push_back(Input::AgentGone);
     }
 
-    /// A new connection is to be watched.
+    /// Adds a new connection to the poll set.
     pub(super) fn watch_new_agent(&mut self) {
         let failed = self.agent.stream().is_some_and(|fd| self.watch(fd, Source::Agent).is_err());
         if failed {
@@ -413,14 +413,14 @@ impl Daemon {
         }
     }
 
-    /// Watches for room to write only while something is to be written, and for something to read unless it has to wait.
+    /// Polls for writability while output is pending, and for readability unless an upgrade has paused reading.
     pub(super) fn watch_agent(&mut self) {
         let Some(fd) = self.agent.stream() else { return };
         let mut flags = EpollFlags::empty();
         flags.set(EpollFlags::EPOLLIN, !self.is_pausing());
         flags.set(EpollFlags::EPOLLOUT, self.agent.wants_to_write());
         let mut event = EpollEvent::new(flags, Source::Agent.number());
-        // It is in the set; changing what it is watched for cannot fail otherwise.
+        // Cannot fail for a descriptor that is in the set.
         let _ = self.poll.modify(fd, &mut event);
     }
 
@@ -444,7 +444,7 @@ impl Daemon {
         self.bind_at = self.links.wants_to_bind().then(|| self.clock.now().holder + BIND_RETRY);
     }
 
-    /// Whoever held the port for this node may have ended.
+    /// Schedules a rebind if a link has lost its socket, as when the shared port's holder exits.
     pub(super) fn bind_soon(&mut self) {
         if self.bind_at.is_none() && self.links.wants_to_bind() {
             self.bind_at = Some(self.clock.now().holder + BIND_RETRY);
@@ -465,7 +465,7 @@ impl Daemon {
         }
     }
 
-    /// Rule 2: how unevenly the clocks run is known to whoever asks.
+    /// Reports changes in clock skew to the core (rule 2).
     fn mind_skew(&mut self) {
         let ppm = self.clock.skewed().map(|part| (part * 1e6) as i32);
         if ppm != self.skew_ppm {
@@ -476,7 +476,8 @@ impl Daemon {
 }
 
 impl Daemon {
-    /// An agent that looks for this keeper finds it, whatever cleans the run directory. The loop turns once a second.
+    /// Once a second, checks the shared port and the output processes, and recreates the agent's socket if it was
+    /// removed from the run directory.
     fn mind_socket(&mut self) {
         let now = self.clock.now().holder;
         if now < self.look_at {
@@ -491,9 +492,9 @@ impl Daemon {
         self.unleased.mind_output();
         let path = self.agent.path().display().to_string();
         let lost = match self.agent.keep_name() {
-            // A name that was lost may have come back with its own socket, by a rename.
+            // Also clears an earlier error, because the file may have been renamed back.
             Ok(false) => None,
-            // The old listening socket has left the poll set by being closed.
+            // Closing the old listener removed it from the poll set.
             Ok(true) => match self.watch(self.agent.listener(), Source::Listener) {
                 Ok(()) => {
                     self.note(format!("recreated {path}, which had been removed; the agent can connect again"));
@@ -513,7 +514,7 @@ impl Daemon {
         self.nameless = lost;
     }
 
-    /// One line per interval, however many there were.
+    /// Logs dropped datagrams, at most one line per interval.
     fn mind_drops(&mut self) {
         let now = self.clock.now().holder;
         if now < self.drops_at {

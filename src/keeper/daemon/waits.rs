@@ -1,5 +1,5 @@
-//! What a keeper waits for before it is ready, told to systemd and left in a file for its agent: its socket is not there
-//! yet.
+//! Reports what a starting keeper is waiting for, to systemd and to the agent. The agent reads a file, because the
+//! socket does not exist yet.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use crate::host::own_files;
 use crate::host::systemd::Systemd;
 
-/// Where it is told. The file is gone once nothing is waited for.
+/// The status file exists only while the keeper is waiting.
 #[derive(Debug)]
 pub struct StartupStatus<'s> {
     systemd: &'s Systemd,
@@ -16,14 +16,14 @@ pub struct StartupStatus<'s> {
 }
 
 impl<'s> StartupStatus<'s> {
-    /// Nothing yet, whatever an earlier keeper said.
+    /// Clears any status left by a previous keeper.
     pub fn none(systemd: &'s Systemd, path: PathBuf) -> Self {
         let status = Self { systemd, path };
         status.over();
         status
     }
 
-    /// Says what is waited for now. A start does not fail for want of being told.
+    /// Publishes the current status. A failure does not abort the startup.
     pub fn say(&self, what: &str) {
         self.systemd.status(what);
         if let Err(error) = self.write(what) {
@@ -34,14 +34,14 @@ impl<'s> StartupStatus<'s> {
         }
     }
 
-    /// Whole or not at all: the agent reads it whenever it likes.
+    /// Replaces the file atomically, because the agent may read it at any time.
     fn write(&self, what: &str) -> io::Result<()> {
         let beside = self.path.with_extension("new");
         own_files::fresh(&beside)?.write_all(what.as_bytes())?;
         fs::rename(beside, &self.path)
     }
 
-    /// Nothing is waited for any more.
+    /// Removes the status file.
     pub fn over(&self) {
         match fs::remove_file(&self.path) {
             Err(e) if e.kind() != ErrorKind::NotFound => {

@@ -1,5 +1,5 @@
-//! The machine's watchdog, on a thread of its own: some drivers (IPMI's) wait for their hardware at every pet, and the
-//! keeper's loop waits for nothing. Only the loop orders pets, so that a loop that stands still ends them.
+//! Drives the watchdog device from a separate thread, because some drivers, such as IPMI, block on every pet. The
+//! thread pets only when the loop orders it, so a stalled loop starves the watchdog.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError, channel, sync_channel};
@@ -13,34 +13,34 @@ use crate::package::Millis;
 
 /// Time between two attempts to open a device that could not be opened.
 const OPEN_RETRY: Duration = Duration::from_secs(10);
-/// How long the keeper's start waits for the first attempt; a driver that takes longer is heard of later.
+/// How long startup waits for the first attempt. A slower driver's result arrives later.
 const FIRST_WITHIN: Duration = Duration::from_secs(5);
-/// Orders that wait; one that finds another under way would say the same.
+/// Capacity of the queue. Further orders would only repeat the queued one.
 const ORDERS_MAX: usize = 1;
 
-/// Which watchdog.
+/// The watchdog's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchdogOptions {
-    /// The device.
     pub path: PathBuf,
-    /// How long it is to bear a keeper that stands still; the core's choice if none is given.
+    /// How long the keeper may stall before the reset. With `None`, the core chooses.
     pub timeout: Option<Millis>,
 }
 
-/// The thread, as the loop sees it; nothing where no watchdog is configured.
+/// The handle of the thread; `None` without a watchdog.
 #[derive(Default)]
 pub(super) struct Watchdog(Option<Thread>);
 
 struct Thread {
     orders: SyncSender<WatchdogOrder>,
     events: Receiver<WatchdogEvent>,
-    /// What the first attempt brought, until the loop takes it.
+    /// The result of the first attempt, until the loop consumes it.
     first: Option<WatchdogEvent>,
     thread: JoinHandle<()>,
 }
 
 impl Watchdog {
-    /// Opens it, if one is configured, and waits for what comes of the first attempt. `on_thread` is called on the thread.
+    /// Opens the watchdog, if one is configured, and waits for the first attempt. The new thread calls `on_thread`
+    /// first.
     pub(super) fn start(options: Option<WatchdogOptions>, on_thread: impl FnOnce() + Send + 'static) -> Self {
         let Some(options) = options else { return Self::default() };
         let (orders, to_do) = sync_channel(ORDERS_MAX);
@@ -61,13 +61,12 @@ impl Watchdog {
         }
     }
 
-    /// What has become of it.
     pub(super) fn next_event(&mut self) -> Option<WatchdogEvent> {
         let thread = self.0.as_mut()?;
         thread.first.take().or_else(|| thread.events.try_recv().ok())
     }
 
-    /// Carries out an order of the core, without waiting for a pet. A disarmed watchdog is left alone.
+    /// Executes an order. Only `Disarm` blocks, and all orders after it are ignored.
     pub(super) fn order(&mut self, order: WatchdogOrder) {
         match order {
             WatchdogOrder::Pet | WatchdogOrder::Stretch { .. } => {
@@ -97,7 +96,7 @@ fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sende
                 let why = why.to_string();
                 if told.as_ref() != Some(&why) {
                     told = Some(why.clone());
-                    // Nobody is left to be told once the keeper ends.
+                    // Fails only while the keeper is exiting.
                     let _ = say.send(WatchdogEvent::Unusable { why });
                 }
             }
@@ -109,7 +108,7 @@ fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sende
     };
     introduce(options, &dog);
     let _ = say.send(WatchdogEvent::Opened { timeout: dog.timeout(), is_chosen: options.timeout.is_some() });
-    // Without its loop the thread ends, and the device, closed without the letter, counts on.
+    // If the loop is gone, the device is closed without the magic character and keeps counting down.
     while let Ok(order) = to_do.recv() {
         match order {
             WatchdogOrder::Pet => pet(&mut dog),

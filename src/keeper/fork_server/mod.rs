@@ -4,10 +4,9 @@
 //! keeper ── fork server ── leash ── init ── programs
 //! ```
 //!
-//! All leashes of a keeper end with the same lease, so one kernel timer is enough for them: it kills this process, and every
-//! leash dies with it (PDEATHSIG). To move the deadline costs the same for a thousand programs as for one. And the keeper,
-//! which renews the lease, never forks, nor waits for a process to be loaded: it sends a message, and hears of the leash by
-//! an event.
+//! All leashes depend on the same lease, so one kernel timer suffices: it kills this process, and PDEATHSIG kills every
+//! leash. Moving the deadline therefore takes constant time. The keeper, which must renew the lease, never forks a
+//! leash or waits for its exec; it sends a request and later receives an event.
 //!
 //! - `process`: the process itself. [`tether`]: the keeper's end of it.
 

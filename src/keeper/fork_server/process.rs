@@ -1,5 +1,5 @@
-//! `pkgctl leash KEEPER ROOM`: the fork server, started by the keeper with a socket as its standard input. With other
-//! arguments it is a leash by itself.
+//! `pkgctl leash KEEPER PADDING`: the fork server, started by the keeper with a socket as its standard input. With
+//! other arguments, the command runs a standalone leash.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -39,7 +39,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         }
     };
     match serve(&line, Pid::from_raw(keeper)) {
-        // The keeper has let go of it, and of everything in it.
+        // The keeper closed the socket. Exiting kills all leashes.
         Err(Errno::EPIPE) => ExitCode::SUCCESS,
         Err(errno) => {
             eprintln!("pkgctl leash: {}; killing all programs under this process", errno.desc());
@@ -60,7 +60,7 @@ fn serve(line: &Packets, keeper: Pid) -> Result<Infallible, Errno> {
     die_with_parent(keeper)?;
     setsid()?;
     block_signals()?;
-    // The keeper reports what is refused for itself, once for everybody.
+    // Errors are ignored because the keeper reports the same refusals for itself.
     let _ = sched::lock_memory();
     let _ = sched::protect_from_oom();
     let _ = sched::prefer_fifo(sched::HANDS_PRIORITY);
@@ -76,13 +76,13 @@ fn serve(line: &Packets, keeper: Pid) -> Result<Infallible, Errno> {
         } else if armed {
             answer(line, packet)?;
         } else {
-            // What begins without a deadline would never end.
+            // A leash started without a deadline would never be killed.
             return Err(Errno::EPROTO);
         }
     }
 }
 
-/// Forks a leash over the two sockets that came with the number.
+/// Forks a leash with the request's two sockets, and replies with its pidfd.
 fn answer(line: &Packets, packet: Packet) -> Result<(), Errno> {
     let (number, whose): (u64, String) = codec::decode(&packet.bytes).map_err(|_| Errno::EBADMSG)?;
     let Ok([control, exec]) = <[OwnedFd; 2]>::try_from(packet.fds) else { return Err(Errno::EBADMSG) };
@@ -96,11 +96,11 @@ fn answer(line: &Packets, packet: Packet) -> Result<(), Errno> {
     line.send(&codec::encode(&word), &fds, None, Wait::Forever)
 }
 
-/// Until its descriptor is made, a child that ends keeps its number; from then on nobody has to wait for it.
+/// Automatic reaping is suspended until the child's pidfd is open, so that its PID cannot be reused.
 fn start(whose: &str, control: &OwnedFd, exec: &OwnedFd) -> Result<Process, Errno> {
     keep_children();
     let parent = getpid();
-    // SAFETY: this process has one thread, so that the child may do what any process may.
+    // SAFETY: this process is single-threaded, so the child is not limited to async-signal-safe calls.
     let forked = match unsafe { fork() }? {
         ForkResult::Child => become_leash(whose, parent, control, exec),
         ForkResult::Parent { child } => Process::open(child),
@@ -112,16 +112,16 @@ fn start(whose: &str, control: &OwnedFd, exec: &OwnedFd) -> Result<Process, Errn
     forked
 }
 
-/// As if the leash had been started by itself: sockets as standard input and output, and its arguments.
+/// Runs a leash in the child, with the standard streams and arguments of a standalone leash.
 fn become_leash(whose: &str, parent: Pid, control: &OwnedFd, exec: &OwnedFd) -> ! {
     name_thread("pkgctl-leash");
     show_words(&["pkgctl", "leash", whose]);
     let ready = dup2_stdin(control).and_then(|()| dup2_stdout(exec));
     if ready.is_ok() {
-        // Its death is the fork server's to bring.
+        // The leash needs no deadline of its own, because it dies with the fork server.
         leash::run(&[whose.into(), parent.to_string().into(), BootTime::NEVER.0.to_string().into()]);
     }
-    // SAFETY: ends the process without running what belongs to the fork server.
+    // SAFETY: exits without running the fork server's destructors or exit handlers.
     unsafe { libc::_exit(1) }
 }
 

@@ -1,4 +1,4 @@
-//! The keeper's end of a fork server: start, arm, fork, answers. Nothing here waits but the start.
+//! The keeper's handle to a fork server. Only starting the server blocks.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
@@ -16,37 +16,36 @@ use crate::host::process::Process;
 use crate::keeper::leash::LeashError;
 use crate::keeper::leash::wire::deadline_bytes;
 
-/// The command line's length is fixed at its start, and leashes show on it whose they are.
+/// Reserves space in the command line, which cannot grow, for the process titles of the leashes.
 const ROOM: &str = "................................................................................................";
 
-/// A fork server. Dropping it ends it, and every leash under it.
+/// Dropping this kills the fork server and all its leashes.
 #[derive(Debug)]
 pub struct ForkServer {
     process: Process,
     line: Packets,
 }
 
-/// What came of a leash that was asked for.
+/// The reply to [`ForkServer::fork`].
 #[derive(Debug)]
 pub struct Forked {
-    /// The number that the keeper gave it.
+    /// The number from the request.
     pub number: u64,
-    /// Its process.
     pub process: Result<Process, Errno>,
 }
 
-/// What a fork server has to tell.
+/// An event from the fork server.
 #[derive(Debug)]
 pub enum ForkServerEvent {
-    /// A leash has begun, or has not.
+    /// A fork succeeded or failed.
     Forked(Forked),
-    /// It has ended, and every leash under it with it.
+    /// The fork server has exited, which kills all its leashes.
     Ended,
 }
 
 impl ForkServer {
-    /// Starts one; it forks nothing before it is armed. `exe` is this program. This waits until the program is loaded. To be
-    /// called from a thread that lives as long as the keeper: the process dies with the thread that started it.
+    /// Starts a fork server from the pkgctl binary `exe`, blocking until the exec. It must be armed before it can fork.
+    /// The calling thread must live as long as the keeper, because the server dies with that thread.
     ///
     /// # Errors
     /// [`LeashError::Spawn`] or [`LeashError::System`].
@@ -64,7 +63,7 @@ impl ForkServer {
             .spawn()
             .map_err(|e| LeashError::Spawn { exe: exe.display().to_string(), why: e.to_string() })?;
         let pid = i32::try_from(child.id()).map_err(|_| system("open a pidfd for the leash launcher")(Errno::ESRCH))?;
-        // The child has not been waited for, so that the number is its own; std's handle does nothing when dropped.
+        // The child has not been reaped, so its PID cannot have been reused. Dropping `child` has no effect.
         let process = Process::open(Pid::from_raw(pid)).map_err(system("open a pidfd for the leash launcher"))?;
         Ok(Self { process, line })
     }
@@ -74,31 +73,31 @@ impl ForkServer {
         (kept.add(self.process.as_fd()), kept.add(self.line.as_fd()))
     }
 
-    /// Goes on with the one of the program before, whose first thread this process's first thread has become.
+    /// Adopts the fork server after an in-place upgrade. Its parent, the main thread, survives the exec.
     ///
     /// # Errors
-    /// A descriptor is not there.
+    /// A descriptor is missing.
     pub fn resume((process, line): (RawFd, RawFd)) -> Result<Self, Errno> {
         Ok(Self { process: Process::from_fd(take(process)?), line: Packets::from_fd(take(line)?) })
     }
 
-    /// Moves the deadline of every leash: of those that there are, and of those to come.
+    /// Sets the deadline of all current and future leashes.
     ///
     /// # Errors
-    /// It has ended, or does not read; the deadline stands as it was.
+    /// The server has exited or is not reading. The old deadline stays in force.
     pub fn arm(&self, at: BootTime) -> Result<(), Errno> {
         self.line.send(&deadline_bytes(at), &[], None, Wait::No)
     }
 
-    /// Asks for a leash over these ends of its sockets; `whose` it is shows among the processes. [`Forked`] is the answer.
+    /// Requests a leash with these sockets. `whose` appears in its process title. The reply is a [`Forked`].
     ///
     /// # Errors
-    /// It has ended, or does not read; nothing was started.
+    /// The server has exited or is not reading. Nothing was started.
     pub fn fork(&self, number: u64, whose: &str, control: &Packets, exec: &Packets) -> Result<(), Errno> {
         self.line.send(&codec::encode(&(number, whose)), &[control.as_fd(), exec.as_fd()], None, Wait::No)
     }
 
-    /// The next answer, if one waits. After [`ForkServerEvent::Ended`] there is nothing more.
+    /// The next pending event. [`ForkServerEvent::Ended`] is final.
     pub fn next_answer(&self) -> Option<ForkServerEvent> {
         let packet = match self.line.receive(Wait::No) {
             Ok(Some(packet)) => packet,

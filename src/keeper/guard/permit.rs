@@ -1,15 +1,16 @@
-//! The first grant of an element, compare-and-set without anything to compare yet: a permit that opens nothing, with a
-//! bound proven by reading the clock after it, is exchanged for the lease element in one batch.
+//! The first grant of an element, when there is no previous element for a compare-and-set. The keeper adds a *permit*,
+//! which passes no traffic, and bounds its expiry by reading the clock afterwards. One batch then exchanges the permit
+//! for the lease element.
 
 use std::time::Duration;
 
 use super::{Pace, Slice, horizon};
 use crate::engine::HolderTime;
 
-/// Least time a permit lasts: it spans two transactions of ours.
+/// Minimum timeout of a permit, which must span two transactions.
 const PERMIT_LEAST: Duration = Duration::from_millis(40);
 
-/// A permit to be asked for.
+/// A request for a permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permitting {
     length: Duration,
@@ -21,7 +22,7 @@ pub struct Permit {
     bound: HolderTime,
 }
 
-/// A grant to be asked for: exchange the permit for an element.
+/// A request to exchange the permit for an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
     bound: HolderTime,
@@ -40,7 +41,7 @@ impl Permitting {
         self.length
     }
 
-    /// The kernel has acknowledged the permit; `after` was read after that.
+    /// Records the kernel's acknowledgement. `after` must be read after it.
     pub fn permitted(self, after: HolderTime) -> Permit {
         Permit { bound: after + self.length }
     }
@@ -60,8 +61,8 @@ impl Grant {
         self.length
     }
 
-    /// The kernel has made the exchange; `after` was read after that. The permit had not run out, so the commit came
-    /// before its bound.
+    /// Records the exchange. `after` must be read after the acknowledgement. The permit had not expired, so the commit
+    /// preceded its bound.
     pub fn granted(self, after: HolderTime) -> super::Renewed<Slice> {
         let bound = (self.bound + self.length).min(after + self.length);
         let slice = Slice::new(bound, after);

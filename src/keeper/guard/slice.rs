@@ -15,26 +15,25 @@ pub struct Slice {
 /// What to do about an element now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Renew it.
     Renew(Renewal),
-    /// Nothing; look again by then at the latest, and whenever T has moved.
+    /// Check again by this time, or when T moves.
     Wait(HolderTime),
-    /// Its bound has passed: it has run out.
+    /// The bound has passed, so the element has expired.
     Lapsed,
 }
 
-/// A renewal to be asked for: delete and add in one batch.
+/// A request to delete and re-add the element in one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Renewal {
     length: Duration,
 }
 
-/// What came of a commit.
+/// The result of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewed<S> {
     /// The element is held.
     Held(S),
-    /// The acknowledgement came after the bound: delete the element at once, and say so.
+    /// The acknowledgement came after the bound. The caller must delete the element immediately and report it.
     Late(S),
 }
 
@@ -48,9 +47,9 @@ impl Slice {
         self.bound
     }
 
-    /// Decides what to do. While whole slices fit before T, renewals come every `slice/6`. When acks are missing, the
-    /// bound moves toward `T − j` in halves: a renewal is worth its transaction only if it gains time, that is once
-    /// less is left of the element than half of what is left of the lease.
+    /// Decides the next step. While whole slices fit before T, renewals come every `slice/6`. Without acks, the bound
+    /// approaches `T − j` in halving steps, because a renewal gains time only once the element has less than half of
+    /// the remaining lease left.
     pub fn next(&self, now: HolderTime, t: HolderTime, pace: &Pace) -> Next {
         if now >= self.bound {
             return Next::Lapsed;
@@ -62,7 +61,7 @@ impl Slice {
         } else if length < 2 * pace.least_gain() {
             self.bound
         } else {
-            // From here on `now + length` is later than the bound by the least gain.
+            // From this time on, `now + length` exceeds the bound by at least the minimum gain.
             (self.bound + pace.least_gain()).back(length)
         };
         if due <= now && length >= 2 * pace.least_gain() {
@@ -72,8 +71,8 @@ impl Slice {
         }
     }
 
-    /// The kernel has renewed the element; `after` was read after its acknowledgement. It can only have done so before
-    /// the old bound.
+    /// Records a renewal, which can only have committed before the old bound. `after` must be read after the
+    /// acknowledgement.
     pub fn renewed(&mut self, renewal: Renewal, after: HolderTime) -> Renewed<()> {
         let late = after > self.bound;
         self.bound = (self.bound + renewal.length).min(after + renewal.length);
@@ -81,7 +80,7 @@ impl Slice {
         if late { Renewed::Late(()) } else { Renewed::Held(()) }
     }
 
-    /// It is not known whether the kernel has: the bound must allow for it.
+    /// Records a renewal with an unknown outcome. The bound assumes that it committed.
     pub fn unknown(&mut self, renewal: Renewal, after: HolderTime) {
         self.bound = (self.bound + renewal.length).min(after + renewal.length);
     }

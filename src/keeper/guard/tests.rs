@@ -1,5 +1,5 @@
-//! What the bookkeeping promises, against a simulated kernel that counts timeouts from its own commits, with the
-//! caller paused for any time between any two of its steps.
+//! Checks the guard's bounds against a simulated kernel that counts timeouts from the commit. The caller may be paused
+//! for any time between any two steps.
 
 use proptest::prelude::*;
 
@@ -155,7 +155,7 @@ impl Kernel {
     }
 }
 
-/// A caller that may be paused between any two steps, and what it knows.
+/// The simulated kernel and a caller that may be paused between any two steps.
 struct World {
     now: HolderTime,
     t: HolderTime,
@@ -164,7 +164,7 @@ struct World {
 }
 
 impl World {
-    /// Time passes between two steps of ours; meanwhile acks may have moved T on.
+    /// Lets time pass between two steps of the caller.
     fn pause(&mut self) {
         self.now = self.now + Duration::from_micros(self.pauses.next().unwrap_or(1000));
     }
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// False when the element is over.
+    /// Returns false once the element is gone.
     fn step(&mut self, slice: &mut Slice, pace: &Pace, read_t_before: bool) -> bool {
         let (now, t) = (self.now, self.t);
         self.pause();
@@ -243,7 +243,7 @@ proptest! {
         let pace = Pace::of(Millis(ttl));
         let length = crate::engine::profile::lease_length(Millis(ttl));
         let mut world = World { now: at(5), t: at(5) + length, pauses: pauses.into_iter(), kernel: Kernel::default() };
-        // Acks come for a while, then no more: that is when lengths are cut to fit.
+        // Acks stop after a while, which forces shorter timeouts.
         if let Some(mut slice) = world.first_grant(&pace) {
             for step in 0..200 {
                 if step < acks && world.now < world.t {

@@ -1,5 +1,5 @@
-//! Addresses that are up already, because this program goes on where another one has stopped. Nobody is asked for them, and they
-//! answer all the while: the lease goes on, and the kernel's element with it until this worker has its own.
+//! Adopts active addresses after an in-place upgrade, without probing for duplicates. They stay reachable, because the
+//! previous binary's element lasts until this worker replaces it.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use crate::host::netlink::route::Link;
 use crate::keeper_protocol::Place;
 use crate::package::IpResource;
 
-/// The grant of the program before, which the first of this one replaces.
+/// Stands for the previous binary's grant until the first new grant replaces it.
 const ITS_GRANT: u64 = 0;
 
 impl Worker {
-    /// Goes on with them: what is known of them is made anew from what the kernel has.
+    /// Rebuilds the state of these addresses from the kernel's.
     pub fn adopt(&mut self, addresses: Vec<(Place, IpResource)>) {
         if addresses.is_empty() {
             return;
@@ -65,8 +65,8 @@ impl Worker {
         }
     }
 
-    /// Goes on with the guard as it stands, so that no packet is dropped; one that is not as this version makes it is made
-    /// anew, which shuts the addresses for some milliseconds.
+    /// Keeps the existing ruleset, so that no packet is dropped. A ruleset that differs from this version's is rebuilt,
+    /// which blocks the addresses for a few milliseconds.
     fn inherit(&mut self, next: Shape) -> Result<(), BatchError> {
         if self.nft.inherit(&next) == Ok(true)
             && let Ok(grant) = self.renewer.grant_in_place()
@@ -79,7 +79,7 @@ impl Worker {
     }
 }
 
-/// An interface that is not there now; the address goes back to it when it is.
+/// A placeholder for a missing interface. The address is restored when the interface returns.
 fn gone(name: &str) -> Link {
     Link {
         index: 0,

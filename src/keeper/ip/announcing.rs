@@ -1,11 +1,11 @@
-//! When an address is announced: at once, repeatedly over the first minute, and again whenever someone may have
-//! missed it. Pure.
+//! The announcement schedule of an address: immediately, then repeatedly for a minute. It restarts whenever neighbours
+//! may have missed an announcement.
 
 use std::time::Duration;
 
 use crate::engine::HolderTime;
 
-/// After the address opened; clients and switches may lose any of them.
+/// Offsets from the moment that the address becomes reachable. Any announcement may be lost.
 const SCHEDULE: [Duration; 7] = [
     Duration::ZERO,
     Duration::from_millis(50),
@@ -26,7 +26,6 @@ pub(super) struct Announcing {
 }
 
 impl Announcing {
-    /// Begins now.
     pub fn begin(now: HolderTime) -> Self {
         Self { began: now, done: 0 }
     }
@@ -41,7 +40,7 @@ impl Announcing {
         self.done >= SETTLED_FROM
     }
 
-    /// True if one is due; counts all that are as done, since one announcement serves for them.
+    /// Returns whether an announcement is due. All overdue ones are merged into it.
     pub fn take_due(&mut self, now: HolderTime) -> bool {
         let due = SCHEDULE[self.done..].iter().take_while(|after| self.began + **after <= now).count();
         self.done += due;

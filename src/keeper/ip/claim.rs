@@ -1,5 +1,5 @@
-//! One keeper of a machine guards its addresses: two would undo each other's rules. Who does has a name that only one process
-//! of a network namespace can have, and that goes with it.
+//! Allows only one keeper per network namespace to guard addresses, because two would undo each other's rules. The lock
+//! is an abstract Unix socket name, which is released when its process exits.
 
 use std::io::{self, ErrorKind};
 use std::os::linux::net::SocketAddrExt;
@@ -11,7 +11,7 @@ use nix::poll::{PollTimeout, poll};
 use crate::host::clock::boot_now;
 
 const NAME: &[u8] = b"pkgctl-guard";
-/// A keeper that has just died keeps its name for a moment.
+/// A keeper that has just died may hold the lock briefly.
 const LET_GO_WITHIN: Duration = Duration::from_millis(500);
 const LOOK_EVERY_MS: u8 = 10;
 
@@ -22,7 +22,7 @@ pub(super) struct GuardLock {
 }
 
 impl GuardLock {
-    /// Takes it; none if another process has it, and keeps it.
+    /// Returns `None` if another process does not release the lock in time.
     pub(super) fn take() -> io::Result<Option<Self>> {
         let begun = boot_now();
         loop {
@@ -30,7 +30,7 @@ impl GuardLock {
                 Ok(name) => return Ok(Some(Self { _name: name })),
                 Err(error) if error.kind() != ErrorKind::AddrInUse => return Err(error),
                 Err(_) if boot_now().since(begun) >= LET_GO_WITHIN => return Ok(None),
-                // Nobody tells of a name that is free.
+                // The kernel has no notification for a released name.
                 Err(_) => drop(poll(&mut [], PollTimeout::from(LOOK_EVERY_MS))),
             }
         }

@@ -1,4 +1,4 @@
-//! Rule 5: before a new keeper registers, nothing of an earlier life may be left: no element, no address, no rule.
+//! Removes a previous keeper's elements, addresses and nftables rules before the new keeper registers (rule 5).
 
 use netlink_packet_netfilter::NetfilterProtoFamily;
 use nix::errno::Errno;
@@ -11,14 +11,14 @@ use crate::host::netlink::route::Address;
 use crate::host::netlink::sock_diag::destroy_sockets;
 
 impl Worker {
-    /// Takes away everything that stands under our names or marks, and what this life holds too.
+    /// Removes everything with pkgctl's names or marks, including this keeper's own addresses.
     pub fn clean_all(&mut self) {
         let outcome = if self.guard_lock.is_some() { self.clean() } else { self.claim().map(|_| ()) };
         self.cleaned(outcome);
     }
 
-    /// Takes the right to guard this machine's addresses, and whatever another keeper that is gone has left of them. False if
-    /// another one has it, whose rules and addresses are none of ours.
+    /// Takes the guard lock and cleans up after its previous holder. Returns false if another keeper holds it; that
+    /// keeper's rules and addresses are left alone.
     pub fn claim(&mut self) -> Result<bool, String> {
         if self.guard_lock.is_none() {
             self.guard_lock = GuardLock::take()
@@ -43,9 +43,9 @@ impl Worker {
         let all =
             self.route.addresses().map_err(|e| format!("cannot list addresses left by a previous keeper: {e}"))?;
         let left: Vec<Address> = all.iter().filter(|a| a.ours || self.record.lists(a.ip, a.prefix)).copied().collect();
-        // Shut first, delete then, unguard last. What cannot be shut is deleted nevertheless.
+        // Block, then delete the addresses, then remove the rules. Addresses are deleted even if blocking fails.
         let tables = match self.nft.tables() {
-            // Without CAP_NET_ADMIN here no earlier life can have set anything either.
+            // Without CAP_NET_ADMIN, a previous keeper cannot have added anything either.
             Err(e) if e.refusal() == Some(Errno::EPERM) && left.is_empty() => return Ok(()),
             Err(e) => Err(format!("cannot list nftables rules left by a previous keeper: {e}")),
             Ok(tables) => self.shut_all(&tables).map(|()| tables),
@@ -71,7 +71,7 @@ impl Worker {
 
     fn shut_all(&mut self, tables: &[NetfilterProtoFamily]) -> Result<(), String> {
         tables.iter().try_for_each(|family| match self.nft.commit(&element::revoke_all(*family)) {
-            // A table of ours without its set: someone changed it; it goes with the rest.
+            // A missing set means that the table was modified externally. The table is deleted later anyway.
             Err(e) if !e.is_absent() => Err(unclean(&e)),
             Ok(()) | Err(_) => Ok(()),
         })

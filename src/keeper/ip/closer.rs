@@ -1,5 +1,5 @@
-//! Closes packet sockets aside: the kernel ends `close` of one only after a grace period, ten milliseconds and more,
-//! which neither the release of an address nor the orders behind it should wait for.
+//! Closes packet sockets on a background thread. Closing one blocks for a kernel grace period of 10 ms or more, which
+//! must not delay the release of an address or later orders.
 
 use std::io;
 use std::ops::Deref;
@@ -8,10 +8,10 @@ use std::thread;
 
 use crate::host::tap::Tap;
 
-/// Taps that wait to be closed; more are closed on the spot.
+/// Capacity of the queue. When it is full, taps are closed synchronously.
 const WAITING_MAX: usize = 256;
 
-/// The thread that closes. It ends with the last tap that could be given to it.
+/// The handle of the thread, which exits once the handle and all wrapped taps are dropped.
 pub(super) struct Closer {
     taps: SyncSender<Tap>,
 }
@@ -23,15 +23,14 @@ impl Closer {
         Ok(Self { taps })
     }
 
-    /// A tap that is closed aside when it is dropped.
     pub fn mind(&self, tap: Tap) -> Minded {
         Minded { tap: Some(tap), closer: self.taps.clone() }
     }
 }
 
-/// A tap that is closed aside.
+/// A tap that is closed in the background when it is dropped.
 pub(super) struct Minded {
-    /// There until it is dropped.
+    /// `None` only during `drop`.
     tap: Option<Tap>,
     closer: SyncSender<Tap>,
 }
@@ -49,7 +48,7 @@ impl Deref for Minded {
 
 impl Drop for Minded {
     fn drop(&mut self) {
-        // One that is not taken is closed here.
+        // If the queue rejects the tap, it is closed here.
         let _ = self.tap.take().map(|tap| self.closer.try_send(tap));
     }
 }

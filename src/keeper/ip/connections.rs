@@ -1,5 +1,5 @@
-//! Ends the connections of addresses that are given up, on a thread of its own: to find them takes the kernel milliseconds, however
-//! few there are, and neither other addresses nor programs should wait for that. Those asked for at once are looked for at once.
+//! Closes the connections of released addresses on a background thread. The kernel takes milliseconds to find even a
+//! few, which must not delay other addresses or programs. Queued requests share one scan.
 
 use std::io;
 use std::net::IpAddr;
@@ -11,21 +11,21 @@ use nix::sys::eventfd::EventFd;
 
 use crate::host::netlink::sock_diag::destroy_sockets;
 
-/// The thread that ends them. It ends with this handle.
+/// The handle of the thread, which exits when this is dropped.
 pub(super) struct Connections {
     asked: Sender<IpAddr>,
     ended: Receiver<ClosedConnections>,
 }
 
-/// What became of the connections of some addresses.
+/// The result of one scan.
 pub(super) struct ClosedConnections {
     pub of: Vec<IpAddr>,
-    /// What was not done, if anything was not.
+    /// The error message, if any connection could not be closed.
     pub trouble: Option<String>,
 }
 
 impl Connections {
-    /// Starts it in this thread's network namespace; `wake` is written when there is an answer.
+    /// Starts the thread in the caller's network namespace. It signals `wake` when a result is available.
     pub fn start(wake: Arc<EventFd>) -> io::Result<Self> {
         let ((asked, inbox), (answer, ended)) = (channel(), channel());
         thread::Builder::new().name("pkgctl-connect".into()).spawn(move || {
@@ -41,12 +41,12 @@ impl Connections {
         Ok(Self { asked, ended })
     }
 
-    /// Asks for the end of an address's connections; false when nobody is there to do it.
+    /// Requests that an address's connections be closed. Returns false if the thread has exited.
     pub fn end(&self, address: IpAddr) -> bool {
         self.asked.send(address).is_ok()
     }
 
-    /// The next answer, if there is one.
+    /// The next result, if any.
     pub fn ended(&self) -> Option<ClosedConnections> {
         self.ended.try_recv().ok()
     }

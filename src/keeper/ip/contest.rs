@@ -1,5 +1,5 @@
-//! An address that is up here and that another machine claims: that machine is asked again and again, so that the conflict is
-//! shown for as long as it lasts.
+//! Detects other machines that claim an active address, and keeps probing so that a conflict is reported for as long as
+//! it lasts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,11 +13,11 @@ use crate::engine::HolderTime;
 use crate::host::arp_watch::{ArpWatch, Claim};
 use crate::host::tap::Mac;
 
-/// How often the other machine is asked whether it still has the address.
+/// Interval between probes during a conflict.
 const ASKED_EVERY: Duration = Duration::from_secs(3);
-/// It has given the address up when it has not answered for so long.
+/// A conflict is over once the other machine has not answered for this long.
 const OVER_AFTER: Duration = Duration::from_secs(10);
-/// A conflict is noted this often at most.
+/// Minimum interval between log messages about a conflict.
 const CONFLICT_NOTES_EVERY: Duration = Duration::from_secs(10);
 
 /// The socket that receives claims, and the addresses that it watches. IPv6 claims cannot be selected without filtering every
@@ -50,12 +50,12 @@ pub(super) struct Contest {
 }
 
 impl Contest {
-    /// It was heard just now.
+    /// Records a claim received at `now`.
     pub fn heard(before: Option<Self>, by: Mac, now: HolderTime) -> Self {
         Self { by, heard: now, asked: before.map_or(now, |before| before.asked) }
     }
 
-    /// When it is asked again, or over.
+    /// When the next probe is due or the conflict times out.
     pub fn due(self) -> HolderTime {
         (self.asked + ASKED_EVERY).min(self.heard + OVER_AFTER)
     }
@@ -99,21 +99,21 @@ impl Worker {
         self.note(Some(&package), text);
     }
 
-    /// Asks those that are due, and forgets those that have not answered.
+    /// Sends the probes that are due, and clears conflicts that have timed out.
     pub fn follow_contests(&mut self) {
         let now = self.now();
         for held in self.held.values_mut() {
             let Some(contest) = held.contest.filter(|contest| contest.due() <= now) else { continue };
             let is_over = contest.heard + OVER_AFTER <= now || !matches!(held.phase, Phase::Up(_));
             if !is_over {
-                // An interface that takes no question has events of its own.
+                // Link events report interface failures.
                 let _ = held.tap.as_ref().map(|tap| tap.probe());
             }
             held.contest = (!is_over).then_some(Contest { asked: now, ..contest });
         }
     }
 
-    /// Says which addresses are claimed by others, when that has changed.
+    /// Reports the set of conflicts if it has changed.
     pub fn tell_of_contests(&mut self) {
         let contested = self.held.values().filter_map(|held| Some((held.ip.address, held.contest?.by.to_string())));
         let contested: BTreeMap<IpAddr, String> = contested.collect();

@@ -1,5 +1,4 @@
-//! The interfaces of this host as events tell them, what keeps one from carrying an address, and since when it is worth
-//! saying. Pure.
+//! Tracks the host's interfaces from link events, detects faults and debounces their reports. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,28 +9,25 @@ use ipnet::IpNet;
 use crate::engine::HolderTime;
 use crate::host::netlink::route::Link;
 
-/// A link that is gone for less has blinked: nobody need move for it. And one that has come back for less may blink again.
+/// Debounce time. A shorter outage does not justify a failover, and a shorter recovery may not last.
 const SETTLES_AFTER: Duration = Duration::from_secs(1);
 
-/// Why no client reaches an address on an interface.
+/// Why clients cannot reach addresses on an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum InterfaceFault {
-    /// There is none of that name.
     Absent,
-    /// It is `lo`.
     Loopback,
-    /// It is a part of another, which takes everything that arrives.
+    /// A port of a bridge or bond, which receives all its traffic.
     Port {
-        /// The other's name and kind.
+        /// The master's name and kind.
         of: (String, String),
     },
-    /// An administrator has set it down, or nobody has set it up.
+    /// Administratively down.
     Down,
-    /// The layer below is not there.
     NoCarrier,
 }
 
-/// What follows the interface's name in a sentence.
+/// Formats the fault as a predicate to follow the interface's name.
 impl fmt::Display for InterfaceFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -47,15 +43,14 @@ impl fmt::Display for InterfaceFault {
     }
 }
 
-/// What is known of the interfaces.
 #[derive(Debug, Default)]
 pub(super) struct Interfaces {
     all: BTreeMap<u32, Link>,
-    /// Those that packages of this node name.
+    /// The interfaces named by this node's packages.
     named: BTreeSet<String>,
     /// The interface indexes for each of those names that is a subnet.
     subnets: BTreeMap<String, Vec<u32>>,
-    /// How those that matter are, and what was said of them.
+    /// The health of each monitored interface.
     standings: BTreeMap<String, Standing>,
 }
 
@@ -64,62 +59,55 @@ fn is_guest(port: &Link) -> bool {
     matches!(port.kind.as_str(), "veth" | "tun" | "netkit" | "dummy")
 }
 
-/// How one interface is.
+/// The debounced health of one interface.
 #[derive(Debug)]
 struct Standing {
-    /// Since when it has not been well for long enough; none while it is.
+    /// When the fault began. Cleared only after a lasting recovery.
     ill_since: Option<HolderTime>,
-    /// Since when it has been well again.
+    /// When the current recovery began.
     well_since: Option<HolderTime>,
-    /// What it lacks, or lacked last.
+    /// The current or most recent fault.
     fault: Option<InterfaceFault>,
-    /// Whether that has been said.
     is_told: bool,
 }
 
 impl Interfaces {
-    /// What a whole listing says.
     pub fn of(links: Vec<Link>) -> Self {
         Self { all: links.into_iter().map(|link| (link.index, link)).collect(), ..Self::default() }
     }
 
-    /// Takes news of one.
+    /// Adds or updates an interface.
     pub fn is(&mut self, link: &Link) {
         self.all.insert(link.index, link.clone());
     }
 
-    /// One is gone.
     pub fn is_gone(&mut self, index: u32) {
         self.all.remove(&index);
     }
 
-    /// Every interface.
     pub fn iter(&self) -> impl Iterator<Item = &Link> {
         self.all.values()
     }
 
-    /// The index of each.
     pub fn indexes(&self) -> impl Iterator<Item = u32> {
         self.all.keys().copied()
     }
 
-    /// The one of that name.
     pub fn named(&self, name: &str) -> Option<&Link> {
         self.all.values().find(|link| link.name == name)
     }
 
-    /// The one of that index.
     pub fn at(&self, index: u32) -> Option<&Link> {
         self.all.get(&index)
     }
 
-    /// The routing table that speaks for an interface; none for the main one.
+    /// The routing table of the interface's VRF; `None` for the main table.
     pub fn table_of(&self, index: u32) -> Option<u32> {
         let master = self.at(index)?.master.as_ref()?;
         self.at(master.index)?.table
     }
 
-    /// What keeps addresses on an interface from being reached.
+    /// Why addresses on `link` are unreachable, if they are.
     pub fn fault_of(&self, link: Option<&Link>) -> Option<InterfaceFault> {
         let Some(link) = link else { return Some(InterfaceFault::Absent) };
         let master = link.master.as_ref().filter(|master| master.takes_all());
@@ -136,8 +124,8 @@ impl Interfaces {
         }
     }
 
-    /// Whether a link has no way out, although it has a carrier itself: every cable of a bridge is dark, or the bond or VLAN in
-    /// its place, while a guest of this machine is plugged in; or that is so of the bridge below a VLAN.
+    /// Whether `link` is, or is stacked on, a bridge whose uplinks (physical, bond or VLAN) are all down. A local
+    /// guest's port keeps the carrier of such a bridge up.
     fn is_cut_off(&self, link: &Link) -> bool {
         self.down_from(link.index).into_iter().any(|index| {
             let is_port = |port: &&Link| port.master.as_ref().is_some_and(|master| master.index == index);
@@ -146,23 +134,23 @@ impl Interfaces {
         })
     }
 
-    /// An interface and those that it is a share of.
+    /// An interface and those that it is stacked on.
     fn down_from(&self, index: u32) -> BTreeSet<u32> {
         let mut all = BTreeSet::new();
         let mut next = Some(index);
-        // Events tell of one at a time: what they say together may go round in a circle for a moment.
+        // Events update one link at a time, so the chain may briefly contain a cycle.
         while let Some(index) = next.filter(|index| all.insert(*index)) {
             next = self.at(index).and_then(|link| link.below);
         }
         all
     }
 
-    /// Whether what is sent by `upper` leaves by `port`, a part of the bridge that it is or lies on.
+    /// Whether `port` belongs to `upper`, or to a bridge on which `upper` is stacked.
     pub fn leaves_by(&self, upper: u32, port: &Link) -> bool {
         port.master.as_ref().is_some_and(|master| self.down_from(upper).contains(&master.index))
     }
 
-    /// Which interfaces matter beside those that hold addresses.
+    /// Sets the interfaces to monitor in addition to those that hold addresses.
     pub fn matter(&mut self, named: BTreeSet<String>) {
         self.named = named;
     }
@@ -184,8 +172,8 @@ impl Interfaces {
         in_use.min_by_key(|link| link.is_lit()).or_else(|| links.min_by_key(|link| link.rank()))
     }
 
-    /// Looks at those that matter: the named ones, and those that hold an address (by the name that its package knows them
-    /// by, which may have changed since). All that are ill, if that is news.
+    /// Updates the health of the monitored interfaces, and returns all faults if they have changed. `holding` maps the
+    /// packages' device names to indexes, because an interface may have been renamed.
     pub fn news(&mut self, holding: &BTreeMap<&str, u32>, now: HolderTime) -> Option<BTreeMap<String, String>> {
         let names: BTreeSet<&str> = self.named.iter().map(String::as_str).chain(holding.keys().copied()).collect();
         let found: BTreeMap<String, Option<InterfaceFault>> = names
@@ -208,20 +196,20 @@ impl Interfaces {
         (told != before).then_some(told)
     }
 
-    /// Those that were said to be ill, and why.
+    /// The reported faults, by interface name.
     pub fn told(&self) -> BTreeMap<String, String> {
         let told = self.standings.iter().filter(|(_, standing)| standing.is_told);
         told.filter_map(|(name, standing)| Some((name.clone(), standing.fault.as_ref()?.to_string()))).collect()
     }
 
-    /// When to ask for [`Interfaces::news`] although nothing has happened.
+    /// When [`Interfaces::news`] must be called even without an event.
     pub fn due(&self) -> Option<HolderTime> {
         self.standings.values().filter_map(Standing::due).min()
     }
 }
 
 impl Standing {
-    /// What is found at first has not blinked: it is said at once.
+    /// A fault in the first observation is reported without debouncing.
     fn first(fault: Option<InterfaceFault>, now: HolderTime) -> Self {
         Self { ill_since: fault.as_ref().map(|_| now), well_since: None, is_told: fault.is_some(), fault }
     }
@@ -276,7 +264,7 @@ mod tests {
         interfaces
     }
 
-    /// What is said when it is looked at so many milliseconds after the beginning.
+    /// The report at `ms` milliseconds after the start.
     fn said(interfaces: &mut Interfaces, ms: u64) -> Option<Vec<String>> {
         let news = interfaces.news(&BTreeMap::new(), HolderTime::from_millis(10_000 + ms))?;
         Some(news.into_iter().map(|(name, why)| format!("{name} {why}")).collect())

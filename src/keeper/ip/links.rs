@@ -1,8 +1,8 @@
-//! What happens to interfaces and addresses under the packages that hold them. An address that somebody deletes is put back,
-//! one whose interface went down or away comes back with it, and neighbours hear of every new hardware address.
+//! Reacts to link, address and route events. Restores addresses that were deleted or whose interface has returned, and
+//! announces changed MAC addresses.
 //!
-//! None of this gives an address up: that is a matter of the lease, or of whoever decides where packages run and is told which
-//! interfaces carry nothing.
+//! A link failure does not release an active address. It is reported, and the planner decides whether to move the
+//! package.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,16 +19,16 @@ use crate::host::netlink::route::{Address, Link, host_prefix};
 use crate::host::netlink::watch::Change;
 use crate::keeper_protocol::Place;
 
-/// Somebody who deletes an address more often than this within [`PUT_BACK_WITHIN`] means it: then it is given up.
+/// An address that is deleted more often than this within [`PUT_BACK_WITHIN`] is abandoned.
 const PUT_BACK_MAX: u32 = 20;
 const PUT_BACK_WITHIN: Duration = Duration::from_mins(1);
 
-/// How long an interface may take no addresses: a network manager that starts over switches IPv6 off and on.
+/// How long an interface may reject an address. A restarting network manager briefly disables IPv6.
 const TAKES_NONE_WITHIN: Duration = Duration::from_secs(5);
-/// Pause after a look at the interfaces that failed.
+/// Retry delay after listing the interfaces has failed.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// How often an address was put back.
+/// Rate limit for restoring an address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PutBack {
     since: HolderTime,
@@ -36,7 +36,7 @@ pub(super) struct PutBack {
 }
 
 impl PutBack {
-    /// Counts once more; false when it has been too often.
+    /// Counts a restore. Returns false if the limit is exceeded.
     fn again(&mut self, now: HolderTime) -> bool {
         if now.since(self.since) >= PUT_BACK_WITHIN {
             *self = Self { since: now, times: 0 };
@@ -47,8 +47,7 @@ impl PutBack {
 }
 
 impl Worker {
-    /// Takes news of links, addresses and routes. What it leaves in doubt is looked at once, however many addresses went at
-    /// one stroke.
+    /// Applies a batch of netlink events, and then reconciles with the kernel at most once.
     pub fn links_changed(&mut self, changes: Vec<Change>) {
         let mut in_doubt = false;
         let is_readdressed = changes.iter().any(|change| match change {
@@ -88,7 +87,7 @@ impl Worker {
         });
     }
 
-    /// Says which interfaces carry nothing, when that has changed.
+    /// Reports the set of failed interfaces if it has changed.
     pub fn tell_of_interfaces(&mut self) {
         let holding: BTreeMap<&str, u32> =
             self.held.values().map(|held| (held.ip.device.as_str(), held.link.index)).collect();
@@ -103,7 +102,8 @@ impl Worker {
         self.say(IpEvent::DeadInterfaces(dead));
     }
 
-    /// An address of the node's own, with a subnet, where we have one too: routes may change.
+    /// Whether this is one of the node's own subnet addresses on an interface with a floating address, and so may
+    /// affect the routes.
     fn is_another_here(&self, address: &Address) -> bool {
         !address.ours
             && address.prefix < host_prefix(address.ip)
@@ -114,8 +114,8 @@ impl Worker {
         self.held.iter().filter(|(_, held)| held.link.index == index).map(|(place, _)| place.clone()).collect()
     }
 
-    /// True when its addresses and routes are to be looked at. `moved`: its neighbours are to be told although it looks as
-    /// before, because a bond uses another port, or this machine has moved to another host.
+    /// Handles a link update and returns whether reconciliation is needed. `moved` forces announcements even if the
+    /// link looks unchanged, as after a bond failover or a VM migration.
     fn link_is(&mut self, link: &Link, moved: bool) -> bool {
         let old = self.interfaces.at(link.index).cloned();
         self.interfaces.is(link);
@@ -128,7 +128,7 @@ impl Worker {
         }
         let well = |link: &Link| self.interfaces.fault_of(Some(link)).is_none();
         let speaks_anew = well(link) && (moved || old.as_ref().is_none_or(|old| !well(old) || old.mac != link.mac));
-        // A bridge passes on to nobody that the bond below it speaks by another cable now.
+        // A bridge does not propagate the failover of a bond below it.
         let other_way = link.is_lit() && (moved || old.as_ref().is_some_and(|old| !old.is_lit()));
         let now = self.now();
         for held in self.held.values_mut() {
@@ -142,12 +142,12 @@ impl Worker {
                 held.phase = Phase::Up(Announcing::begin(now));
             }
         }
-        // What goes down loses its routes, and IPv6 its addresses.
+        // An interface that goes down loses its routes and IPv6 addresses.
         let came_up = link.up && old.is_none_or(|old| !old.up || old.master != link.master);
         came_up && (!places.is_empty() || self.held.values().any(|held| held.awaits(link)))
     }
 
-    /// Its addresses went with it. They stay on the books, and come back if it does.
+    /// Handles the removal of an interface. Its active addresses stay held and are restored if it returns.
     fn link_gone(&mut self, index: u32) {
         self.interfaces.is_gone(index);
         self.routes.retain(|route| route.index != index);
@@ -158,14 +158,14 @@ impl Worker {
         for place in &places {
             match self.held.get_mut(place) {
                 Some(held) if held.is_up() => {
-                    // The number may be another interface's one day.
+                    // Clear the index, which the kernel may reuse.
                     (held.phase, held.link.index, held.tap) = (Phase::Away { until: None }, 0, None);
                 }
                 Some(_) => self.lapse(place, "the address's interface was removed"),
                 None => {}
             }
         }
-        // No guard that names an interface which is not there can be made anew, for whatever reason that must be.
+        // A ruleset that names a missing interface could not be rebuilt later.
         let mut next = self.shape.clone();
         next.devices.remove(&index);
         if let Err(e) = self.reshape(next) {
@@ -173,7 +173,7 @@ impl Worker {
         }
     }
 
-    /// Compares what should be there with what is.
+    /// Reconciles the held addresses and their routes with the kernel's state.
     pub fn compare(&mut self) {
         let (links, addresses) = match (self.route.links(), self.route.addresses()) {
             (Ok(links), Ok(addresses)) => (links, addresses),
@@ -197,7 +197,7 @@ impl Worker {
         self.restore_listed_routes();
     }
 
-    /// What is due would be so again at once, and fail again.
+    /// Postpones pending retries, which would otherwise fail in a tight loop.
     fn put_off(&mut self) {
         let now = self.now();
         for held in self.held.values_mut() {
@@ -207,7 +207,7 @@ impl Worker {
         }
     }
 
-    /// An address that should be up is on no interface.
+    /// Restores a held address that is missing from its interface, or waits for the interface.
     fn is_missing(&mut self, place: &Place, links: &[Link]) {
         let now = self.now();
         let Some(held) = self.held.get_mut(place) else { return };
@@ -252,7 +252,8 @@ impl Worker {
         self.note(Some(&place.package), text);
     }
 
-    /// Guard first, address then, as at the start. Nobody is asked who has it: the lease says whose it is.
+    /// Adds the guard rules before the address, as a start does. No probe is needed, because the lease proves
+    /// ownership.
     fn set_again(&mut self, place: &Place, link: &Link) -> Result<(), String> {
         let Some((ip, label)) = self.held.get(place).map(|held| (held.ip.address, held.options.label.clone())) else {
             return Ok(());

@@ -1,66 +1,57 @@
-//! Why a lease element ended without an order, as a fact and in words.
+//! Diagnoses and describes the unexpected loss of the lease element.
 
 use std::time::Duration;
 
 use crate::engine::HolderTime;
 use crate::keeper::guard::{Pace, horizon};
 
-/// The lease element ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Loss {
-    /// By which grant it was there.
+    /// The grant that created the element.
     pub grant: u64,
-    /// Why it ended.
     pub cause: Cause,
-    /// The lease went on, and another element opened the addresses again at once, under the same grant.
+    /// The lease was still valid, so the element was immediately recreated under the same grant number.
     pub mended: bool,
 }
 
-/// Why an element ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// The keeper has no lease any more; the element was deleted at once.
+    /// The keeper lost its lease and deleted the element.
     NoLease,
-    /// The lease ran to its end without a majority renewing it; so did the element.
+    /// No majority renewed the lease, so the element expired.
     LeaseRanOut,
-    /// Another nftables transaction held ours up for longer than the element had.
+    /// Another nftables transaction delayed the renewal until the element had expired.
     HeldUp {
-        /// How long our transaction took.
+        /// The duration of the renewal.
         transaction: Duration,
-        /// The longest one ever seen.
+        /// The longest transaction so far.
         longest: Duration,
     },
-    /// This process did not run.
-    Paused {
-        /// For how long.
-        pause: Duration,
-    },
-    /// The element was not there although it should have been.
+    /// The keeper stalled.
+    Paused { pause: Duration },
+    /// The element disappeared before its timeout.
     Missing,
     /// The kernel refused to renew it.
-    Refused {
-        /// With these words.
-        why: String,
-    },
+    Refused { why: String },
 }
 
-/// What is known when an element turns out to be gone.
+/// The observations from which the cause is inferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Facts {
     pub now: HolderTime,
-    /// When the renewing thread last looked at its elements.
+    /// When the renewer last checked the element.
     pub looked_at: HolderTime,
-    /// How long the renewal took that failed; zero if there was none.
+    /// The duration of the failed renewal; zero if there was none.
     pub transaction: Duration,
     /// The longest transaction ever seen.
     pub longest: Duration,
-    /// T.
+    /// The lease's expiry time T.
     pub until: HolderTime,
 }
 
 impl Cause {
-    /// Why an element is gone that should have been renewed. A third of a slice is two renewals missed: without that,
-    /// neither a pause nor another's transaction has used an element up.
+    /// Infers why the element was lost. A stall or slow transaction is blamed only if it took at least a third of a
+    /// slice, that is, two renewal intervals.
     pub fn of(facts: Facts, pace: &Pace) -> Self {
         let pause = facts.now.since(facts.looked_at).saturating_sub(facts.transaction);
         if facts.transaction >= pace.slice / 3 && facts.transaction >= pause {
@@ -74,7 +65,7 @@ impl Cause {
         }
     }
 
-    /// The sentence for `status` and the log.
+    /// The message for `status` and the log.
     pub fn sentence(&self) -> String {
         match self {
             Cause::NoLease => "this node lost its lease; the address was blocked immediately".into(),

@@ -1,21 +1,19 @@
-//! The address worker: takes floating addresses over, guards them, gives them up.
+//! The address worker: takes over, guards and releases floating addresses.
 //!
 //! It runs on threads of its own, so that an nftables transaction that is held up, or a slow interface, never stalls
 //! the keeper's loop and its lease renewals. The keeper sends [`Order`]s and reads [`IpEvent`]s when [`IpWorker`]'s
 //! descriptor is readable.
 //!
-//! - `renewer`: the thread that renews lease elements, and does nothing else.
-//! - `worker`: the thread for everything else, a loop around `poll`.
-//! - `start`, `stop`, `repair`, `cleanup`: what that thread does.
-//! - `adopt`: goes on with addresses that are up.
-//! - `claim`: that one keeper of a machine does it.
-//! - `loss`: why an element ended, in words.
-//! - `links`: what happens to interfaces and addresses. `interfaces`: what keeps one from carrying anything.
-//! - `subnets`: the routes that come with addresses. `routes`: those that their definitions list.
-//! - `own_macs`: which claims are our own voice.
-//! - `announcing`: when an address is announced. `voice`: that it is not after the lease's end.
-//! - `closer`: closes packet sockets, and `connections` ends those of an address: what takes long, on threads of their own.
-//! - `record`: the addresses set by this keeper life, for the next one.
+//! - `renewer`: the thread that only maintains the lease element. `loss` explains why an element was lost.
+//! - `worker`: the `poll` loop that does all other work, which is in `start`, `stop`, `repair` and `cleanup`.
+//! - `adopt`: adopts active addresses after an in-place upgrade.
+//! - `guard_lock`: allows only one keeper per machine to guard addresses.
+//! - `links`, `interfaces`: link and address events, and interface faults.
+//! - `subnets`, `routes`: implicit subnet routes, and routes listed in the package.
+//! - `conflicts`, `own_macs`: detection of duplicate addresses.
+//! - `announcing`, `announce`: the announcement schedule, and sending within the lease.
+//! - `closer`, `connections`: background threads that close packet sockets and connections.
+//! - `record`: lists the added addresses for the next keeper.
 //!
 //! Addresses are /32 or /128, with a lower-priority subnet route, so deleting one removes no secondary addresses. IPv6
 //! addresses are marked deprecated so that they are not chosen as a source. On Linux 5.18 and later they are tagged
@@ -62,7 +60,7 @@ use crate::keeper_protocol::Place;
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
-/// Orders that may wait; an operator's node holds far fewer addresses.
+/// Capacity of the order queue; far more than a typical node has addresses.
 const ORDERS_MAX: usize = 1024;
 
 /// Name of the thread that renews lease elements.
@@ -87,7 +85,7 @@ impl Clock {
         }
     }
 
-    /// Any other reading of CLOCK_BOOTTIME.
+    /// A clock based on `now`, which must read CLOCK_BOOTTIME. Assumes no skew.
     pub fn reading(now: impl Fn() -> HolderTime + Send + Sync + 'static) -> Self {
         Self { now: Arc::new(now), slow: Arc::new(|| 0.0), arm_at: Arc::new(|at| BootTime(at.0)) }
     }
@@ -106,65 +104,55 @@ impl Clock {
     }
 }
 
-/// What the worker needs to begin.
+/// The worker's configuration.
 #[derive(Clone)]
 pub struct Setup {
     /// The holder's clock.
     pub clock: Clock,
     /// File for the record of addresses set, in the run directory.
     pub record: PathBuf,
-    /// Run first on each thread with its name: the place to ask for SCHED_FIFO, which threads do not inherit when it
-    /// is reset on fork.
+    /// Called first on the worker and renewer threads, with the thread's name. Use it to request SCHED_FIFO, which
+    /// threads do not inherit under SCHED_RESET_ON_FORK.
     pub on_thread: Arc<dyn Fn(&'static str) + Send + Sync>,
 }
 
 /// The lease as the keeper holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// T: by then everything is down (rule 8).
+    /// The expiry time T, by which all resources must have stopped (rule 8).
     pub until: HolderTime,
-    /// The session's lease time; slices follow from it.
+    /// The lease duration, from which the slice length is derived.
     pub ttl: Millis,
 }
 
-/// What the keeper wants.
+/// A request to the address worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Take an address over. Answered by [`IpEvent::Set`] and then [`IpEvent::Done`], or by [`IpEvent::Failed`].
     Up {
-        /// Which resource, under which token.
         place: Place,
-        /// Which address.
         ip: IpResource,
-        /// Its last owner has just given it up for this node: it is opened without asking on the network.
+        /// The previous owner has just released the address to this node, so no duplicate probe is needed.
         vacated: bool,
     },
-    /// Give an address up. Answered by [`IpEvent::Done`] or [`IpEvent::Failed`].
-    Down {
-        /// Which resource.
-        place: Place,
-    },
-    /// The lease has moved on, or has ended: then every address is shut at once and taken away.
+    /// Release an address. Answered by [`IpEvent::Done`] or [`IpEvent::Failed`].
+    Down { place: Place },
+    /// Update the lease. `None` immediately blocks and removes all addresses.
     SetLease(Option<Lease>),
     /// Announce every address held again.
     Announce,
-    /// These interfaces matter to packages of this node, beside those that hold addresses. What is wrong with them is told by
-    /// [`IpEvent::DeadInterfaces`].
+    /// Monitor these interfaces in addition to those that hold addresses. [`IpEvent::DeadInterfaces`] reports their
+    /// faults.
     Watch(BTreeSet<String>),
-    /// Go on with these, which are up under the lease that was told before this.
+    /// Adopt active addresses after an in-place upgrade. [`Order::SetLease`] must come first.
     Adopt(Vec<(Place, IpResource)>),
-    /// Take away everything an earlier keeper life left (rule 5). Answered by [`IpEvent::Cleaned`].
+    /// Remove everything left by a previous keeper (rule 5). Answered by [`IpEvent::Cleaned`].
     CleanAll,
     /// Set the options for the next [`Order::Up`] or [`Order::Adopt`] of that place.
-    Configure {
-        /// Which resource.
-        place: Place,
-        /// Its options.
-        options: IpOptions,
-    },
+    Configure { place: Place, options: IpOptions },
 }
 
-/// Which order was done.
+/// The order to which an event refers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressAction {
     /// [`Order::Up`].
@@ -173,67 +161,46 @@ pub enum AddressAction {
     Down,
 }
 
-/// What happened.
+/// A report from the address worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IpEvent {
-    /// An address is set, guarded and shut, and the first probe is on its way.
-    Set {
-        /// Which resource.
-        place: Place,
-    },
+    /// The address is configured but still blocked, and probing has begun.
+    Set { place: Place },
     /// An order was carried out.
-    Done {
-        /// Which resource.
-        place: Place,
-        /// Which order.
-        act: AddressAction,
-    },
-    /// An order failed. After a failed `Up` nothing is left; after a failed `Down` the address is still there, and is tried
-    /// again.
+    Done { place: Place, act: AddressAction },
+    /// An order failed. A failed `Up` is rolled back. After a failed `Down`, the address remains and the worker
+    /// retries.
     Failed {
-        /// Which resource.
         place: Place,
-        /// Which order.
         act: AddressAction,
-        /// What happened, what still holds, what to do.
+        /// The error, its consequences and the remedy.
         why: String,
     },
-    /// An address ended without an order: it is shut and taken away.
-    Lapsed {
-        /// Which resource.
-        place: Place,
-        /// What ended it.
-        why: String,
-    },
-    /// Whether anything of an earlier life is left.
+    /// An address was blocked and removed without an order.
+    Lapsed { place: Place, why: String },
+    /// The result of [`Order::CleanAll`].
     Cleaned(Result<(), String>),
-    /// The interfaces that matter and at which no client reaches an address, all of them, each with what follows its name in
-    /// a sentence that says why.
+    /// All monitored interfaces that clients cannot reach, each with a predicate such as "has no carrier".
     DeadInterfaces(BTreeMap<String, String>),
-    /// Addresses that are up here and that other machines claim, all of them, each with that machine's hardware address.
+    /// All active addresses that another machine also claims, with that machine's MAC address.
     Contested(BTreeMap<IpAddr, String>),
-    /// Something an operator should read.
-    Note {
-        /// Which package it is about.
-        package: Option<PackageName>,
-        /// The sentence.
-        text: String,
-    },
+    /// A message for the operator.
+    Note { package: Option<PackageName>, text: String },
 }
 
-/// Why the worker did not start or take an order.
+/// Why the worker could not start or accept an order.
 #[derive(Debug, thiserror::Error)]
 pub enum IpError {
     /// The kernel lacks what the guard needs, or refuses it.
     #[error("floating addresses cannot be guarded on this node: {0}")]
     Netlink(#[from] NetlinkError),
-    /// No descriptor or thread.
+    /// A descriptor or thread cannot be created.
     #[error("cannot start the address worker: {0}")]
     Start(Errno),
-    /// Too many orders wait: the worker is held up.
+    /// The order queue is full.
     #[error("the address worker is busy ({ORDERS_MAX} requests are queued) and rejected the request; try again")]
     Busy,
-    /// Its thread has ended.
+    /// The worker thread has exited.
     #[error("the address worker has exited, so floating addresses will be blocked; restart the keeper")]
     Ended,
 }
@@ -244,7 +211,7 @@ impl IpError {
     }
 }
 
-/// The worker as the keeper's loop sees it. Dropping it ends its threads and leaves everything to run out by itself.
+/// The handle of the address worker. Dropping it stops the threads and leaves the lease element to expire.
 pub struct IpWorker {
     orders: Option<SyncSender<Order>>,
     wake: Arc<EventFd>,
@@ -294,10 +261,10 @@ impl IpWorker {
         Ok(Self { orders: Some(orders), wake, renewer, events, ready, thread: Some(thread) })
     }
 
-    /// Hands an order over; never waits.
+    /// Queues an order without blocking.
     ///
     /// # Errors
-    /// [`IpError::Busy`] or [`IpError::Ended`]; the order was not taken.
+    /// [`IpError::Busy`] or [`IpError::Ended`]. The order was not queued.
     pub fn order(&self, order: Order) -> Result<(), IpError> {
         match order {
             Order::SetLease(lease) => {
@@ -322,7 +289,7 @@ impl IpWorker {
         }
     }
 
-    /// The next event, if one waits. Read until none when the descriptor is readable.
+    /// The next pending event. When the descriptor is readable, call this until it returns `None`.
     pub fn next_event(&self) -> Option<IpEvent> {
         // Cleared before reading, so that an event sent meanwhile makes it readable again.
         let _ = self.ready.read();

@@ -1,30 +1,28 @@
-//! The hardware addresses of this host's own interfaces. On a network on which the host has two, the one hears what the
-//! other says, and that is nobody else's claim.
+//! The host's own MAC addresses. Two interfaces on one network receive each other's ARP packets, which must not count
+//! as conflicts.
 
 use crate::host::netlink::route::{Link, Route};
 use crate::host::tap::Mac;
 
-/// Looks them up when first asked for; made anew for each look at what was heard, because links change.
+/// A lazily filled cache. Create one per batch of packets, because links change.
 pub(super) struct OwnMacs<'a> {
     route: &'a mut Route,
     known: Option<Vec<Mac>>,
 }
 
 impl<'a> OwnMacs<'a> {
-    /// Nothing is looked up yet.
     pub fn new(route: &'a mut Route) -> Self {
         Self { route, known: None }
     }
 
-    /// True when an interface of this network namespace has that address and can speak now. If they cannot be listed,
-    /// the claim counts as somebody else's.
+    /// Whether an active interface in this network namespace has `mac`. False if the interfaces cannot be listed.
     pub fn have(&mut self, mac: Mac) -> bool {
         let route = &mut *self.route;
         self.known.get_or_insert_with(|| of(&route.links().unwrap_or_default())).contains(&mac)
     }
 }
 
-/// An interface that is down or without neighbours says nothing; its address is no excuse for anybody.
+/// Excludes interfaces that are down or do no neighbour discovery, because they cannot have sent the packet.
 fn of(links: &[Link]) -> Vec<Mac> {
     let speaking = links.iter().filter(|link| link.up && link.speaks());
     speaking.filter_map(|link| <[u8; 6]>::try_from(&link.mac[..]).ok().map(Mac)).collect()

@@ -1,8 +1,8 @@
-//! The addresses that this keeper life has set, on file in the run directory, so that the next life finds and deletes
-//! them even on a kernel that does not keep our mark (rule 5).
+//! Records the added addresses in the run directory, so that the next keeper can delete them even on a kernel without
+//! IFA_PROTO (rule 5).
 //!
-//! An address is recorded before it is set and struck off after it is deleted. The file needs no fsync: it matters
-//! after a crash of the keeper, not of the node, and it names the boot it belongs to.
+//! An address is recorded before it is added, and removed from the record after it is deleted. No fsync is needed: the
+//! file contains the boot id and matters only after a keeper crash, not a machine crash.
 
 use std::fs;
 use std::io::{self, Write};
@@ -15,7 +15,6 @@ use crate::host::own_files;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The record.
 #[derive(Debug)]
 pub(super) struct Record {
     path: PathBuf,
@@ -29,7 +28,8 @@ struct Content {
 }
 
 impl Record {
-    /// Reads what an earlier life left. A file that cannot be read counts as empty: the marks remain.
+    /// Reads the previous keeper's record. An unreadable file counts as empty, which leaves the IFA_PROTO tags as a
+    /// fallback.
     pub fn open(path: &Path) -> Self {
         let boot = fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned();
         let content = fs::read(path)
@@ -40,7 +40,6 @@ impl Record {
         Self { path: path.to_owned(), content }
     }
 
-    /// True when it lists this address.
     pub fn lists(&self, ip: IpAddr, prefix: u8) -> bool {
         self.content.addresses.contains(&(ip, prefix))
     }
@@ -48,7 +47,7 @@ impl Record {
     /// Adds an address.
     ///
     /// # Errors
-    /// When the file cannot be written: the address must not be set then.
+    /// The file cannot be written. The caller must not configure the address.
     pub fn add(&mut self, ip: IpAddr, prefix: u8) -> io::Result<()> {
         if self.lists(ip, prefix) {
             return self.write();
@@ -59,16 +58,16 @@ impl Record {
         })
     }
 
-    /// Strikes an address off.
+    /// Removes an address.
     ///
     /// # Errors
-    /// When the file cannot be written; the next life then looks for an address that is gone, which does no harm.
+    /// The file cannot be written. This is harmless: the next keeper looks for an address that is gone.
     pub fn remove(&mut self, ip: IpAddr, prefix: u8) -> io::Result<()> {
         self.content.addresses.retain(|entry| *entry != (ip, prefix));
         self.write()
     }
 
-    /// Strikes everything off.
+    /// Removes all addresses.
     ///
     /// # Errors
     /// As [`Record::remove`].

@@ -1,6 +1,5 @@
-//! The thread that keeps the lease element alive: grants, renews and deletes it, and does nothing else, so that only other
-//! nftables transactions can hold it up. There is one for all packages, since there is one lease: what it costs does not
-//! grow with them.
+//! The thread that grants, renews and deletes the lease element. It does nothing else, so only other nftables
+//! transactions can delay it. All packages share one element, as they share the lease, so the cost is constant.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
@@ -16,9 +15,9 @@ use crate::engine::HolderTime;
 use crate::host::netlink::nft::{Batch, BatchError, Nft, element};
 use crate::keeper::guard::{Next, Pace, Permitting, Renewal, Renewed, Slice, kernel_timeout};
 
-/// Calls that may wait for the thread.
+/// Capacity of the request queue.
 const CALLS_MAX: usize = 64;
-/// How often a first grant starts over when we are paused in the middle of it.
+/// Maximum attempts at a first grant, which a stall can invalidate.
 const GRANT_ATTEMPTS_MAX: u32 = 5;
 /// Longest wait with nothing to renew.
 const IDLE: Duration = Duration::from_secs(1);
@@ -39,26 +38,20 @@ pub(super) enum GrantError {
 }
 
 enum Call {
-    Grant {
-        standing: Standing,
-        reply: SyncSender<Result<u64, GrantError>>,
-    },
-    Revoke {
-        reply: SyncSender<Result<(), BatchError>>,
-    },
-    /// The lease has changed.
+    Grant { standing: Standing, reply: SyncSender<Result<u64, GrantError>> },
+    Revoke { reply: SyncSender<Result<(), BatchError>> },
     Look,
     End,
 }
 
-/// What a grant finds in the kernel.
+/// The element that a grant expects to find in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// The element of this thread, if it gave one out.
+    /// This thread's element, if it has granted one.
     Ours,
-    /// None: it went with the tables.
+    /// None, because the tables were recreated.
     Gone,
-    /// That of the program before, by which addresses are open.
+    /// The previous binary's element, which is keeping addresses reachable.
     Inherited,
 }
 
@@ -74,13 +67,13 @@ impl Shared {
     }
 }
 
-/// The thread's owner.
+/// Owns the thread, and stops it when dropped.
 pub(super) struct Renewer {
     caller: Caller,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Asks the thread; calls wait for the answer.
+/// Sends blocking requests to the thread.
 #[derive(Clone)]
 pub(super) struct Caller {
     calls: SyncSender<Call>,
@@ -89,7 +82,7 @@ pub(super) struct Caller {
 }
 
 impl Renewer {
-    /// Starts the thread; `lost` is told of every element that ends without an order.
+    /// Starts the thread. `lost` is called whenever the element is lost without a request.
     pub fn start(setup: &Setup, lost: Box<dyn Fn(Loss) + Send>) -> Result<Self, IpError> {
         let nft = Nft::open()?;
         let port = nft.port();
@@ -121,7 +114,7 @@ impl Renewer {
         self.caller.clone()
     }
 
-    /// Takes the newest lease. Never waits: a full queue means that the thread will look anyway.
+    /// Updates the lease without blocking. If the queue is full, the thread is about to wake anyway.
     pub fn set_lease(&self, lease: Option<Lease>) {
         *self.caller.shared.lease.lock().unwrap_or_else(PoisonError::into_inner) = lease;
         let _ = self.caller.calls.try_send(Call::Look);
@@ -143,7 +136,7 @@ impl Drop for Renewer {
 }
 
 impl Caller {
-    /// Port of its socket, whose ruleset events are ours.
+    /// The renewer's netlink port, which identifies its own ruleset events.
     pub fn port(&self) -> u32 {
         self.port
     }
@@ -153,17 +146,18 @@ impl Caller {
         self.shared.lease()
     }
 
-    /// Opens the addresses that may be open. Returns the number of the grant; it is the same while the element is there.
+    /// Ensures that the lease element exists. Returns the grant number, which stays the same while it does.
     pub fn grant(&self) -> Result<u64, GrantError> {
         self.ask_for_grant(Standing::Ours)
     }
 
-    /// The same after the element went with the tables: another grant, so that the loss of the one before is old news.
+    /// Grants an element after the tables were recreated. The new number makes pending reports about the old element
+    /// obsolete.
     pub fn grant_again(&self) -> Result<u64, GrantError> {
         self.ask_for_grant(Standing::Gone)
     }
 
-    /// The first grant after another program's: its element is replaced at once, so that nothing is shut in between.
+    /// Atomically replaces the previous binary's element after an in-place upgrade, so that no traffic is blocked.
     pub fn grant_in_place(&self) -> Result<u64, GrantError> {
         self.ask_for_grant(Standing::Inherited)
     }
@@ -174,7 +168,7 @@ impl Caller {
         answer.recv().unwrap_or(Err(GrantError::Ended))
     }
 
-    /// Shuts every address, whether they are open or not.
+    /// Deletes the element, if there is one, which blocks every address.
     pub fn revoke(&self) -> Result<(), BatchError> {
         let (reply, answer) = mpsc::sync_channel(1);
         let ended = || BatchError::RefusedWhole(Errno::ESRCH);
@@ -232,7 +226,7 @@ impl Keep {
         next_look.map_or(IDLE, |next| next.since(self.looked_at).min(IDLE))
     }
 
-    /// Returns when to look again; none if there is no element.
+    /// Returns the time of the next check; `None` if there is no element.
     fn look_at_element(&mut self, lease: &Lease) -> Option<HolderTime> {
         let opened = self.open.as_ref()?;
         let pace = Pace::of(lease.ttl);
@@ -250,7 +244,7 @@ impl Keep {
 
     fn renew(&mut self, renewal: Renewal, before: HolderTime, lease: &Lease, pace: &Pace) -> Option<HolderTime> {
         let outcome = self.commit(&element::renew(self.timeout(renewal.length())));
-        // Read after the acknowledgement: the commit came before it.
+        // Read after the acknowledgement, so this is an upper bound on the commit time.
         let after = self.clock.now();
         let opened = self.open.as_mut()?;
         let cause = match outcome {
@@ -263,7 +257,7 @@ impl Keep {
                 opened.slice.unknown(renewal, after);
                 return Some(after + pace.tight);
             }
-            // Nothing changed; there is time to try again until the element runs out.
+            // Nothing changed. Retry until the element expires.
             Err(e @ (BatchError::Refused(_) | BatchError::RefusedWhole(_))) => {
                 if after < opened.slice.bound() {
                     return Some(after + pace.tight);
@@ -275,9 +269,9 @@ impl Keep {
         None
     }
 
-    /// An element has ended. Deleted again, since it may be there in one of the tables, or have been acknowledged after its
-    /// bound. While the lease goes on a new grant opens the addresses again, and what they had of connections goes on too;
-    /// that one ran out is no reason to take anything down.
+    /// Handles a lost element. It is deleted first, because it may remain in one of the tables or have been
+    /// acknowledged after its bound. If the lease is still valid, a new element unblocks the addresses and their
+    /// connections survive.
     fn lose(&mut self, cause: Cause) {
         let _ = self.shut();
         let Some(Opened { grant, .. }) = self.open.take() else { return };
@@ -304,7 +298,7 @@ impl Keep {
         Ok(self.grants)
     }
 
-    /// The first grant, compare-and-set through the permit, which `exchange` uses up.
+    /// Creates the element by a compare-and-set against a permit, which `exchange` consumes.
     fn first_grant(&mut self, exchange: fn(Duration) -> Batch) -> Result<Slice, GrantError> {
         for _ in 0..GRANT_ATTEMPTS_MAX {
             let lease = self.shared.lease().ok_or(GrantError::NoLease)?;
@@ -320,7 +314,7 @@ impl Keep {
                         return Ok(slice);
                     }
                 }
-                // The permit has run out, or an old element is in the way, or we cannot know.
+                // The permit has expired, an old element exists, or the outcome is unknown.
                 Err(BatchError::Refused(all))
                     if all.iter().all(|(_, e)| matches!(e, Errno::ENOENT | Errno::EEXIST)) => {}
                 Err(BatchError::Unknown(_)) => {}
@@ -332,12 +326,12 @@ impl Keep {
     }
 
     fn permit(&mut self, length: Duration) -> Result<(), BatchError> {
-        // One left from an attempt that was given up must not stand in for the new one: its bound is not known.
+        // Clear any permit from an abandoned attempt, because its bound is unknown.
         self.commit(&element::clear_permit())?;
         self.commit(&element::permit(self.timeout(length)))
     }
 
-    /// Deletes the element in every table; that there is none is no error.
+    /// Deletes the element from every table. A missing element is not an error.
     fn shut(&mut self) -> Result<(), BatchError> {
         let mut outcome = Ok(());
         for batch in element::revoke() {
@@ -354,7 +348,7 @@ impl Keep {
         kernel_timeout(length, self.clock.slow())
     }
 
-    /// Commits and keeps the longest time it took.
+    /// Commits a batch and tracks the longest transaction time.
     fn commit(&mut self, batch: &Batch) -> Result<(), BatchError> {
         let before = self.clock.now();
         let outcome = self.nft.commit(batch);

@@ -1,4 +1,4 @@
-//! What others do to the guard: a flushed ruleset is put back, and a renamed interface hooked again.
+//! Repairs the guard after external changes, such as a flushed ruleset or a renamed interface.
 
 use super::worker::Worker;
 use crate::host::netlink::nft::{BatchError, Shape};
@@ -6,8 +6,8 @@ use crate::host::netlink::route::Link;
 use crate::keeper_protocol::Place;
 
 impl Worker {
-    /// Someone else has changed our tables, or may have: look, and put everything back if it is not as it was left. Nothing
-    /// is shut, and nobody blamed, for what has not happened.
+    /// Verifies the tables after another process may have changed them. They are rebuilt, with a warning, only if they
+    /// differ.
     pub fn repair_ruleset(&mut self) {
         if self.guard_lock.is_none() {
             return;
@@ -16,11 +16,11 @@ impl Worker {
             return self.take_copies_away();
         }
         let began = self.now();
-        // What cannot be looked at is put back all the same.
+        // Tables that cannot be read are rebuilt too.
         if self.nft.holds(&self.shape) == Ok(true) {
             return;
         }
-        // Twice, because what the kernel lacked may have been memory.
+        // Try twice, in case the kernel was briefly out of memory.
         if let Err(e) = self.rebuild(self.shape.clone()).or_else(|_| self.rebuild(self.shape.clone())) {
             let why = format!(
                 "cannot restore the guard's rules after another process changed them: {e}; the address was removed"
@@ -39,8 +39,8 @@ impl Worker {
         );
     }
 
-    /// Somebody loaded a ruleset that was saved while addresses were guarded (at boot, say). Nothing is guarded now, and
-    /// nobody else would ever take that copy away.
+    /// Removes guard tables that came from a saved ruleset, for example at boot. No address is guarded now, so nothing
+    /// else would remove them.
     fn take_copies_away(&mut self) {
         if self.nft.tables().is_ok_and(|tables| tables.is_empty()) {
             return;
@@ -55,9 +55,8 @@ impl Worker {
         self.note(None, text);
     }
 
-    /// Makes the whole guard anew, shut, and then lets everybody be open again who was; which the lease bounds as ever.
-    /// Where it takes several transactions the element is there from the first one on, so that the addresses of the later
-    /// ones go from no guard to an open one.
+    /// Recreates the ruleset without an element, and then grants one within the lease if there was one before. If the
+    /// rebuild takes several transactions, the grant follows the first, so addresses in later ones are never blocked.
     pub fn rebuild(&mut self, next: Shape) -> Result<(), BatchError> {
         let (renewer, was_open) = (&self.renewer, self.grant.is_some());
         let mut granted = None;
@@ -77,7 +76,8 @@ impl Worker {
         Ok(())
     }
 
-    /// A renamed interface opens the guard: hook it again under its new name, or take its addresses away.
+    /// Renaming an interface detaches the guard. Reattaches it under the new name, or else removes the interface's
+    /// addresses.
     pub fn hook_again(&mut self, old: &str, link: &Link, places: &[Place]) {
         let mut next = self.shape.clone();
         next.devices.insert(link.index, link.name.clone());

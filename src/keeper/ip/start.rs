@@ -1,5 +1,5 @@
-//! Taking an address over: drop rules, address without DAD, probes, element, announcements; in this order, so that
-//! nothing answers on the address before this node may.
+//! Takes over an address: adds drop rules, adds the address without DAD, probes for duplicates, grants the element and
+//! announces. This order keeps the address from responding before this node may use it.
 
 use std::time::Duration;
 
@@ -19,17 +19,17 @@ use crate::keeper_protocol::Place;
 use crate::package::IpResource;
 use crate::package::kind::IpOptions;
 
-/// When each probe goes out, counted from the one before. RFC 5227's own timing would take 4–7 s.
+/// The delay before each probe. The timing of RFC 5227 would take 4–7 s.
 const PROBES: [Duration; 2] = [Duration::ZERO, Duration::from_millis(10)];
-/// From the last probe to the verdict; 25 ms from the first.
+/// How long to wait for a reply after the last probe. Probing takes 25 ms in total.
 const PROBE_WAIT: Duration = Duration::from_millis(15);
 
 const ANOTHER_KEEPER: &str = "another pkgctl on this machine already guards addresses, and the two would overwrite each other's rules; \
      nothing was started. Stop the other instance (pgrep -a pkgctl), or run this package on a separate machine";
 
 impl Worker {
-    /// Begins to take an address over. Answered now or once the probes are over, of which a vacated one needs none: what they
-    /// protect from was looked for while its last owner had it.
+    /// Begins a takeover. The result is reported immediately or after the probes. A `vacated` address is not probed,
+    /// because its previous owner was watching for duplicates.
     pub fn start(&mut self, place: Place, ip: IpResource, vacated: bool) {
         self.retry_stuck();
         let options = self.configured.remove(&place).unwrap_or_default();
@@ -75,7 +75,7 @@ impl Worker {
         }
     }
 
-    /// What could not be deleted earlier may go now; what still cannot stays shut.
+    /// Retries failed removals. Addresses that still cannot be removed stay blocked.
     fn retry_stuck(&mut self) {
         let stuck = self.held.iter().filter(|(_, held)| matches!(held.phase, Phase::Stuck { .. }));
         for place in stuck.map(|(place, _)| place.clone()).collect::<Vec<_>>() {
@@ -83,7 +83,7 @@ impl Worker {
         }
     }
 
-    /// Everything up to the first probe. On an error nothing is left.
+    /// Performs all steps before the first probe, and rolls them back on an error.
     fn set(&mut self, place: &Place, ip: &IpResource, options: IpOptions, vacated: bool) -> Result<(), String> {
         self.check_free(place, ip)?;
         if !self.claim()? {
@@ -122,11 +122,11 @@ impl Worker {
         if let Some(why) = self.add_listed_routes(place).err().filter(|_| is_reached) {
             return Err(self.undo_start(place, why));
         }
-        // Probes, or the verdict, follow in the next turn of the loop, within microseconds.
+        // The next loop iteration, microseconds later, probes or unblocks the address.
         Ok(())
     }
 
-    /// The same address under another place: another package, or an older ownership that has not been stopped.
+    /// Fails if another resource holds the address, or another ownership of the package still holds any address.
     fn check_free(&self, place: &Place, ip: &IpResource) -> Result<(), String> {
         let other = self.held.iter().find(|(_, held)| held.ip.address == ip.address);
         if let Some((other, _)) = other {
@@ -147,11 +147,11 @@ impl Worker {
         }
     }
 
-    /// The interface, and whether anybody is there to be asked. One that carries nothing now holds its address all the same:
-    /// where a package runs is decided by who knows of all nodes, and what else it has may be reached.
+    /// Returns the interface and whether it is connected. A disconnected interface still gets the address: placement is
+    /// the planner's decision, and the package's other resources may be reachable.
     fn usable_link(&mut self, device: &str) -> Result<(Link, bool), String> {
         let links = self.route.links().map_err(|e| format!("cannot list interfaces: {e}; nothing was started"))?;
-        // Not into what events tell: their news would be none then.
+        // Do not update `self.interfaces`, or pending link events would no longer look like changes.
         let links = Interfaces::of(links);
         let Some(link) = links.named(device) else {
             let names: Vec<_> = links.iter().filter(|l| !l.loopback).map(|l| l.name.as_str()).collect();
@@ -170,9 +170,8 @@ impl Worker {
         }
     }
 
-    /// An address that an interface of this node has already, not by us. On another interface than ours the probes could
-    /// not tell: what our own interfaces say is no claim. It would outlast our lease there, unguarded. Answers what there is
-    /// otherwise.
+    /// Fails if a local interface already has the address, where it would outlive the lease unguarded. Probes cannot
+    /// detect this, because they ignore local interfaces. Otherwise returns all local addresses.
     fn absent(&mut self, ip: &IpResource) -> Result<Vec<Address>, String> {
         let all = self.route.addresses().map_err(|e| format!("cannot list addresses: {e}; nothing was started"))?;
         let Some(found) = all.iter().find(|address| address.ip == ip.address) else { return Ok(all) };
@@ -201,7 +200,7 @@ impl Worker {
         })
     }
 
-    /// Sends the next probe, or gives the verdict: nobody answered.
+    /// Sends the next probe, or unblocks the address if the last one went unanswered.
     pub fn probe_further(&mut self, place: &Place, sent: usize) {
         let now = self.now();
         let Some(held) = self.held.get_mut(place) else { return };
@@ -221,7 +220,7 @@ impl Worker {
         }
     }
 
-    /// The element, then the announcements.
+    /// Unblocks and announces the address.
     fn admit(&mut self, place: &Place) {
         if let Err(why) = self.open_path(place) {
             return self.give_up_start(place, why);
@@ -250,13 +249,13 @@ impl Worker {
         Ok(())
     }
 
-    /// Undoes a start and says why.
+    /// Rolls back a start and reports the failure.
     pub fn give_up_start(&mut self, place: &Place, why: String) {
         let why = self.undo_start(place, why);
         self.failed(place, AddressAction::Up, why);
     }
 
-    /// Removes the address, and adds a failure of that to the reason.
+    /// Removes the address, and appends any cleanup error to `why`.
     fn undo_start(&mut self, place: &Place, why: String) -> String {
         match self.take_away(place) {
             Ok(()) => why,
@@ -281,7 +280,7 @@ fn remedy(fault: &InterfaceFault) -> String {
         InterfaceFault::Loopback => {
             ", which clients cannot reach; specify an interface on the client network".to_owned()
         }
-        // Its own interfaces are what the network is at, and this one is only the switch.
+        // The master is only the Open vSwitch datapath. Addresses belong on its internal interfaces.
         InterfaceFault::Port { of: (_, kind) } if kind == "openvswitch" => {
             "; specify the switch's internal interface that has an address on this network (ovs-vsctl show)".to_owned()
         }
@@ -290,7 +289,7 @@ fn remedy(fault: &InterfaceFault) -> String {
     }
 }
 
-/// Replaces the probing tap with one that only sends. `contest` detects later conflicts.
+/// Replaces the probing tap with one that only sends. `conflicts` detects later duplicates.
 pub(super) fn settle(held: &mut Held, closer: &Closer) {
     if held.link.speaks()
         && held.options.announce.is_arp()

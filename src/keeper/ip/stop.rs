@@ -1,4 +1,4 @@
-//! Giving an address up, by order or because its element has ended.
+//! Releases an address, on request or because the lease element was lost.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use crate::host::netlink::nft::{Path, Seat};
 use crate::host::netlink::route::host_prefix;
 use crate::keeper_protocol::Place;
 
-/// For so long an address that is to go waits for the end of its connections. It is open until then, and bounded by the lease.
+/// How long a stop waits for connections to be closed. The address stays reachable meanwhile, subject to the lease.
 const CONNECTIONS_WITHIN: Duration = Duration::from_millis(500);
-/// From one attempt to delete an address to the next.
+/// Retry interval after a failed removal.
 const RETRY: Duration = Duration::from_millis(250);
 
 impl Worker {
-    /// A planned stop: the address's sockets are destroyed while the guard is open, so that clients see a reset and come
-    /// back at once; then it is deleted. A resource that holds nothing has been stopped.
+    /// Begins a graceful stop. Sockets are destroyed while the address is still reachable, so that clients receive a
+    /// reset and reconnect immediately. Succeeds if the address is not held.
     pub fn stop(&mut self, place: &Place) {
         match self.held.get(place).map(|held| (held.phase, held.ip.address)) {
             None => return self.done(place, AddressAction::Down),
@@ -33,7 +33,7 @@ impl Worker {
         self.take_down(place);
     }
 
-    /// Goes on with those whose connections have ended.
+    /// Completes the stops whose connections have been closed.
     pub fn hear_of_connections(&mut self) {
         while let Some(ended) = self.connections.ended() {
             if let Some(trouble) = ended.trouble {
@@ -47,10 +47,11 @@ impl Worker {
         }
     }
 
-    /// The end of a planned stop.
+    /// Completes a graceful stop.
     pub fn take_down(&mut self, place: &Place) {
         self.leaving.remove(place);
-        // Open until it is gone: the lease still bounds it, and what comes next waits for the address, not for our rules.
+        // Delete without blocking first: the lease still applies, and the next step waits only for the address, not for
+        // the rules.
         match self.delete(place).or_else(|_| self.withdraw(place)) {
             Ok(()) => {
                 self.done(place, AddressAction::Down);
@@ -63,15 +64,15 @@ impl Worker {
         }
     }
 
-    /// An address that ended: its element is gone, or its interface. The sockets go too: a connection from before must
-    /// not come back to life with the address.
+    /// Removes an address that has lost its element or interface. Its sockets are destroyed too, so that old
+    /// connections cannot resume if the address returns.
     pub fn lapse(&mut self, place: &Place, why: &str) {
         let Some(held) = self.held.get(place) else { return };
         let (address, phase) = (held.ip.address, held.phase);
         let left = self.take_away(place).err();
         self.connections.end(address);
         if self.leaving.remove(place).is_some() {
-            // That was asked for.
+            // A stop was in progress, so report its result.
             return left.map_or_else(
                 || self.done(place, AddressAction::Down),
                 |left| self.failed(place, AddressAction::Down, left),
@@ -81,12 +82,12 @@ impl Worker {
         match phase {
             Phase::Up(_) | Phase::Away { .. } => self.lapsed(place, why),
             Phase::Probing { .. } => self.failed(place, AddressAction::Up, why),
-            // Its end has been told.
+            // Already reported.
             Phase::Stuck { .. } => {}
         }
     }
 
-    /// Every address that was open: the element that they had in common is gone.
+    /// Removes all active addresses, because their shared element is gone.
     pub fn lapse_all(&mut self, why: &str) {
         self.grant = None;
         let open = self.held.iter().filter(|(_, held)| held.is_up());
@@ -95,8 +96,8 @@ impl Worker {
         }
     }
 
-    /// Shut, delete, unguard; in this order, so that the address is never unguarded. On an error the address is still there,
-    /// and still held: it is tried again.
+    /// Blocks the address, deletes it and then removes its rules, so that it is never unguarded. On an error, the
+    /// address stays held and the removal is retried.
     pub fn take_away(&mut self, place: &Place) -> Result<(), String> {
         match self.withdraw(place) {
             Ok(()) => self.clear(place),
@@ -115,7 +116,7 @@ impl Worker {
         }
     }
 
-    /// Nothing of an address that is gone is left here; with the node's last, the lease element goes too.
+    /// Removes the record and rules of a deleted address, and the lease element if it was the last address.
     fn clear(&mut self, place: &Place) {
         let ip = self.held.get(place).map(|held| held.ip.address);
         if let Some(Err(e)) = ip.map(|ip| self.record.remove(ip, host_prefix(ip))) {
@@ -129,7 +130,8 @@ impl Worker {
         self.forget(place);
     }
 
-    /// Even if the kernel refuses now, the renewals have ended and the element runs out within a slice.
+    /// Revokes the element if only one address is held. Even if that fails, renewals stop and the element expires
+    /// within a slice.
     fn revoke_with_last(&mut self) {
         if self.held.len() == 1
             && self.grant.take().is_some()
@@ -139,10 +141,10 @@ impl Worker {
         }
     }
 
-    /// Shuts and deletes an address.
+    /// Blocks and deletes an address.
     fn withdraw(&mut self, place: &Place) -> Result<(), String> {
         let Some(ip) = self.held.get(place).map(|held| held.ip.clone()) else { return Ok(()) };
-        // Whatever comes of it: an address that is up and cannot be shut would go on answering after the lease's end.
+        // Delete it even if blocking fails, because it would otherwise keep responding after the lease expires.
         let shut = self.shut(place);
         self.delete(place).map_err(|e| {
             let state = match shut {
@@ -162,8 +164,8 @@ impl Worker {
         })
     }
 
-    /// Deletes an address wherever it is. Somebody may have added it once more meanwhile, with its subnet or on another
-    /// interface; that would outlast the lease, with no guard.
+    /// Deletes every instance of an address. Another process may have added it again, with a subnet prefix or on
+    /// another interface, where it would outlive the lease unguarded.
     fn delete(&mut self, place: &Place) -> Result<(), String> {
         let Some((ip, index)) = self.held.get(place).map(|held| (held.ip.address, held.link.index)) else {
             return Ok(());
@@ -179,21 +181,20 @@ impl Worker {
         })
     }
 
-    /// The address is open to nobody any more.
+    /// Blocks all traffic of an address.
     fn shut(&mut self, place: &Place) -> Result<(), String> {
         let Some(held) = self.held.get(place) else { return Ok(()) };
         let (address, device) = (held.ip.address, held.link.index);
         let mut next = self.shape.clone();
         next.addresses.insert(address, Seat { device, path: Path::Shut });
         self.reshape(next).map_err(|e| {
-            // That shuts it as well.
+            // If this is the only address, revoking the element blocks it too.
             self.revoke_with_last();
             format!("{address} could not be blocked: {e}")
         })
     }
 
-    /// Rules of an address that is gone. Whatever the kernel refuses here is in nobody's way, and goes with the next
-    /// change.
+    /// Removes the rules of a deleted address. Rules that cannot be removed now are harmless.
     pub fn take_rules_away(&mut self, place: &Place) {
         let Some(held) = self.held.get(place) else { return };
         let mut others = self.held.iter().filter(|(other, _)| *other != place);
@@ -207,7 +208,6 @@ impl Worker {
         }
     }
 
-    /// Takes an address off the books.
     pub fn forget(&mut self, place: &Place) {
         self.held.remove(place);
     }

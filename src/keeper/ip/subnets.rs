@@ -1,5 +1,5 @@
-//! The routes to the subnets of the addresses held: each is there while any address of ours in its subnet is, and goes with
-//! the last. Behind the routes of the node's own addresses they count for nothing, so those may come and go meanwhile.
+//! Keeps a route to each subnet that contains a floating address. These routes have a lower priority than those of the
+//! node's own addresses, which can therefore come and go independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,15 +12,14 @@ use crate::host::netlink::subnet::{Subnet, SubnetRoute};
 use crate::keeper_protocol::Place;
 
 impl Worker {
-    /// Makes the routes what the addresses held ask for, as if `but` were gone already: its subnet's route is another's then,
-    /// before the kernel takes away what had that address as its source.
-    /// `again`: somebody may have taken away what we made.
+    /// Updates the routes to match the held addresses except `but`. This gives a route a new source before the kernel
+    /// would delete it together with `but`. `again` re-adds known routes, which another process may have deleted.
     pub fn mind_routes(&mut self, all: &[Address], but: Option<&Place>, again: bool) {
         let wanted = self.wanted_routes(all, but);
         for route in wanted.iter().filter(|route| again || !self.routes.contains(route)).copied().collect::<Vec<_>>() {
             match self.route.add_route(&route) {
                 Ok(()) => drop(self.routes.insert(route)),
-                // Its coming up brings us here again.
+                // Retried when the interface comes up.
                 Err(e) if matches!(e.refusal(), Some(Errno::ENETDOWN | Errno::ENODEV)) => {}
                 Err(e) => self.note(None, format!("{e}; this node may be unable to reach clients on that subnet")),
             }
@@ -41,14 +40,15 @@ impl Worker {
                 sources.entry((held.link.index, subnet)).or_default().push(held.ip.address);
             }
         }
-        // A smaller net goes first, whatever its metric: the node would speak to a part of its own network as a package.
+        // A longer prefix wins regardless of metric, so the node would use a floating source address for part of its
+        // own network.
         let ours: BTreeSet<IpAddr> = self.held.values().map(|held| held.ip.address).collect();
         let own: Vec<&Address> = all.iter().filter(|address| !ours.contains(&address.ip)).collect();
         sources.retain(|(index, subnet), _| !own.iter().any(|a| a.index == *index && subnet.is_inside(a)));
         let route = |((index, to), ips): (&(u32, Subnet), &Vec<IpAddr>)| {
             let present = self.routes.iter().find(|route| (route.index, route.to) == (*index, *to));
             let present = present.and_then(|route| route.source).filter(|source| ips.contains(source));
-            // IPv6 chooses the source by itself, and a floating address last.
+            // IPv6 selects the source automatically, and prefers other addresses to floating ones.
             let source = present.or_else(|| ips.first().copied()).filter(IpAddr::is_ipv4);
             SubnetRoute { to: *to, index: *index, table: self.interfaces.table_of(*index), source }
         };

@@ -1,4 +1,5 @@
-//! Says on the network that addresses are here, and never after the lease's end: announcements pass no hook of the guard.
+//! Sends address announcements. They bypass the guard's hooks, so a timed socket keeps them from leaving after the
+//! lease expires.
 
 use std::cell::RefCell;
 
@@ -9,11 +10,11 @@ use crate::host::timed::TimedSocket;
 use crate::keeper::guard::horizon;
 
 thread_local! {
-    /// What announcements leave through: a socket that works on the thread that opened it.
+    /// The timed socket works only on the thread that opened it.
     static SOCKET: RefCell<Option<TimedSocket>> = const { RefCell::new(None) };
 }
 
-/// Announces now. An interface that does not take it is down; its coming back announces again.
+/// Errors are ignored: the interface is down, and the address is announced again when it comes up.
 pub(super) fn announce(held: &Held, lease: &Caller, clock: &Clock) {
     let (Some(tap), Some(lease)) = (&held.tap, lease.lease()) else { return };
     SOCKET.with_borrow_mut(|socket| {

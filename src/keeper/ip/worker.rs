@@ -35,15 +35,15 @@ use crate::keeper_protocol::Place;
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, PackageName};
 
-/// Packets read from one tap before the others get their turn.
+/// Maximum packets read from one tap at a time.
 pub(super) const PACKETS_MAX: usize = 64;
 
-/// Said once, at the start.
+/// Logged once at startup.
 const ARP_UNFILTERED: &str = "this kernel cannot filter ARP (nftables family arp, CONFIG_NF_TABLES_ARP): floating addresses are guarded on \
      their own interface, but a second interface on the same network would keep answering ARP requests for them \
      after the lease expires. If this node has such an interface, set net.ipv4.conf.all.arp_ignore = 1";
 
-/// What reaches the thread, and the descriptor that says so.
+/// The thread's input channels, and the eventfd that signals them.
 pub(super) struct Inboxes {
     pub orders: Receiver<Order>,
     pub losses: Receiver<Loss>,
@@ -59,23 +59,22 @@ pub(super) struct Worker {
     pub record: Record,
     pub closer: Closer,
     pub connections: Connections,
-    /// Addresses that go once their connections have ended, or at that time.
+    /// Addresses waiting for their connections to close, each with the time at which it is removed regardless.
     pub leaving: BTreeMap<Place, HolderTime>,
-    /// What the kernel has of the guard.
+    /// The guard's current ruleset in the kernel.
     pub shape: Shape,
-    /// Every address that is up or on its way.
     pub held: BTreeMap<Place, Held>,
     /// The options of addresses that are about to be started or adopted.
     pub configured: BTreeMap<Place, IpOptions>,
-    /// The grant by which addresses are open.
+    /// The number of the current grant, if the lease element exists.
     pub grant: Option<u64>,
     pub interfaces: Interfaces,
-    /// Routes to the subnets of addresses held, as far as we made them.
+    /// The subnet routes added by this worker.
     pub routes: BTreeSet<SubnetRoute>,
     pub rules: RulesetWatch,
     /// None while another keeper of this machine guards its addresses.
     pub guard_lock: Option<GuardLock>,
-    /// What was said last of addresses that others claim.
+    /// The conflicts last reported.
     pub contested: BTreeMap<IpAddr, String>,
     pub conflicts: ConflictWatch,
     links: RouteWatch,
@@ -83,13 +82,13 @@ pub(super) struct Worker {
     tell: Box<dyn Fn(IpEvent) + Send>,
 }
 
-/// An address that is up or on its way.
+/// An address that is starting, active or being removed.
 pub(super) struct Held {
     /// Its device is always a name.
     pub ip: IpResource,
     pub options: IpOptions,
     pub link: Link,
-    /// None on an interface without neighbours to ask or tell.
+    /// The packet socket for probes and announcements; `None` where ARP and neighbour discovery are not used.
     pub tap: Option<Minded>,
     pub phase: Phase,
     pub conflict_noted: Option<HolderTime>,
@@ -98,7 +97,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Whether it was opened, and nobody has given it up since.
+    /// Whether the address has been unblocked and not released since.
     pub fn is_up(&self) -> bool {
         match self.phase {
             Phase::Up(_) | Phase::Away { .. } => true,
@@ -106,38 +105,38 @@ impl Held {
         }
     }
 
-    /// Whether it went away with an interface of that name.
+    /// Whether the address is waiting for an interface with this name to return.
     pub fn awaits(&self, link: &Link) -> bool {
         matches!(self.phase, Phase::Away { .. }) && self.link.index == 0 && self.ip.device == link.name
     }
 }
 
-/// How far it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Set, guarded and shut; waiting whether someone answers the probes.
+    /// Configured but blocked, and waiting for replies to the probes.
     Probing {
         /// Probes sent.
         sent: usize,
-        /// When the next is due, or the verdict.
+        /// When to send the next probe or unblock the address.
         due: HolderTime,
     },
-    /// Open.
+    /// Reachable.
     Up(Announcing),
-    /// Open as well, but on no interface: its own is down or gone, or takes no addresses now, and brings it back.
+    /// Unblocked but not configured, because its interface is down, missing or rejects addresses. Restored when the
+    /// interface recovers.
     Away {
-        /// When it is given up, where the interface is there.
+        /// When to abandon the address, if the interface is up but rejects it.
         until: Option<HolderTime>,
     },
-    /// Given up, but the kernel would not let go of it.
+    /// Released, but the kernel refused to delete it.
     Stuck {
-        /// When it is tried again, if nobody does before.
+        /// The latest time of the next attempt.
         retry: HolderTime,
     },
 }
 
 impl Phase {
-    /// When something is to be done for the address.
+    /// When the address next needs attention.
     fn due(self) -> Option<HolderTime> {
         match self {
             Phase::Probing { due, .. } => Some(due),
@@ -158,7 +157,7 @@ impl Worker {
     ) -> Result<Self, IpError> {
         let nft = Nft::open()?;
         let rules = RulesetWatch::open(&[nft.port(), renewer.port()])?;
-        // Watched before they are looked at, so that no change is missed.
+        // Subscribe before listing, so that no change is missed.
         let mut route = Route::open()?;
         let links = RouteWatch::open(&route)?;
         let interfaces = Interfaces::of(route.links()?);
@@ -187,7 +186,7 @@ impl Worker {
         })
     }
 
-    /// Works until the keeper's end of the channel is gone.
+    /// Runs until the order channel is closed.
     pub fn run(&mut self) {
         if self.nft.lacks_arp() {
             self.note(None, ARP_UNFILTERED.into());
@@ -198,9 +197,9 @@ impl Worker {
                 Vec::new()
             });
             let _ = self.inboxes.wake.read();
-            // First, because a guard cannot be put back that names an interface which is gone.
+            // Links come first, because a ruleset that names a missing interface cannot be restored.
             self.look_at_links();
-            // Then this, so that an element that someone's flush took away is not mistaken for one that ran out.
+            // The ruleset comes before losses, so that a flushed element is not mistaken for an expired one.
             self.look_at_ruleset();
             while let Ok(loss) = self.inboxes.losses.try_recv() {
                 self.lost(&loss);
@@ -217,7 +216,6 @@ impl Worker {
         }
     }
 
-    /// The present reading of the holder's clock.
     pub fn now(&self) -> HolderTime {
         self.clock.now()
     }
@@ -250,11 +248,11 @@ impl Worker {
         (self.tell)(IpEvent::Cleaned(outcome));
     }
 
-    /// Makes the kernel's guard `next`. If the kernel refuses the change (its rules are not what we think they are), or does
-    /// not say what became of it, the guard is made anew.
+    /// Changes the guard's ruleset to `next`. Rebuilds it if the kernel refuses the incremental change, which implies
+    /// unexpected rules, or if the outcome is unknown.
     ///
     /// # Errors
-    /// What was to be shut may be open, and what was to be guarded unguarded: an address that is there must go.
+    /// The address may be unblocked or unguarded, so the caller must remove it.
     pub fn reshape(&mut self, next: Shape) -> Result<(), BatchError> {
         if next == self.shape {
             return Ok(());
@@ -268,7 +266,8 @@ impl Worker {
         }
     }
 
-    /// Answers whose taps have heard something: with many addresses a look at every tap would take longer than all else.
+    /// Waits for events and returns the resources whose taps are readable. Reading every tap would be too slow with
+    /// many addresses.
     fn wait(&self) -> Result<Vec<Place>, Errno> {
         let mut fds = vec![
             PollFd::new(self.inboxes.wake.as_fd(), PollFlags::POLLIN),
@@ -304,7 +303,7 @@ impl Worker {
             Ok(false) => {}
             Ok(true) => {
                 self.repair_ruleset();
-                // What came meanwhile may have been read already, so that nothing else would wake this thread for it.
+                // The repair may have read further events from the socket, so force another iteration.
                 let _ = self.inboxes.wake.write(1);
             }
             Err(e) => self.note(None, watch_failed(&e)),
@@ -318,7 +317,7 @@ impl Worker {
         }
     }
 
-    /// False when there will be no more.
+    /// Executes the queued orders. Returns false once the channel is closed.
     fn take_orders(&mut self) -> bool {
         loop {
             match self.inboxes.orders.try_recv() {
@@ -332,7 +331,7 @@ impl Worker {
                 Ok(Order::Configure { place, options }) => drop(self.configured.insert(place, options)),
                 Ok(Order::Adopt(addresses)) => self.adopt(addresses),
                 Ok(Order::CleanAll) => self.clean_all(),
-                // The handle gives it to the renewer.
+                // `IpWorker::order` sends this directly to the renewer.
                 Ok(Order::SetLease(_)) => {}
                 Err(TryRecvError::Empty) => return true,
                 Err(TryRecvError::Disconnected) => return false,
@@ -340,10 +339,10 @@ impl Worker {
         }
     }
 
-    /// The lease element ended without an order.
+    /// Handles the unexpected loss of the lease element.
     fn lost(&mut self, loss: &Loss) {
         if self.grant != Some(loss.grant) {
-            // Old news: the guard was made anew since.
+            // Obsolete: the guard has been rebuilt since.
         } else if loss.mended {
             self.note(
                 None,
@@ -357,7 +356,7 @@ impl Worker {
         }
     }
 
-    /// Probes, verdicts and announcements that are due.
+    /// Performs the probes, announcements, removals and retries that are due.
     fn tick(&mut self) {
         self.follow_contests();
         let now = self.now();
@@ -367,12 +366,12 @@ impl Worker {
         }
         let due = self.held.iter().filter(|(_, held)| held.phase.due().is_some_and(|due| due <= now));
         for place in due.map(|(place, _)| place.clone()).collect::<Vec<_>>() {
-            // A claim that has come meanwhile counts before the verdict.
+            // Process pending replies before concluding that the address is free.
             self.listen(&place);
             match self.held.get(&place).map(|held| held.phase) {
                 Some(Phase::Probing { sent, due }) if due <= self.now() => self.probe_further(&place, sent),
                 Some(Phase::Up(announcing)) => self.announce_further(&place, announcing),
-                // Whoever gave it up has been told, and may not ask again.
+                // The failure has been reported, and the core might not request the removal again.
                 Some(Phase::Stuck { retry }) if retry <= self.now() => drop(self.take_away(&place)),
                 Some(Phase::Away { until: Some(until) }) if until <= self.now() => self.compare(),
                 Some(Phase::Probing { .. } | Phase::Away { .. } | Phase::Stuck { .. }) | None => {}
@@ -392,7 +391,7 @@ impl Worker {
         }
     }
 
-    /// Reads what an address's tap has heard: while probing, a claim fails the start.
+    /// Reads an address's tap. During probing, another machine's claim fails the start.
     fn listen(&mut self, place: &Place) {
         let Some(held) = self.held.get(place) else { return };
         let mut own = OwnMacs::new(&mut self.route);

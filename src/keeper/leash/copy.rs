@@ -1,8 +1,8 @@
-//! `pkgctl output`: brings what programs write from their pipes to their logs, for all programs of a keeper.
+//! `pkgctl output`: copies the output of the keeper's programs from their pipes to their logs.
 //!
-//! One thread empties the pipes, another one writes. A disk that does not answer holds the second up, never a program:
-//! what finds no room then is dropped, and counted in the log once that can be written again. It ends when the keeper has,
-//! every pipe is closed and everything is written.
+//! One thread drains the pipes and another writes the logs, so an unresponsive disk does not stall programs. Output
+//! that overflows the queue is dropped, and the log records the amount once it is writable again. The process exits
+//! when the keeper has exited, all pipes are closed and all output is written.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,16 +26,16 @@ use crate::host::clock::{boot_now, wall_now};
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::{block_signals, close_from};
 
-/// Most bytes read from one pipe at a time: what a pipe holds.
+/// The read size, equal to a pipe's capacity.
 const READ_BYTES: usize = 64 << 10;
-/// After so long a log is looked for under its name again: somebody may have moved it away.
+/// Logs are reopened at this interval, in case they were rotated.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Descriptors that are ready, taken at one time.
+/// Maximum events per epoll call.
 const READY_MAX: usize = 64;
-/// What the keeper's socket is registered as; pipes come after it.
+/// The epoll key of the keeper's socket. Pipes use the following numbers.
 const LINE: u64 = 0;
 
-/// Runs the role, with a socket to the keeper as standard input.
+/// The entry point. Standard input is a socket to the keeper.
 pub fn run(words: &[std::ffi::OsString]) -> ExitCode {
     if !words.is_empty() {
         eprintln!("pkgctl output is an internal command started by the keeper; nothing was done");
@@ -52,17 +52,17 @@ pub fn run(words: &[std::ffi::OsString]) -> ExitCode {
 
 fn begin() -> io::Result<Packets> {
     close_from(3)?;
-    // It ends by itself when there is nothing left to write, whoever is told to end.
+    // Ignore signals meant for the keeper. This process exits once all output is written.
     setsid()?;
     block_signals()?;
     Ok(Packets::from_fd(io::stdin().as_fd().try_clone_to_owned()?))
 }
 
-/// A pipe that is being emptied.
+/// A pipe that is being drained.
 struct Source {
     log: Arc<Path>,
     from: File,
-    /// Bytes dropped since something was written.
+    /// Bytes dropped since output was last queued.
     lost: u64,
 }
 
@@ -74,7 +74,7 @@ fn serve(line: Packets) -> io::Result<()> {
     })?;
     let emptied = empty(&line, &queue);
     queue.close();
-    // It has nothing to say, and a panic of its own was printed.
+    // The thread has no result, and any panic has already been printed.
     let _ = writer.join();
     emptied
 }
@@ -103,7 +103,7 @@ fn empty(line: &Packets, queue: &Queue) -> io::Result<()> {
             } else if let Some(source) = sources.get_mut(&number)
                 && !source.pass_on(&mut buffer, queue)
             {
-                // Closed with its descriptor, which leaves the set by that.
+                // The pipe leaves the poll set once its last descriptor is closed.
                 sources.remove(&number);
             }
         }
@@ -129,7 +129,7 @@ fn accept(line: &Packets, has_keeper: &mut bool) -> io::Result<Option<Source>> {
 }
 
 impl Source {
-    /// Takes what is in the pipe; false at its end.
+    /// Moves data from the pipe to the queue. Returns false at EOF.
     fn pass_on(&mut self, buffer: &mut [u8], queue: &Queue) -> bool {
         let count = match self.from.read(buffer) {
             Ok(count) => count,
@@ -139,7 +139,7 @@ impl Source {
             if self.lost > 0 {
                 queue.offer(WriterJob::Bytes { log: Arc::clone(&self.log), lost: self.lost, bytes: Vec::new() });
             }
-            // Another program of the package that writes there opens it again.
+            // Close the log. It is reopened if another of the package's programs writes to it.
             queue.offer(WriterJob::Ended { log: Arc::clone(&self.log) });
             return false;
         }
@@ -210,7 +210,7 @@ mod tests {
     fn what_could_not_be_written_is_counted_once_it_can() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("p.log");
-        // A name that no file can have.
+        // A directory at the log's path makes opening it fail.
         std::fs::create_dir(&path).unwrap();
         let mut log = Log::default();
         for _ in 0..2 {

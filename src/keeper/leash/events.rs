@@ -1,4 +1,4 @@
-//! What a leash tells the keeper, and in which order: answers first, then the end of everything, once.
+//! A leash's events. All replies are delivered before the single, final `Gone`.
 
 use std::os::fd::AsFd;
 
@@ -16,60 +16,52 @@ use crate::host::packets::{Packet, Wait};
 use crate::host::process::{Process, ProcessExit, pid_of};
 use crate::keeper_protocol::Exit;
 
-/// Something a leash has to tell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeashEvent {
     /// The namespace is complete.
     Ready {
-        /// The first program's number was drawn at random; if not, PostgreSQL may refuse its stale pidfile.
+        /// The first PID was randomized. Otherwise a stale PID file may keep PostgreSQL from starting.
         random_pids: bool,
     },
     /// A program runs.
     Started {
-        /// Which operation.
         op: OpId,
         /// Its main process in the keeper's PID namespace.
         pid: i32,
     },
     /// A program did not start.
-    Refused {
-        /// Which operation.
-        op: OpId,
-        /// Why.
-        fault: ExecFault,
-    },
-    /// A program's main process ended. Others it has started may run on, until the leash is killed.
+    Refused { op: OpId, fault: ExecFault },
+    /// A program's main process exited. Its children may keep running until the leash is killed.
     Exited {
-        /// Which operation.
         op: OpId,
-        /// How.
         exit: Exit,
-        /// Others did run on then.
+        /// Other processes were still running.
         left_others: bool,
     },
-    /// The leash failed and is being ended; [`LeashEvent::Gone`] follows.
+    /// The leash failed and is being killed. [`LeashEvent::Gone`] follows.
     Failed(LeashError),
-    /// The last event: nothing of the namespace is left. Programs without an [`LeashEvent::Exited`] ended with it.
+    /// The final event: no process is left in the namespace. Programs without an [`LeashEvent::Exited`] were killed
+    /// with it.
     Gone(End),
 }
 
-/// What ended a leash.
+/// Why a leash died.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
     /// [`Leash::kill`].
     Killed,
     /// Its deadline.
     Deadline,
-    /// Something else: the status of the leash process, if it is known.
+    /// Any other cause.
     Unexpected {
-        /// How the leash process ended.
+        /// The exit status of the leash process, if known.
         leash: Option<ProcessExit>,
     },
 }
 
 impl Leash {
-    /// The next event, if there is one. Call it until it answers none whenever [`Leash::events_fd`] is readable; after
-    /// [`LeashEvent::Gone`] there is nothing more.
+    /// The next event. When [`Leash::events_fd`] is readable, call this until it returns `None`. [`LeashEvent::Gone`]
+    /// is final.
     pub fn next_event(&mut self) -> Option<LeashEvent> {
         if self.events.is_empty()
             && let Err(error) = self.gather()
@@ -80,8 +72,7 @@ impl Leash {
     }
 
     fn gather(&mut self) -> Result<(), LeashError> {
-        // The ends are looked at before the sockets are read: what was sent before an end is then read before it is
-        // reported.
+        // Check for exits before reading the sockets, so that messages sent before an exit are delivered before it.
         let leash_ended = self.ended.is_some() || self.process.ended();
         let init_ended = self.init.as_ref().is_some_and(Process::ended);
         while let Some(packet) = read(&self.watch, &mut self.control)? {
@@ -90,14 +81,14 @@ impl Leash {
         while let Some(packet) = read(&self.watch, &mut self.exec)? {
             self.hear_init(packet)?;
         }
-        // A leash that ended without handing init over never gave it the word to go on: nothing has run.
+        // If the leash died before sending init's pidfd, it never let init proceed, so nothing has run.
         let nothing_left = init_ended || (leash_ended && self.init.is_none());
         if nothing_left && self.stage == Stage::Alive {
             self.stage = Stage::InitGone;
             self.kill_process();
             if let Some(init) = &self.init {
                 let _ = self.watch.delete(init);
-                // Ours if the leash has ended and this process is its subreaper; otherwise the leash's.
+                // Succeeds only if the leash has exited and init was reparented to this subreaper.
                 init.reap();
             }
         }
@@ -107,7 +98,7 @@ impl Leash {
         }
         if leash_ended && self.stage == Stage::InitGone {
             self.stage = Stage::Gone;
-            // Once more: init may have become ours with the leash's end.
+            // Try again, because the leash's exit may have reparented init to this process.
             self.init.as_ref().map(Process::reap);
             self.running.clear();
             let end = self.end();
@@ -124,7 +115,7 @@ impl Leash {
         }
     }
 
-    /// The leash is of no use any more: says why, once, and ends it.
+    /// Reports a failure and kills the leash.
     fn fail(&mut self, error: LeashError) {
         self.events.push_back(LeashEvent::Failed(error));
         self.kill_process();
@@ -170,7 +161,7 @@ impl Leash {
     }
 }
 
-/// The next packet, if one waits.
+/// The next pending packet.
 fn read(watch: &Epoll, line: &mut Line) -> Result<Option<Packet>, LeashError> {
     if !line.open {
         return Ok(None);
@@ -180,7 +171,7 @@ fn read(watch: &Epoll, line: &mut Line) -> Result<Option<Packet>, LeashError> {
         return Ok(None);
     }
     if !matches!(read, Ok(Some(_))) {
-        // A closed socket is readable for ever.
+        // A closed socket would stay readable forever.
         line.open = false;
         let _ = watch.delete(&line.socket);
     }

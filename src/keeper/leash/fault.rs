@@ -1,4 +1,4 @@
-//! What can go wrong with a leash, in words for the operator.
+//! Leash errors and their messages for the operator.
 
 use std::fmt;
 
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::packets::PACKET_MAX_BYTES;
 
-/// What the leash or its init was doing.
+/// The step at which the leash or its init failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SetupStep {
-    /// Binding its life to the keeper's.
+    /// Setting the parent-death signal.
     Parent,
     /// Arming the kill timer.
     Timer,
-    /// Sorting its own descriptors, session and signals.
+    /// Setting up descriptors, session and signals.
     Housekeeping,
-    /// Making a PID namespace.
+    /// Creating a PID namespace.
     PidNamespace,
     /// Starting the namespace's init.
     Init,
-    /// Making a mount namespace.
+    /// Creating a mount namespace.
     MountNamespace,
-    /// Making that namespace follow the host's mounts.
+    /// Enabling mount propagation from the host.
     Propagation,
-    /// Mounting a /proc of the namespace's own.
+    /// Mounting the namespace's /proc.
     Proc,
-    /// Serving.
+    /// Handling requests.
     Serving,
 }
 
@@ -63,28 +63,24 @@ impl fmt::Display for SetupStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExecStep {
-    /// The request was no valid command.
+    /// Validating the request.
     Request,
-    /// Making the process.
     Fork,
-    /// Default signals, limits, scheduling, a session of its own.
+    /// Resetting signals, limits and scheduling, and creating a session.
     Reset,
-    /// Its three descriptors.
+    /// Setting up the standard streams.
     Descriptors,
-    /// Its supplementary groups.
+    /// Setting the supplementary groups.
     Groups,
-    /// Its group.
     Group,
-    /// Its user.
     User,
-    /// Its working directory.
+    /// Entering the working directory.
     Directory,
-    /// Running the executable.
     Exec,
 }
 
 impl ExecStep {
-    /// Every step, in the order of the numbers that stand for them on the way out of a failed child.
+    /// All steps. A failed child reports its step as an index into this array.
     pub const ALL: [ExecStep; 9] = [
         ExecStep::Request,
         ExecStep::Fork,
@@ -98,7 +94,7 @@ impl ExecStep {
     ];
 }
 
-/// A program that did not start. Nothing of it runs.
+/// A failure to start a program. No process is left running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("cannot start \"{program}\": {}; no process is left running. {}", self.happened(), self.remedy())]
 pub struct ExecFault {
@@ -106,9 +102,7 @@ pub struct ExecFault {
     pub program: String,
     /// The working directory as given.
     pub directory: String,
-    /// Where it failed.
     pub step: ExecStep,
-    /// What the kernel said.
     pub errno: i32,
 }
 
@@ -149,77 +143,50 @@ impl ExecFault {
     }
 }
 
-/// Why a leash could not do what it was asked to.
+/// Why a leash operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeashError {
     /// The leash process could not be started.
     #[error("cannot start a supervisor process (leash) from \"{exe}\": {why}; nothing was started")]
-    Spawn {
-        /// Which executable.
-        exe: String,
-        /// What the system said.
-        why: String,
-    },
-    /// This host lets nobody make the namespaces that end a program with its lease.
+    Spawn { exe: String, why: String },
+    /// The host does not permit the namespaces that tie a program to the lease.
     #[error(
         "namespaces are not permitted on this node ({step}: {}); nothing was started. Run the keeper as root, or \
          allow user namespaces",
         Errno::from_raw(*errno).desc()
     )]
-    NamespacesRefused {
-        /// Which of them.
-        step: SetupStep,
-        /// What the kernel said.
-        errno: i32,
-    },
+    NamespacesRefused { step: SetupStep, errno: i32 },
     /// The leash or its init failed otherwise.
     #[error(
         "the supervisor process (leash) failed while {step}: {}; all of its processes were killed",
         Errno::from_raw(*errno).desc()
     )]
-    Setup {
-        /// While doing what.
-        step: SetupStep,
-        /// What the kernel said.
-        errno: i32,
-    },
+    Setup { step: SetupStep, errno: i32 },
     /// Command and environment are too large for one message.
     #[error(
         "the command and environment total {bytes} bytes, above the limit of {PACKET_MAX_BYTES}; nothing was \
          started. Shorten them"
     )]
-    TooLarge {
-        /// How large.
-        bytes: usize,
-    },
+    TooLarge { bytes: usize },
     /// The program's log could not be opened.
     #[error(
         "cannot open the package log \"{path}\": {why}; nothing was started. Check the directory and its filesystem"
     )]
-    Log {
-        /// Which file.
-        path: String,
-        /// What the system said.
-        why: String,
-    },
-    /// It is dead or dying: the deadline came, or it was killed.
+    Log { path: String, why: String },
+    /// The leash is dead or dying, because its deadline passed or it was killed.
     #[error("the supervisor process (leash) has exited; the resource's processes were killed")]
     Gone,
-    /// It has not read what it was sent before; its deadline stands as it was armed.
+    /// The leash is not reading its socket. Its last deadline stays in force.
     #[error("the resource's supervisor process (leash) is unresponsive")]
     Busy,
-    /// No such operation runs.
+    /// The operation is not running.
     #[error("the process has exited or has not started yet")]
-    NotRunning {
-        /// Which operation.
-        op: u64,
-    },
-    /// The kernel refused something else.
+    NotRunning { op: u64 },
+    /// Another system call failed.
     #[error("cannot {what}: {}", Errno::from_raw(*errno).desc())]
     System {
-        /// What was tried.
+        /// The failed action.
         what: &'static str,
-        /// What the kernel said.
         errno: i32,
     },
 }

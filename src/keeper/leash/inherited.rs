@@ -1,4 +1,4 @@
-//! A leash that outlasts the program that started it: what the next one must know to go on as its keeper.
+//! Saves and restores a leash's handle for an in-place upgrade.
 
 use std::os::fd::{AsFd, OwnedFd, RawFd};
 
@@ -11,7 +11,7 @@ use crate::host::inherited::{Descriptors, take};
 use crate::host::packets::Packets;
 use crate::host::process::Process;
 
-/// A leash in which everything that was asked for has begun or ended, by the numbers of its descriptors.
+/// The state of a leash with no pending requests. Descriptors are stored as numbers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeashState {
     process: RawFd,
@@ -24,7 +24,7 @@ pub struct LeashState {
 }
 
 impl Leash {
-    /// Its state, unless it is on its way up or down.
+    /// The upgrade state, or `None` while the leash is starting, is dying or has pending events.
     pub fn state(&self, kept: &mut Descriptors) -> Option<LeashState> {
         let is_whole = self.stage == Stage::Alive && self.ended.is_none() && self.control.open && self.exec.open;
         if !is_whole || self.killed || !self.events.is_empty() {
@@ -42,10 +42,10 @@ impl Leash {
         })
     }
 
-    /// Goes on as its keeper. `armed` is the deadline that it has.
+    /// Restores the handle. `armed` is the leash's current deadline.
     ///
     /// # Errors
-    /// [`LeashError::System`]; it has ended then.
+    /// [`LeashError::System`]. The leash does not survive.
     pub fn resume(state: &LeashState, armed: BootTime) -> Result<Self, LeashError> {
         let own = |number: RawFd| -> Result<OwnedFd, LeashError> { take(number).map_err(system("take over a leash")) };
         let ends = Ends::of(Packets::from_fd(own(state.control)?), Packets::from_fd(own(state.exec)?));

@@ -1,5 +1,5 @@
-//! The namespace's init: starts what the keeper asks for, reaps everything, tells how it ended. It dies with the leash,
-//! and everything in the namespace with it.
+//! The namespace's init: starts programs for the keeper, reaps all processes and reports exits. It dies with the leash,
+//! which kills everything in the namespace.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,23 +24,23 @@ use crate::host::packets::{Packet, Packets, Wait};
 use crate::host::process::{Process, ProcessExit, ended_child, has_children, name_thread, reap_child, show_words};
 use crate::keeper_protocol::Exit;
 
-/// Most operations of one resource at a time; a start, a monitor, a stop and an operator's `exec` are far fewer.
+/// Maximum concurrent operations per resource. A start, a monitor, a stop and an operator's `exec` need far fewer.
 const OPERATIONS_MAX: usize = 64;
 
 /// Runs as pid 1 of the new namespace, in the child of the leash's fork.
 pub fn run(exec: Packets, leash: UnixStream, control: &Packets, whose: &str) -> ! {
-    // The keeper must see the leash's end of this socket close when the leash ends. This process never returns to
-    // where it would be closed a second time.
+    // Close the inherited control socket, so that the keeper sees EOF when the leash exits. This function never
+    // returns, so the descriptor is not closed twice.
     // SAFETY: nothing in this process uses the descriptor after this.
     unsafe { libc::close(control.as_fd().as_raw_fd()) };
     let Err((step, errno)) = begin(leash, whose).and_then(|begun| serve(&exec, begun));
-    // If the keeper is gone there is nobody left to tell.
+    // Fails only if the keeper is gone.
     let _ = tell(&exec, &FromInit::Fault { step, errno: errno as i32 });
-    // SAFETY: ends the process without running what belongs to the leash.
+    // SAFETY: exits without running the leash's destructors or exit handlers.
     unsafe { libc::_exit(1) }
 }
 
-/// What setting up has found out.
+/// The results of the setup.
 struct Begun {
     random_pids: bool,
     fifo: bool,
@@ -56,15 +56,14 @@ fn begin(leash: UnixStream, whose: &str) -> Result<Begun, Failure> {
     ended.add(Signal::SIGCHLD);
     let children = SignalFd::with_flags(&ended, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
         .map_err(|errno| (SetupStep::Housekeeping, errno))?;
-    // The leash's own scheduling does not pass through its fork.
+    // The leash's scheduling policy is reset on fork.
     Ok(Begun { fifo: prefer_to_run(), random_pids: namespace::scatter_pids(), children })
 }
 
-/// What runs here.
 #[derive(Default)]
 struct Operations {
     launching: Vec<Launch>,
-    /// Each with its operation, and whether whoever has not left its session ends with it.
+    /// Each process's operation id, and whether its process group is killed when it exits.
     running: BTreeMap<Pid, (u64, bool)>,
 }
 
@@ -85,7 +84,7 @@ fn serve(exec: &Packets, begun: Begun) -> Result<Infallible, Failure> {
         if asked {
             match exec.receive(Wait::No) {
                 Ok(Some(packet)) => operations.start(exec, packet).map_err(failed)?,
-                // The keeper has let go of this namespace, or is dead.
+                // The keeper has closed the socket or died.
                 Ok(None) => return Err(failed(Errno::EPIPE)),
                 Err(Errno::EAGAIN) => {}
                 Err(errno) => return Err(failed(errno)),
@@ -94,7 +93,8 @@ fn serve(exec: &Packets, begun: Begun) -> Result<Infallible, Failure> {
     }
 }
 
-/// Waits for something to do: a request, a child's end, launches that are settled (by index, rising).
+/// Waits for work. Returns whether a request is pending, whether a child has exited, and the ascending indexes of
+/// finished launches.
 fn watch(exec: &Packets, children: &SignalFd, launching: &[Launch]) -> Result<(bool, bool, Vec<usize>), Errno> {
     let pipes: Vec<_> = launching.iter().map(Launch::pipe).collect();
     let mut watched =
@@ -126,7 +126,7 @@ impl Operations {
         Ok(())
     }
 
-    /// Tells how a launch went. The child has not been reaped, so that its number is its own.
+    /// Reports the result of a launch. The child has not been reaped, so its PID cannot have been reused.
     fn settle(&mut self, exec: &Packets, launch: Launch) -> Result<(), Errno> {
         let (op, pid, ends_whole) = (launch.op, launch.pid, launch.ends_whole);
         if let Err(fault) = launch.settle() {
@@ -134,12 +134,12 @@ impl Operations {
         }
         self.running.insert(pid, (op, ends_whole));
         let process = Process::open(pid)?;
-        // The kernel translates the number into the keeper's PID namespace. That needs CAP_SYS_ADMIN.
+        // The kernel translates the PID into the keeper's namespace. That needs CAP_SYS_ADMIN.
         let pid = (!loopback_demo::is_node()).then_some(pid);
         exec.send(&codec::encode(&FromInit::Started { op }), &[process.as_fd()], pid, Wait::Forever)
     }
 
-    /// Reaps every child that has ended, orphans of the programs included, and then tells which programs have.
+    /// Reaps all exited children, including orphans, and then reports the programs among them.
     fn reap(&mut self, exec: &Packets) -> Result<(), Errno> {
         let mut exits = Vec::new();
         while let Some(pid) = ended_child() {
@@ -148,7 +148,7 @@ impl Operations {
                 self.settle(exec, launch)?;
             }
             if let Some((_, true)) = self.running.get(&pid) {
-                // Not reaped yet: its number is that of its session, and nobody else's.
+                // The child has not been reaped yet, so its PID still identifies its process group.
                 let _ = killpg(pid, Signal::SIGKILL);
             }
             let Some(ended) = reap_child(pid) else { continue };
@@ -160,13 +160,13 @@ impl Operations {
                 exits.push((op, exit));
             }
         }
-        // Whoever has lost its parent is a child of this process.
+        // Orphans are reparented to this process.
         let left_others = self.launching.is_empty() && self.running.is_empty() && has_children();
         exits.into_iter().try_for_each(|(op, exit)| tell(exec, &FromInit::Exited { op, exit, left_others }))
     }
 }
 
-/// May wait: a keeper that does not read is frozen or dead, and the deadline takes care of both.
+/// May block. A keeper that does not read is frozen or dead, and the deadline handles both cases.
 fn tell(exec: &Packets, message: &FromInit) -> Result<(), Errno> {
     exec.send(&codec::encode(message), &[], None, Wait::Forever)
 }

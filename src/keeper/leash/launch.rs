@@ -1,4 +1,4 @@
-//! From init's fork to the program's exec: what an ordinary process starts with, and a precise word if it does not.
+//! Forks and executes a program with a clean process state, and reports which step failed, if any.
 
 use std::convert::Infallible;
 use std::ffi::{CStr, CString};
@@ -24,16 +24,14 @@ use crate::resource::Credentials;
 
 /// Where a command without a slash is looked for if its environment has no PATH.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// A failed step on its way out of the child: its number, then errno, little-endian.
+/// The size of the child's error report: one byte for the step, then errno in little-endian order.
 const REPORT_BYTES: usize = 5;
 
 /// A child between fork and exec.
 pub struct Launch {
-    /// The operation.
     pub op: u64,
-    /// The child.
     pub pid: Pid,
-    /// Whether what it leaves running in its session ends with it.
+    /// Whether its process group is killed when it exits.
     pub ends_whole: bool,
     /// Closed by a successful exec; readable before that if a step failed.
     pipe: File,
@@ -41,9 +39,9 @@ pub struct Launch {
     directory: String,
 }
 
-/// What the kernel wants to have, made before the fork.
+/// The system call arguments, prepared before the fork.
 struct Prepared {
-    /// The executable, or where it may be, in order.
+    /// The executable paths to try, in order.
     candidates: Vec<CString>,
     argv: Vec<CString>,
     environment: Vec<CString>,
@@ -51,7 +49,7 @@ struct Prepared {
     credentials: Option<Credentials>,
 }
 
-/// Forks the child; [`Launch::settle`] tells how it went once [`Launch::pipe`] is readable.
+/// Forks the child. [`Launch::settle`] returns the result once [`Launch::pipe`] is readable.
 pub fn launch(request: ExecRequest, stdio: &[OwnedFd]) -> Result<Launch, ExecFault> {
     let program = request.argv.first().cloned().unwrap_or_default();
     let directory = request.directory.clone();
@@ -66,7 +64,7 @@ pub fn launch(request: ExecRequest, stdio: &[OwnedFd]) -> Result<Launch, ExecFau
     let [input, output, error] = stdio else { return Err(fault(ExecStep::Descriptors, Errno::EBADF)) };
     let (from_child, to_parent) = pipe2(OFlag::O_CLOEXEC).map_err(|errno| fault(ExecStep::Fork, errno))?;
     let init = Pid::this();
-    // SAFETY: init has one thread, so that the child may do what any process may.
+    // SAFETY: init is single-threaded, so the child is not limited to async-signal-safe calls.
     match unsafe { fork() }.map_err(|errno| fault(ExecStep::Fork, errno))? {
         ForkResult::Child => {
             let Err((step, errno)) = become_program(&prepared, init, [input, output, error]);
@@ -85,7 +83,7 @@ impl Launch {
         &self.pipe
     }
 
-    /// How it went. Waits for the child if it is not that far yet.
+    /// Waits until the child has executed the program or failed.
     pub fn settle(mut self) -> Result<(), ExecFault> {
         let mut bytes = Vec::with_capacity(REPORT_BYTES);
         let read = self.pipe.read_to_end(&mut bytes);
@@ -121,7 +119,7 @@ fn prepare(request: ExecRequest) -> Option<Prepared> {
     })
 }
 
-/// In the child: every step to the program, the privileged ones before the user changes.
+/// Sets up the child and executes the program. Privileged steps precede the change of user.
 fn become_program(prepared: &Prepared, init: Pid, stdio: [&OwnedFd; 3]) -> Result<Infallible, (ExecStep, Errno)> {
     let at = |step| move |errno| (step, errno);
     setsid().map_err(at(ExecStep::Reset))?;
@@ -139,16 +137,17 @@ fn become_program(prepared: &Prepared, init: Pid, stdio: [&OwnedFd; 3]) -> Resul
         setgid(Gid::from_raw(credentials.gid)).map_err(at(ExecStep::Group))?;
         setuid(Uid::from_raw(credentials.uid)).map_err(at(ExecStep::User))?;
     }
-    // No namespace ends the program with init. A change of user would clear this setting.
+    // The demo has no PID namespace to kill the program with init. This must follow the change of user, which clears
+    // the setting.
     if loopback_demo::is_node() {
         die_with_parent(init).map_err(at(ExecStep::Reset))?;
     }
-    // As the user, so that a directory it may not enter is found now and not by the program.
+    // After the change of user, so that a permission error is reported here and not by the program.
     chdir(prepared.directory.as_c_str()).map_err(at(ExecStep::Directory))?;
     Err((ExecStep::Exec, exec(&prepared.candidates, &prepared.argv, &prepared.environment)))
 }
 
-/// Tries each candidate as a shell does: "not found" goes on to the next, "not allowed" is remembered.
+/// Tries each candidate as a shell does: skips missing files, and reports EACCES only if no later candidate works.
 fn exec(candidates: &[CString], argv: &[CString], environment: &[CString]) -> Errno {
     let mut worst = Errno::ENOENT;
     for candidate in candidates {
@@ -170,9 +169,9 @@ fn report(to_parent: OwnedFd, step: ExecStep, errno: Errno) -> ! {
     let number = ExecStep::ALL.iter().position(|known| *known == step).unwrap_or(ExecStep::ALL.len());
     let mut bytes = [u8::try_from(number).unwrap_or(u8::MAX), 0, 0, 0, 0];
     bytes[1..].copy_from_slice(&(errno as i32).to_le_bytes());
-    // Init reads an empty report as success only from a closed pipe of a running child; it sees this exit as well.
+    // If the write fails, init takes the empty report for success, but still sees the exit.
     let _ = File::from(to_parent).write_all(&bytes);
-    // SAFETY: ends the process without running what belongs to init.
+    // SAFETY: exits without running init's destructors or exit handlers.
     unsafe { libc::_exit(127) }
 }
 

@@ -7,10 +7,10 @@ use std::path::Path;
 use super::fault::LeashError;
 use crate::host::own_files;
 
-/// For the directory, if it is not there yet.
+/// Permissions of a newly created log directory.
 const DIRECTORY_MODE: u32 = 0o750;
 
-/// Opens a log for appending, and makes it if it is not there.
+/// Opens a log for appending, creating it and its directory if necessary.
 pub fn open(path: &Path) -> Result<File, LeashError> {
     let append = || own_files::append(path);
     let opened = match (append(), path.parent()) {
@@ -22,7 +22,7 @@ pub fn open(path: &Path) -> Result<File, LeashError> {
     opened.map_err(|e| error(path, e))
 }
 
-/// What a program reads from.
+/// A program's standard input.
 pub fn null() -> Result<File, LeashError> {
     let path = Path::new("/dev/null");
     File::open(path).map_err(|e| error(path, e))

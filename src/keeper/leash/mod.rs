@@ -1,24 +1,24 @@
-//! Leashes: one per resource that runs code, so that its programs end with the lease even if every process of ours on
-//! this node is frozen (rules 22 and 23).
+//! Each resource that runs code has a leash, which kills its processes before the lease expires even if every pkgctl
+//! process on the node is frozen (rules 22 and 23).
 //!
 //! ```text
 //! keeper ── leash ── init (pid 1 of its own PID and mount namespace) ── programs, and whatever they leave behind
 //! ```
 //!
-//! The leash has a kernel timer that kills it at the deadline; the keeper moves the deadline. Init dies with the leash
-//! (PDEATHSIG), and with init the kernel ends everything in the namespace. Nothing of ours has to run for that.
-//! (Pid 1 would survive a SIGKILL timer of its own, so the outer process is needed.)
+//! A kernel timer kills the leash, or the fork server that is its parent, at a deadline that the keeper keeps moving.
+//! Init dies with the leash (PDEATHSIG), and the kernel then kills everything in the namespace. None of this needs
+//! pkgctl's code to run. The outer process is necessary because PID 1 would survive a SIGKILL from its own timer.
 //!
 //! - [`tether`]: the keeper's end: spawn, arm, exec, signal, kill, events.
-//! - [`events`]: what it has to tell the keeper.
-//! - [`inherited`]: what the next program must know of it when the keeper is upgraded.
-//! - [`output`], `copy`, `queue`, `log`: the way of what programs write.
+//! - [`events`]: the reports to the keeper.
+//! - [`inherited`]: the state for an in-place upgrade.
+//! - [`output`], `copy`, `queue`, `log`: copying program output to the logs.
 //! - `process`: the leash itself.
 //! - `init`: the namespace's init, a small exec server.
-//! - `namespace`: what the namespace looks like from inside.
+//! - `namespace`: the namespace's mounts and PIDs.
 //! - `launch`: from init's fork to the program's exec.
-//! - `wire`: what the three say to each other.
-//! - [`fault`]: what can go wrong, in words.
+//! - `wire`: the messages between keeper, leash and init.
+//! - [`fault`]: errors.
 //!
 //! No program runs untracked: init runs nothing until the leash has passed its descriptor to the keeper.
 
@@ -48,13 +48,12 @@ use std::time::Duration;
 
 use crate::engine::profile::KERNEL_LATENESS;
 
-/// Time to end everything in a namespace once the leash is killed.
+/// Time allowed for killing a namespace's processes once its leash has died.
 const KILL_TIME: Duration = Duration::from_millis(15);
-/// The whole margin where the leash has to wait for its turn like everyone else: under full load the last act after a
-/// deadline was seen 83 ms late.
+/// The total margin without SCHED_FIFO. Under full load, a process was observed running 83 ms after its deadline.
 const MARGIN_BEST_EFFORT: Duration = Duration::from_millis(150);
 
-/// How long before T a leash is armed (rule 22).
+/// How long before T a leash kills its processes (rule 22).
 pub fn leash_margin(fifo: bool) -> Duration {
     match fifo {
         true => KERNEL_LATENESS + KILL_TIME,

@@ -1,5 +1,4 @@
-//! What a leash's namespace looks like from inside: its own view of the mounts, its own /proc, process numbers that do
-//! not repeat.
+//! Sets up the inside of a leash: a mount namespace, its own /proc and a random first PID.
 
 use std::fs;
 
@@ -14,21 +13,21 @@ use super::fault::SetupStep;
 use super::process::Failure;
 use crate::host::loopback_demo;
 
-/// Where the kernel keeps the last process number it gave in this namespace.
+/// The last PID allocated in this namespace.
 const LAST_PID: &str = "/proc/sys/kernel/ns_last_pid";
 const PID_MAX: &str = "/proc/sys/kernel/pid_max";
-/// Low numbers are what stale pidfiles of an unlucky namespace would hold, and what kernel threads have on the host.
+/// Avoids low PIDs, which are likely in stale PID files and belong to kernel threads on the host.
 const FIRST_PID_MIN: u32 = 1_000;
 
-/// Completes the namespace, called by its pid 1. Never an IPC, UTS or network namespace: with an IPC namespace of their
-/// own, two postmasters ran on one data directory.
+/// Completes the namespace; called by its PID 1. IPC, UTS and network namespaces are deliberately shared with the host:
+/// separate IPC namespaces allowed two PostgreSQL postmasters to run on one data directory.
 pub fn enter() -> Result<(), Failure> {
     if loopback_demo::is_node() {
         // Adopts orphans, as pid 1 would.
         return prctl::set_child_subreaper(true).map_err(|errno| (SetupStep::Housekeeping, errno));
     }
     unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| (SetupStep::MountNamespace, errno))?;
-    // Unmounting on the host reaches in here, mounting in here does not reach the host.
+    // The host's unmounts propagate into the namespace, but mounts do not propagate out.
     let follow = MsFlags::MS_REC | MsFlags::MS_SLAVE;
     mount(None::<&str>, "/", None::<&str>, follow, None::<&str>).map_err(|errno| (SetupStep::Propagation, errno))?;
     let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
@@ -37,9 +36,8 @@ pub fn enter() -> Result<(), Failure> {
     chdir("/").map_err(|errno| (SetupStep::Housekeeping, errno))
 }
 
-/// Draws the first program's process number. Every fresh namespace would begin with 2, and PostgreSQL refuses to start
-/// when the number in its stale pidfile is alive, which a helper process of its own would then be. Returns whether it
-/// was done; some kernels do not offer it.
+/// Randomizes the first PID. Otherwise every namespace would start at 2, and PostgreSQL would refuse to start when one
+/// of its own helpers had the PID in its stale PID file. Returns false on kernels that do not support this.
 pub fn scatter_pids() -> bool {
     // The counter would be the host's, whose numbers do not restart anyway.
     if loopback_demo::is_node() {

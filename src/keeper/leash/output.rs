@@ -1,9 +1,10 @@
-//! What programs write: each has a pipe as its standard output and error, so that `/dev/stdout` and `/dev/stderr` can be
-//! opened as on a terminal, by any user, and emptied by nobody. One process (`copy`) brings it from all pipes to the logs.
+//! Program output. Each program's standard output and error is a pipe, so any user can open `/dev/stdout` and
+//! `/dev/stderr` without truncating the log. One process, the copier (`copy`), moves the data from all pipes to the
+//! logs.
 //!
-//! That process is neither the agent's, which may end at any time, nor a thread of the keeper, which must not wait for a
-//! disk. The keeper holds every pipe open too: nobody writes to a closed one when the process ends, and the next one goes on
-//! with what is in them. The process outlives the keeper for as long as it takes to empty them.
+//! The copier is separate from the agent, which may exit at any time, and from the keeper, which must not block on a
+//! disk. The keeper also holds each pipe open, so programs get no SIGPIPE if the copier dies, and its successor reads
+//! the buffered data. The copier outlives the keeper until the pipes are drained.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
@@ -28,14 +29,14 @@ use crate::host::inherited::{Descriptors, take};
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::Process;
 
-/// Who may open a program's output: whoever gets at it, and that is the program's own user alone, by way of /proc.
+/// Permissions of an output pipe. It is reachable only through /proc, and so only by the program's own user.
 const OPEN_TO_ALL: u32 = 0o666;
-/// A process that ended sooner than that after its start is not replaced before so much time has passed.
+/// Minimum interval between starts of the copier.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How long the keeper's end waits for the last words of its programs to be written.
+/// How long an exiting keeper waits for the remaining output to be written.
 const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
 
-/// The pipes of all programs, by number, and the process that empties them.
+/// The pipes of all programs, by number, and the copier that drains them.
 #[derive(Debug)]
 pub struct Outputs {
     exe: PathBuf,
@@ -54,15 +55,14 @@ struct Copier {
 struct Pipe {
     log: String,
     from: OwnedFd,
-    /// The present process has it.
+    /// The pipe has been sent to the current copier.
     is_given: bool,
 }
 
-/// The pipes and their process, by the numbers of their descriptors: what they lead to goes on while the keeper becomes another
-/// program.
+/// The upgrade state of [`Outputs`], with descriptors as numbers. The copier keeps running during the upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputsState {
-    /// The process and the socket to it.
+    /// The copier's pidfd and socket.
     copier: Option<(RawFd, RawFd)>,
     pipes: Vec<PipeState>,
 }
@@ -75,7 +75,7 @@ struct PipeState {
     is_given: bool,
 }
 
-/// A pipe for what a program writes, which it may open by its name; the end to read from, and the one to write to.
+/// Creates an output pipe that a program can reopen by path. Returns the read and write ends.
 ///
 /// # Errors
 /// [`LeashError::System`].
@@ -86,12 +86,12 @@ pub fn output_pipe() -> Result<(OwnedFd, OwnedFd), LeashError> {
 }
 
 impl Outputs {
-    /// None yet. `exe` is this program.
+    /// `exe` is the pkgctl binary. The copier is started on demand.
     pub fn new(exe: &Path) -> Self {
         Self { exe: exe.to_owned(), copier: None, started: None, pipes: BTreeMap::new() }
     }
 
-    /// Where they are, for [`Outputs::resume`].
+    /// The state for [`Outputs::resume`].
     pub fn state(&self, kept: &mut Descriptors) -> OutputsState {
         let copier = self.copier.as_ref().map(|of| (kept.add(of.process.as_fd()), kept.add(of.line.as_fd())));
         let pipes = self.pipes.iter().map(|(number, Pipe { log, from, is_given })| PipeState {
@@ -103,10 +103,10 @@ impl Outputs {
         OutputsState { copier, pipes: pipes.collect() }
     }
 
-    /// Goes on with the pipes of the program before.
+    /// Adopts the pipes and the copier after an in-place upgrade.
     ///
     /// # Errors
-    /// A descriptor is not there.
+    /// A descriptor is missing.
     pub fn resume(exe: &Path, state: OutputsState) -> Result<Self, Errno> {
         let mut new = Self::new(exe);
         if let Some((process, line)) = state.copier {
@@ -119,12 +119,12 @@ impl Outputs {
         Ok(new)
     }
 
-    /// The end to read from of a program's pipe.
+    /// The read end of a program's pipe.
     pub fn pipe(&self, number: u64) -> Option<BorrowedFd<'_>> {
         self.pipes.get(&number).map(|pipe| pipe.from.as_fd())
     }
 
-    /// A pipe that leads to a log; the end to write to. [`Outputs::tend`] is due after it.
+    /// Creates a pipe to `log` and returns its write end. Call [`Outputs::tend`] afterwards.
     ///
     /// # Errors
     /// [`LeashError::System`].
@@ -134,19 +134,18 @@ impl Outputs {
         Ok(to)
     }
 
-    /// Nothing of the program is left. What it has written is, and is still copied.
+    /// Closes the keeper's end once the program is gone. Buffered output is still copied.
     pub fn close(&mut self, number: u64) {
-        // One that was never given goes to the process now, or its last words are lost.
+        // If the copier does not have the pipe yet, send it now or its contents would be lost.
         self.give();
         self.pipes.remove(&number);
     }
 
-    /// Makes sure that there is a process if one is needed, and that it has every pipe. True if it is a new one, and
-    /// [`Outputs::watched`] is to be watched.
+    /// Starts the copier if necessary and sends it any new pipes. Returns true for a new copier, whose
+    /// [`Outputs::watched`] should then be polled.
     ///
     /// # Errors
-    /// It could not be started. Programs run on, and write into their pipes as long as there is room; it is to be tried
-    /// again soon.
+    /// The copier could not be started. Retry soon, because programs block once their pipes are full.
     pub fn tend(&mut self) -> Result<bool, String> {
         let is_early = self.started.is_some_and(|at| boot_now().since(at) < START_AGAIN_AFTER);
         let is_new = self.copier.is_none() && !self.pipes.is_empty() && !is_early;
@@ -167,12 +166,12 @@ impl Outputs {
         }
     }
 
-    /// Readable once the process has ended.
+    /// Readable once the copier has exited.
     pub fn watched(&self) -> Option<BorrowedFd<'_>> {
         self.copier.as_ref().map(|copier| copier.process.as_fd())
     }
 
-    /// Takes note of the process's end, if it has ended; [`Outputs::tend`] is due then.
+    /// Reaps the copier if it has exited. Call [`Outputs::tend`] afterwards.
     pub fn mind_end(&mut self) {
         if let Some(copier) = self.copier.take_if(|copier| copier.process.ended()) {
             let how = crate::host::process::ProcessExit::describe(copier.process.reap());
@@ -180,13 +179,13 @@ impl Outputs {
         }
     }
 
-    /// Waits for a moment until everything that programs have written is in their logs.
+    /// Waits briefly for all output to reach the logs.
     pub fn finish(&mut self) {
         self.pipes.clear();
         let Some(Copier { process, line }) = self.copier.take() else { return };
         drop(line);
         let mut watched = [PollFd::new(process.as_fd(), PollFlags::POLLIN)];
-        // It goes on by itself if it takes longer.
+        // After a timeout, the copier finishes on its own.
         let _ = poll(&mut watched, PollTimeout::try_from(LAST_WORDS_WITHIN).unwrap_or(PollTimeout::ZERO));
         process.reap();
     }
@@ -205,7 +204,7 @@ impl Copier {
             .spawn()
             .map_err(|e| failed(&e.to_string()))?;
         let pid = i32::try_from(child.id()).map_err(|_| failed(Errno::ESRCH.desc()))?;
-        // The child has not been waited for, so that the number is its own; std's handle does nothing when dropped.
+        // The child has not been reaped, so its PID cannot have been reused. Dropping `child` has no effect.
         let process = Process::open(Pid::from_raw(pid)).map_err(|e| failed(e.desc()))?;
         Ok(Self { process, line })
     }

@@ -1,5 +1,5 @@
-//! The leash process: `pkgctl leash WHOSE PARENT DEADLINE`, started by the keeper with two sockets as its standard input and
-//! output. It arms its own death before it does anything else.
+//! The leash process: `pkgctl leash NAME PARENT DEADLINE`, with two sockets to the keeper as its standard input and
+//! output. It arms its kill timer before it starts anything.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -27,19 +27,17 @@ use crate::host::packets::{Packets, Wait};
 use crate::host::process::{Process, block_signals, close_from, die_with_parent, keep_children};
 use crate::host::sched;
 
-/// A step that failed, and what the kernel said.
 pub(super) type Failure = (SetupStep, Errno);
 
-/// The leash's two ways to talk.
 struct Sockets {
-    /// With the keeper.
+    /// Connects the leash to the keeper.
     control: Packets,
-    /// Init's, with the keeper.
+    /// Connects init to the keeper.
     exec: Packets,
 }
 
-/// Runs a leash until it is killed. The arguments are whose it is, for people who look at processes, the keeper's process id
-/// and the first deadline (CLOCK_BOOTTIME, nanoseconds).
+/// Runs a leash until it is killed. The arguments are a name for the process title, the parent's PID and the first
+/// deadline (CLOCK_BOOTTIME, nanoseconds).
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let Some((whose, parent, first)) = parse(arguments) else {
         eprintln!("pkgctl leash is an internal command started by the keeper; nothing was done");
@@ -55,7 +53,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     let control = sockets.control;
     let Err((step, errno)) = serve(&control, sockets.exec, &whose, parent, first);
     let fault = codec::encode(&FromLeash::Fault { step, errno: errno as i32 });
-    // If the keeper is gone as well there is nobody left to tell.
+    // Fails if the keeper is gone too.
     let _ = control.send(&fault, &[], None, Wait::No);
     ExitCode::FAILURE
 }
@@ -72,7 +70,7 @@ fn take_sockets() -> Result<Sockets, Errno> {
     close_from(3)?;
     let moved = |from: std::os::fd::BorrowedFd<'_>| -> Result<OwnedFd, Errno> {
         let fd = fcntl(from, FcntlArg::F_DUPFD_CLOEXEC(3))?;
-        // SAFETY: the kernel has just made this descriptor for us.
+        // SAFETY: the descriptor was just created and has no other owner.
         Ok(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
     };
     let control = moved(std::io::stdin().as_fd())?;
@@ -83,12 +81,12 @@ fn take_sockets() -> Result<Sockets, Errno> {
     Ok(Sockets { control: Packets::from_fd(control), exec: Packets::from_fd(exec) })
 }
 
-/// Sets up and then moves the deadline as told. Returns only on failure; the end of this process is the end of the
-/// namespace, by whatever way.
+/// Sets up the leash and then applies deadline updates. Returns only on failure. Any exit of this process destroys the
+/// namespace.
 fn serve(control: &Packets, exec: Packets, whose: &str, parent: Pid, first: BootTime) -> Result<Infallible, Failure> {
     die_with_parent(parent).map_err(|errno| (SetupStep::Parent, errno))?;
     let timer = KillTimer::new().and_then(|mut timer| timer.arm(first).map(|()| timer));
-    // From here on this process ends by the deadline, frozen or not, and nothing has run yet.
+    // From here on, this process dies by the deadline even if it is frozen. No program has run yet.
     let mut timer = timer.map_err(|errno| (SetupStep::Timer, errno))?;
     setsid().map_err(|errno| (SetupStep::Housekeeping, errno))?;
     block_signals().map_err(|errno| (SetupStep::Housekeeping, errno))?;
@@ -101,15 +99,15 @@ fn serve(control: &Packets, exec: Packets, whose: &str, parent: Pid, first: Boot
                 let Some(at) = deadline(&packet.bytes) else { return Err((SetupStep::Serving, Errno::EBADMSG)) };
                 timer.arm(at).map_err(|errno| (SetupStep::Timer, errno))?;
             }
-            // The keeper has let go of us, or is dead.
+            // The keeper has closed the socket or died.
             Ok(None) => return Err((SetupStep::Serving, Errno::EPIPE)),
             Err(errno) => return Err((SetupStep::Serving, errno)),
         }
     }
 }
 
-/// Asks for what lets this process run when it must; what is refused is part of the answers to the keeper. Returns
-/// whether SCHED_FIFO was granted.
+/// Requests locked memory, OOM protection and SCHED_FIFO. Returns whether SCHED_FIFO was granted, which is reported to
+/// the keeper.
 pub(super) fn prefer_to_run() -> bool {
     // The keeper reports the same refusals for itself, once for all its leashes.
     let _ = sched::lock_memory();
@@ -123,7 +121,7 @@ fn start_init(control: &Packets, exec: Packets, whose: &str, fifo: bool) -> Resu
     }
     let init_failed = |errno: Errno| (SetupStep::Init, errno);
     let (mut ours, theirs) = UnixStream::pair().map_err(|e| init_failed(os_error(e)))?;
-    // SAFETY: this process has one thread, so that the child may do what any process may.
+    // SAFETY: this process is single-threaded, so the child is not limited to async-signal-safe calls.
     let pid = match unsafe { fork() }.map_err(init_failed)? {
         ForkResult::Child => {
             drop(ours);
@@ -136,11 +134,12 @@ fn start_init(control: &Packets, exec: Packets, whose: &str, fifo: bool) -> Resu
     let init = Process::open(pid).map_err(init_failed)?;
     let message = codec::encode(&FromLeash::Init { fifo });
     control.send(&message, &[init.as_fd()], None, Wait::Forever).map_err(init_failed)?;
-    // Init says that its life is bound to ours, we say that we were alive after that. Only then does it go on.
+    // Init reports that it has set PDEATHSIG, and the reply proves that its parent was still alive then. Only then does
+    // init proceed.
     ours.read_exact(&mut [0]).and_then(|()| ours.write_all(&[1])).map_err(|e| init_failed(os_error(e)))
 }
 
-/// Init's half of [`start_init`]'s exchange: after it, this process dies with the leash for certain.
+/// Init's half of the handshake in [`start_init`]. Afterwards, init is guaranteed to die with the leash.
 pub(super) fn bind_to_leash(mut leash: UnixStream) -> Result<(), Errno> {
     prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
     leash.write_all(&[1]).and_then(|()| leash.read_exact(&mut [0])).map_err(os_error)

@@ -1,39 +1,32 @@
-//! Between the thread that empties pipes and the one that writes: bounded, and never waited for longer than a disk may take.
+//! The bounded queue between the copier's reader and writer threads. It drops output if the disk stalls.
 
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Most bytes that wait to be written.
+/// Capacity in bytes.
 const BYTES_MAX: usize = 8 << 20;
-/// Once nothing was taken for so long while the queue was full, nobody waits for room any more until something is.
+/// If a full queue makes no progress for this long, new jobs are dropped without waiting until it does.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// For the thread that writes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum WriterJob {
-    /// To be appended.
+    /// Append to a log.
     Bytes {
-        /// To which log.
         log: Arc<Path>,
-        /// How many before these were dropped.
+        /// The number of bytes dropped before these.
         lost: u64,
-        /// What.
         bytes: Vec<u8>,
     },
-    /// A program has ended that wrote there.
-    Ended {
-        /// Where.
-        log: Arc<Path>,
-    },
+    /// A program's pipe has closed, so its log can be closed.
+    Ended { log: Arc<Path> },
 }
 
-/// The queue.
 #[derive(Debug)]
 pub struct Queue {
     inner: Mutex<Waiting>,
-    /// Something is to be written, or the queue is closed.
+    /// Signalled when a job is added or the queue is closed.
     work: Condvar,
     room: Condvar,
     bytes_max: usize,
@@ -44,9 +37,9 @@ pub struct Queue {
 struct Waiting {
     words: VecDeque<WriterJob>,
     bytes: usize,
-    /// Words taken so far.
+    /// The number of jobs dequeued so far.
     taken: u64,
-    /// How many had been taken when it was found that the disk does not answer.
+    /// The value of `taken` when the writer was found to be stalled.
     stuck_at: Option<u64>,
     is_closed: bool,
 }
@@ -67,7 +60,7 @@ impl Queue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a word; false if it was dropped because the disk does not answer.
+    /// Adds a job. Returns false if it was dropped because the writer is stalled.
     pub fn offer(&self, word: WriterJob) -> bool {
         let mut waiting = self.waiting();
         while waiting.bytes >= self.bytes_max {
@@ -87,7 +80,7 @@ impl Queue {
         true
     }
 
-    /// The next word, as soon as there is one; none once the queue is closed and empty.
+    /// Waits for the next job. Returns `None` once the queue is closed and empty.
     pub fn next(&self) -> Option<WriterJob> {
         let mut waiting = self.waiting();
         loop {
@@ -104,7 +97,7 @@ impl Queue {
         }
     }
 
-    /// Nothing is added any more.
+    /// Marks the end of input.
     pub fn close(&self) {
         self.waiting().is_closed = true;
         self.work.notify_one();

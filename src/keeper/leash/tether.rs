@@ -1,5 +1,5 @@
-//! The keeper's end of a leash: spawn, arm, exec, signal, kill. Nothing here waits: answers come as events
-//! (`events.rs`), when [`Leash::events_fd`] is readable.
+//! The keeper's handle to a leash. Requests do not block; their results arrive as events (`events.rs`) when
+//! [`Leash::events_fd`] is readable.
 //!
 //! The keeper must not wait for "any child" (`waitpid(-1)`): leash and init are reaped here, by descriptor.
 
@@ -28,24 +28,24 @@ use super::events::LeashEvent;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub u64);
 
-/// What to run, with descriptors of the caller's.
+/// A command to run, with borrowed standard streams.
 #[derive(Debug)]
 pub struct ExecSpec<'a> {
     /// Executable and arguments; an executable without a slash is looked for in the environment's PATH.
     pub argv: &'a [String],
     /// The whole environment; nothing is added.
     pub environment: &'a BTreeMap<String, String>,
-    /// As whom; as the keeper if none.
+    /// `None` runs the command as the keeper's user.
     pub credentials: Option<&'a Credentials>,
     /// Working directory, entered as that user.
     pub directory: &'a str,
-    /// Whether what it leaves running in its session ends with it.
+    /// Whether the command's process group is killed when it exits.
     pub ends_whole: bool,
     /// Standard input, output and error.
     pub stdio: [BorrowedFd<'a>; 3],
 }
 
-/// A leash. Dropping it kills it, and everything in it; only [`LeashEvent::Gone`] says that this has happened.
+/// Dropping this kills the leash and all its processes. Only [`LeashEvent::Gone`] confirms that they are dead.
 #[derive(Debug)]
 pub struct Leash {
     /// The leash process.
@@ -56,20 +56,20 @@ pub struct Leash {
     pub(super) init: Option<Process>,
     pub(super) control: Line,
     pub(super) exec: Line,
-    /// All of the above, for the keeper's poll loop.
+    /// An epoll set of the descriptors above, for the keeper's loop.
     pub(super) watch: Epoll,
     pub(super) events: VecDeque<LeashEvent>,
     /// Programs that run.
     pub(super) running: BTreeMap<OpId, Process>,
     pub(super) stage: Stage,
-    /// Every part of leash and init that can have SCHED_FIFO has it, as far as they have said.
+    /// False once the leash or init has reported that it lacks SCHED_FIFO.
     pub(super) fifo: bool,
     pub(super) killed: bool,
     armed: BootTime,
     pub(super) next_op: u64,
 }
 
-/// The keeper's ends of the sockets of a leash that is on its way.
+/// The keeper's ends of the sockets of a leash that is being started.
 #[derive(Debug)]
 pub struct Ends {
     control: Packets,
@@ -83,24 +83,23 @@ pub(super) struct Line {
     pub(super) open: bool,
 }
 
-/// How far a leash is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// Leash and init may run.
     Alive,
-    /// Init has ended, and with it everything in the namespace; the leash may not have been reaped.
+    /// Init and all other processes in the namespace have exited. The leash may not have been reaped yet.
     InitGone,
-    /// [`LeashEvent::Gone`] is among the events, or has been.
+    /// [`LeashEvent::Gone`] has been queued.
     Gone,
 }
 
 impl Ends {
-    /// Those of a leash that there is already.
+    /// Wraps the sockets of an existing leash.
     pub(super) fn of(control: Packets, exec: Packets) -> Self {
         Self { control, exec }
     }
 
-    /// These, and the ends for the leash and for its init.
+    /// Creates both socket pairs. Returns the keeper's ends, the leash's end and init's end.
     ///
     /// # Errors
     /// [`LeashError::System`].
@@ -113,12 +112,12 @@ impl Ends {
 }
 
 impl Leash {
-    /// Starts a leash, armed with its first deadline before it does anything; `whose` it is shows among the processes. `exe` is this program, best
-    /// `/proc/self/exe`, which stays the same file while a newer one is installed. Call it from a thread that lives as
-    /// long as the keeper: the leash dies with the thread that started it.
+    /// Starts a leash that arms `first_deadline` before it runs anything. `whose` appears in its process title. `exe`
+    /// is the pkgctl binary, preferably `/proc/self/exe`, which is unaffected by installing a newer one. The calling
+    /// thread must live as long as the keeper, because the leash dies with that thread.
     ///
     /// # Errors
-    /// [`LeashError::Spawn`] or [`LeashError::System`]. That namespaces are refused comes as an event.
+    /// [`LeashError::Spawn`] or [`LeashError::System`]. A failure to create namespaces arrives as an event.
     pub fn spawn(exe: &Path, whose: &str, first_deadline: BootTime) -> Result<Self, LeashError> {
         let (ends, leash_end, init_end) = Ends::new()?;
         let child = Command::new(exe)
@@ -133,15 +132,15 @@ impl Leash {
             .spawn()
             .map_err(|e| LeashError::Spawn { exe: exe.display().to_string(), why: e.to_string() })?;
         let pid = i32::try_from(child.id()).map_err(|_| system("open a pidfd for a leash")(Errno::ESRCH))?;
-        // The child has not been waited for, so that the number is its own; std's handle does nothing when dropped.
+        // The child has not been reaped, so its PID cannot have been reused. Dropping `child` has no effect.
         let process = Process::open(Pid::from_raw(pid)).map_err(system("open a pidfd for a leash"))?;
         Self::over(process, ends, first_deadline)
     }
 
-    /// The leash that this process is, which another one has started over the other ends of its sockets.
+    /// Creates the handle for a running leash process that holds the peers of `ends`.
     ///
     /// # Errors
-    /// [`LeashError::System`]; it has ended then.
+    /// [`LeashError::System`]. The leash is killed.
     pub fn over(process: Process, ends: Ends, first_deadline: BootTime) -> Result<Self, LeashError> {
         let Ends { control, exec } = ends;
         let watch = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(|errno| {
@@ -170,11 +169,11 @@ impl Leash {
         Ok(leash)
     }
 
-    /// Moves the deadline: everything in the leash ends at `at` unless it is moved again (rule 22: T less
-    /// [`super::leash_margin`]). A leash that is too late for it has ended at the deadline before.
+    /// Moves the kill deadline to `at`, normally T minus [`super::leash_margin`] (rule 22). If the update arrives too
+    /// late, the leash dies at the previous deadline.
     ///
     /// # Errors
-    /// [`LeashError::Gone`]; [`LeashError::Busy`] if it does not read, and the deadline stands as it was.
+    /// [`LeashError::Gone`], or [`LeashError::Busy`] if the leash is not reading. The old deadline stays in force.
     pub fn arm(&mut self, at: BootTime) -> Result<(), LeashError> {
         self.refuse_if_gone()?;
         self.control.socket.send(&deadline_bytes(at), &[], None, Wait::No).map_err(LeashError::send)?;
@@ -182,8 +181,8 @@ impl Leash {
         Ok(())
     }
 
-    /// What is known to have ended is not written to: the socket may look open for a moment longer, because a child of
-    /// another thread, on its way to its exec, has a copy of every descriptor.
+    /// Fails if the leash is known to be dead. A send might still succeed, because another thread's child holds a copy
+    /// of every descriptor until its exec.
     fn refuse_if_gone(&self) -> Result<(), LeashError> {
         match (self.stage, &self.ended) {
             (Stage::Alive, None) => Ok(()),
@@ -191,13 +190,14 @@ impl Leash {
         }
     }
 
-    /// The deadline it was last given.
+    /// The most recently requested deadline.
     pub fn armed(&self) -> BootTime {
         self.armed
     }
 
-    /// Asks init to run a program; may be called at once, before [`LeashEvent::Ready`]. The answer is
-    /// [`LeashEvent::Started`] or [`LeashEvent::Refused`]. A keeper thawed after the deadline asks nobody (rule 23).
+    /// Asks init to run a program, even before [`LeashEvent::Ready`]. The reply is [`LeashEvent::Started`] or
+    /// [`LeashEvent::Refused`]. A keeper that resumes after the deadline cannot start anything, because init is dead
+    /// (rule 23).
     ///
     /// # Errors
     /// [`LeashError::Gone`], [`LeashError::Busy`] or [`LeashError::TooLarge`]; nothing was started then.
@@ -236,7 +236,7 @@ impl Leash {
         })
     }
 
-    /// Sends a signal to a program's main process, never to another one that got its number.
+    /// Signals a program's main process. Safe against PID reuse.
     ///
     /// # Errors
     /// [`LeashError::NotRunning`] if it has ended, or has not started yet.
@@ -253,7 +253,7 @@ impl Leash {
         self.running.get(&op).map(Process::as_fd)
     }
 
-    /// Ends the leash and everything in it, now. [`LeashEvent::Gone`] says when that is done.
+    /// Kills the leash and all its processes. [`LeashEvent::Gone`] reports completion.
     pub fn kill(&mut self) {
         self.killed = true;
         self.kill_process();
@@ -266,8 +266,7 @@ impl Leash {
         }
     }
 
-    /// Whether leash and init both said that they have SCHED_FIFO; true as long as neither has said no. A leash
-    /// without it needs the wider margin.
+    /// True unless the leash or init has reported that it lacks SCHED_FIFO, in which case the wider margin is needed.
     pub fn fifo(&self) -> bool {
         self.fifo
     }
@@ -277,8 +276,8 @@ impl Leash {
         self.watch.0.as_fd()
     }
 
-    /// The namespace's init: readable when everything in the namespace has ended. None before the leash has handed it
-    /// over (nothing has run by then).
+    /// Init's pidfd, which becomes readable once the namespace is empty. `None` until the leash has sent it; nothing
+    /// runs before then.
     pub fn gone_fd(&self) -> Option<BorrowedFd<'_>> {
         self.init.as_ref().map(Process::as_fd)
     }

@@ -1,5 +1,5 @@
-//! What keeper, leash and init say to each other over their socket pairs. All three are the same executable, so there
-//! are no versions here.
+//! The messages between keeper, leash and init. They carry no version, because all three start from the same binary.
+//! Leashes outlive an in-place upgrade, however, so the upgrade's `FORMAT` also covers these messages.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::engine::time::BootTime;
 use crate::keeper_protocol::Exit;
 use crate::resource::Credentials;
 
-/// Bytes of the keeper's order to the leash: the deadline, little-endian nanoseconds. Nothing to allocate or to fail.
+/// The size of a deadline message: nanoseconds in little-endian order. The fixed encoding needs no allocation and
+/// cannot fail.
 pub const DEADLINE_BYTES: usize = 8;
 
 /// Encodes a deadline.
@@ -27,34 +28,29 @@ pub fn deadline(bytes: &[u8]) -> Option<BootTime> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FromLeash {
-    /// Init exists and waits for its proof; its descriptor comes along. Nothing has run before this was sent.
+    /// Carries the pidfd of init, which is waiting for the handshake. Nothing runs before this is sent.
     Init {
         /// The leash has SCHED_FIFO.
         fifo: bool,
     },
-    /// It could not set up, and ends.
-    Fault {
-        /// While doing what.
-        step: SetupStep,
-        /// What the kernel said.
-        errno: i32,
-    },
+    /// The leash failed and is exiting.
+    Fault { step: SetupStep, errno: i32 },
 }
 
 /// Keeper to init.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecRequest {
-    /// Names the operation in every answer.
+    /// Identifies the operation in replies.
     pub op: u64,
     /// Executable and arguments.
     pub argv: Vec<String>,
     /// The whole environment.
     pub environment: BTreeMap<String, String>,
-    /// As whom; as the keeper if none.
+    /// `None` runs the command as the keeper's user.
     pub credentials: Option<Credentials>,
     /// Working directory.
     pub directory: String,
-    /// Whether what it leaves running in its session ends with it.
+    /// Whether the command's process group is killed when it exits.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends_whole: bool,
 }
@@ -65,39 +61,24 @@ pub struct ExecRequest {
 pub enum FromInit {
     /// The namespace is complete.
     Ready {
-        /// The first program's number was drawn at random.
+        /// The first PID was randomized.
         random_pids: bool,
         /// Init has SCHED_FIFO.
         fifo: bool,
     },
-    /// The program runs; its descriptor comes along, and the message names its process.
-    Started {
-        /// Which operation.
-        op: u64,
-    },
+    /// The program is running. The message carries its pidfd, and its PID as credentials.
+    Started { op: u64 },
     /// The program did not start.
-    Refused {
-        /// Which operation.
-        op: u64,
-        /// Why.
-        fault: ExecFault,
-    },
-    /// The program ended.
+    Refused { op: u64, fault: ExecFault },
+    /// The program exited.
     Exited {
-        /// Which operation.
         op: u64,
-        /// How.
         exit: Exit,
-        /// Processes that nobody here has asked for run on.
+        /// Orphaned processes are still running.
         left_others: bool,
     },
-    /// Init could not set the namespace up, and ends.
-    Fault {
-        /// While doing what.
-        step: SetupStep,
-        /// What the kernel said.
-        errno: i32,
-    },
+    /// Init failed and is exiting.
+    Fault { step: SetupStep, errno: i32 },
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Makes and removes a bind mount. The filesystem below it verifies later that its device is free.
+//! Creates and removes bind mounts. The underlying filesystem's stop later verifies that the device is free.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The keeper's end of a process that takes, mounts, unmounts or gives up. Nothing here waits.
+//! The keeper's handle to a storage helper process. It never waits for the operation.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
@@ -15,7 +15,7 @@ use crate::host::packets::{Packets, Wait};
 use crate::host::process::{Process, ProcessExit};
 use crate::keeper::leash::wire::deadline_bytes;
 
-/// A process with one operation. Its descriptor is readable once it has ended. Dropping it changes nothing.
+/// A helper that performs one operation. Its descriptor becomes readable when it exits. Dropping this does not kill it.
 #[derive(Debug)]
 pub struct Child {
     pid: i32,
@@ -30,11 +30,11 @@ impl AsFd for Child {
 }
 
 impl Child {
-    /// Starts it; `what` it is about shows among the processes. It does nothing before [`Child::begin`], and dies at the deadline if it has one. Call it from a thread
-    /// that lives as long as the keeper.
+    /// Starts a helper with `what` in its process title. It does nothing before [`Child::begin`], and is killed at
+    /// `deadline`. The calling thread must live as long as the keeper.
     ///
     /// # Errors
-    /// Why it was not started.
+    /// The process cannot be started.
     pub fn spawn(exe: &Path, what: &str, deadline: Option<BootTime>) -> Result<Self, String> {
         let failed = |why: &str| format!("cannot start the storage helper process: {why}");
         let (line, theirs) = Packets::pair().map_err(|e| failed(e.desc()))?;
@@ -50,32 +50,32 @@ impl Child {
             .spawn()
             .map_err(|e| failed(&e.to_string()))?;
         let pid = i32::try_from(child.id()).map_err(|e| failed(&e.to_string()))?;
-        // The child has not been waited for, so that the number is its own; std's handle does nothing when dropped.
+        // The child has not been reaped, so its PID cannot have been reused. Dropping `child` has no effect.
         let process = Process::open(Pid::from_raw(pid)).map_err(|e| failed(e.desc()))?;
         Ok(Self { pid, process, line })
     }
 
-    /// Tells it what to do.
+    /// Sends the helper its order.
     ///
     /// # Errors
-    /// It has ended.
+    /// The helper has exited.
     pub fn begin(&self, order: &Order) -> Result<(), String> {
         let sent = self.line.send(&codec::encode(order), &[], None, Wait::No);
         sent.map_err(|e| format!("cannot send a request to the storage helper process: {}", e.desc()))
     }
 
-    /// Moves its deadline. One that cannot be moved stands.
+    /// Moves the deadline. On failure, the old one stays in force.
     pub fn arm(&self, at: BootTime) {
         let _ = self.line.send(&deadline_bytes(at), &[], None, Wait::No);
     }
 
-    /// Ends it, as soon as the system call returns that it is in.
+    /// Kills the helper. It dies when its current system call returns.
     pub fn kill(&self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.process.kill();
     }
 
-    /// Its answer, once it has ended; one that was killed has none of its own.
+    /// Reaps the helper if it has exited, and returns its report. A helper that sent none counts as failed.
     pub fn ended(&self) -> Option<TaskReport> {
         if !self.process.ended() {
             return None;
@@ -99,7 +99,7 @@ impl Child {
         }))
     }
 
-    /// Its number, which nobody else has as long as [`Child::ended`] has not answered.
+    /// The PID, which cannot be reused until [`Child::ended`] has returned a report.
     pub fn pid(&self) -> i32 {
         self.pid
     }

@@ -1,7 +1,7 @@
-//! Whose a device or a mount point is on this node, whatever it is called: names that differ may lead to one device, and a
-//! symbolic link to a place that is another package's, the system's or pkgctl's own.
+//! Detects conflicts over devices and mount points on this node. Different names may refer to one device, and a
+//! symbolic link may lead into a directory of another package, the system or pkgctl.
 //!
-//! Package files are compared by name when they are stored; where a name leads is each node's own matter.
+//! Package validation compares only the names, because they may resolve differently on each node.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,31 +13,29 @@ use super::Task;
 use crate::host::block::{self, DeviceNumber};
 use crate::package::{PackageName, is_systems_own};
 
-/// What a package has here, or is about to have.
+/// Storage that a package holds or is acquiring on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageClaim {
-    /// Whose.
     pub package: PackageName,
-    /// What.
     pub task: Task,
 }
 
-/// What an operation must leave alone.
+/// The storage and directories that an operation must not interfere with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Others {
-    /// What other packages had here before this operation's own start.
+    /// Other packages' storage that was started before this resource.
     pub earlier: Vec<StorageClaim>,
-    /// What the package itself had here before it.
+    /// This package's storage that was started before this resource.
     pub ours: Vec<Task>,
-    /// Directories of pkgctl's own.
+    /// pkgctl's own directories.
     pub own: Vec<PathBuf>,
 }
 
 impl Others {
-    /// Says which package has a device, or one that it lies on or that lies on it.
+    /// Checks that no other package uses `device`, or a device stacked above or below it. A missing device passes.
     ///
     /// # Errors
-    /// The sentence that says so. A device that is not there is nobody's.
+    /// The message names the other package.
     pub fn leave_device(&self, device: &str) -> Result<(), String> {
         let Ok(number) = block::number(Path::new(device)) else { return Ok(()) };
         let below = block::beneath(number);
@@ -55,10 +53,10 @@ impl Others {
         }
     }
 
-    /// Says which package has a filesystem at a directory, or at one below or above it.
+    /// Checks that no other package has a mount at, above or below `mount`.
     ///
     /// # Errors
-    /// The sentence that says so.
+    /// The message names the other package.
     pub fn leave_place(&self, mount: &str) -> Result<(), String> {
         let place = resolve(Path::new(mount));
         let theirs = self.earlier.iter().find_map(|claim| {
@@ -76,10 +74,10 @@ impl Others {
         }
     }
 
-    /// As [`Others::leave_place`], and says whether the system or pkgctl itself needs a directory.
+    /// Like [`Others::leave_place`], but also rejects directories that the system or pkgctl needs.
     ///
     /// # Errors
-    /// The sentence that says so.
+    /// The message describes the conflict.
     pub fn admit_place(&self, mount: &str) -> Result<(), String> {
         self.leave_place(mount)?;
         let place = resolve(Path::new(mount));
@@ -107,7 +105,7 @@ fn shown(mount: &str, place: &Path) -> String {
     }
 }
 
-/// Whether two devices are one, or one of them lies on the other: a partition, a map.
+/// Whether two devices are identical or one is stacked on the other, as a partition or device-mapper map is.
 fn overlap(one: (DeviceNumber, &BTreeSet<DeviceNumber>), other: (DeviceNumber, &BTreeSet<DeviceNumber>)) -> bool {
     one.1.contains(&other.0) || other.1.contains(&one.0)
 }
@@ -116,11 +114,11 @@ fn nest(one: &Path, other: &Path) -> bool {
     one.starts_with(other) || other.starts_with(one)
 }
 
-/// Where a path leads, as far as it is there; what is not there yet is made as it is written.
+/// Canonicalizes the existing part of a path and appends the rest unchanged.
 fn resolve(path: &Path) -> PathBuf {
     let there = path.ancestors().find_map(|above| Some((above, fs::canonicalize(above).ok()?)));
     let resolved = there.and_then(|(above, real)| Some(real.join(path.strip_prefix(above).ok()?)));
-    // Joining nothing leaves a slash at the end, which paths do not count.
+    // Removes the trailing slash that joining an empty path adds.
     resolved.map_or_else(|| path.to_owned(), |real| real.components().collect())
 }
 

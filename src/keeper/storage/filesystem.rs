@@ -16,13 +16,13 @@ use crate::host::block;
 use crate::host::mounts::{self, Mounted};
 use crate::package::FilesystemResource;
 
-/// What fsck's exit code means from here on: errors are left.
+/// The lowest fsck exit code that indicates uncorrected errors.
 const ERRORS_LEFT: i32 = 4;
 
-/// Mounts it, and answers what is there now.
+/// Mounts the filesystem and returns the mount's identity.
 ///
 /// # Errors
-/// Why not, and what to do. Something of it may be left, for [`stop`] to undo.
+/// The message includes a remedy. Call [`stop`] to undo any partial work.
 pub fn start(filesystem: &FilesystemResource, others: &Others) -> Result<Mark, String> {
     let FilesystemResource { device, mount, .. } = filesystem;
     let named = |why: String| format!("{device} on {mount}: {why}");
@@ -56,7 +56,7 @@ fn absent(e: &io::Error) -> String {
     }
 }
 
-/// The mount point, made if it is not there, with nothing mounted on it.
+/// Creates the mount point if necessary, checks that it is unused, and returns its canonical path.
 pub(super) fn directory(mount: &str) -> Result<String, String> {
     fs::create_dir_all(mount).map_err(|e| format!("cannot create the mount point: {e}"))?;
     let directory = fs::canonicalize(mount).map_err(|e| e.to_string())?.to_string_lossy().into_owned();
@@ -70,7 +70,7 @@ pub(super) fn directory(mount: &str) -> Result<String, String> {
     }
 }
 
-/// Makes sure that the mount reaches namespaces made later, and goes from them when it goes from here.
+/// Ensures that the mount and its unmount propagate to namespaces created later.
 pub(super) fn share(directory: &str) -> Result<(), Errno> {
     let table = mounts::of_process(None).map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)))?;
     match mounts::covering(&table, directory) {
@@ -79,7 +79,7 @@ pub(super) fn share(directory: &str) -> Result<(), Errno> {
     }
 }
 
-/// Has the filesystem's own checker repair what can be repaired without asking.
+/// Runs fsck in automatic repair mode.
 fn check(filesystem: &FilesystemResource) -> Result<(), String> {
     let name = format!("fsck.{}", filesystem.filesystem);
     let ran = tool::run(&name, &["-p", &filesystem.device])
@@ -111,17 +111,17 @@ fn refusal(errno: Errno, filesystem: &FilesystemResource) -> String {
     format!("mount: {}; {remedy}", errno.desc())
 }
 
-/// Unmounts it, and whatever a start that was ended on its way has left. What another package had here first is never
-/// touched: then this one has never been mounted.
+/// Unmounts the filesystem, or undoes an interrupted start. A device or mount point that another package claimed first
+/// is left alone, because this filesystem cannot have been mounted there.
 ///
 /// # Errors
-/// Who keeps it. Nothing was forced.
+/// The filesystem is in use; the message names its users. The unmount is never forced.
 pub fn stop(filesystem: &FilesystemResource, others: &Others, mark: Option<&Mark>) -> Result<(), String> {
     let FilesystemResource { device, mount, .. } = filesystem;
-    // Another node must not mount it either as long as that package has it here.
+    // Fail, because no other node may mount the device while another package uses it here.
     others.leave_device(device)?;
     let table = mounts::of_process(None).map_err(|e| e.to_string())?;
-    // Somebody may have moved it, or a directory above it.
+    // The mount or a parent directory may have been moved.
     if let Some(own) = mark.and_then(|mark| mark.find(&table)) {
         take_away(device, &own.point)?;
     }
@@ -131,11 +131,11 @@ pub fn stop(filesystem: &FilesystemResource, others: &Others, mark: Option<&Mark
     holders::device_is_free(Path::new(device)).map_err(|why| format!("{device}, unmounted from {mount}: {why}"))
 }
 
-/// Undoes a start that found the device mounted already, by somebody else: that stays. As long as it does, the start can have
-/// mounted nothing, and no other node must.
+/// Undoes a start that found the device already mounted, without touching that mount. While it exists, the start cannot
+/// have mounted anything, and no other node may.
 ///
 /// # Errors
-/// Who has it in use.
+/// The device is still in use; the message names its users.
 pub fn leave(filesystem: &FilesystemResource, others: &Others) -> Result<(), String> {
     let FilesystemResource { device, .. } = filesystem;
     holders::device_is_free(Path::new(device)).map_err(|why| {
@@ -144,7 +144,7 @@ pub fn leave(filesystem: &FilesystemResource, others: &Others) -> Result<(), Str
              free the device manually so that the package can start"
         )
     })?;
-    // It ended while the start was under way.
+    // The other mount may have gone during the start, which could then have mounted the device.
     stop(filesystem, others, None)
 }
 
@@ -167,7 +167,7 @@ pub(super) fn unmount_own(mount: &str, is_own: impl Fn(&Mounted) -> bool) -> Res
     if let Some(other) = hides {
         return Err(format!("{} is mounted over this filesystem at {}; unmount it first", other.source, other.point));
     }
-    // The last is on top. Below it is at most what `share` has made.
+    // The last entry is on top. Only the bind mount from `share` can be below this resource's mount.
     for mounted in there.rev() {
         let ours = is_own(mounted) || is_share(mounted, &table, &directory);
         if !ours {
@@ -181,7 +181,7 @@ pub(super) fn unmount_own(mount: &str, is_own: impl Fn(&Mounted) -> bool) -> Res
 fn unmount(directory: &str) -> Result<(), String> {
     let attempt = || match mounts::unmount(directory) {
         Err(Errno::EBUSY) => None,
-        // Somebody else has unmounted it meanwhile.
+        // EINVAL: another process has already unmounted it.
         Ok(()) | Err(Errno::EINVAL) => Some(Ok(())),
         Err(errno) => Some(Err(errno)),
     };

@@ -1,4 +1,4 @@
-//! Who keeps a filesystem from being unmounted, or a device from being free: named, so that somebody can end it.
+//! Finds the users of a busy filesystem or device, so that error messages can name them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,30 +12,29 @@ use crate::host::block::{self, DeviceNumber};
 use crate::host::mounts::{self, Mounted};
 use crate::package::group_of;
 
-/// Holders that a message names; of the rest it says how many.
+/// Maximum holders listed in a message. The rest are counted.
 const NAMED_MAX: usize = 8;
-/// How often it is looked again whether a device has become free: the kernel lets go of a mount a little after the
-/// last process in its namespace is gone.
+/// Maximum retries while a device is busy. The kernel releases a mount shortly after the last process in its namespace
+/// exits.
 const LOOKS_MAX: u32 = 50;
-/// Between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Tries again and again, for a second, what others are about to let go of. `None` says: not yet.
+/// Retries `attempt` for about a second, until it returns `Some`.
 pub fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     for _ in 0..LOOKS_MAX {
         if let Some(done) = attempt() {
             return Some(done);
         }
-        // Nothing to be woken by: the kernel tells nobody when it lets go.
+        // The kernel has no notification for a released device.
         let _ = poll(&mut [], PollTimeout::try_from(LOOK_EVERY).unwrap_or(PollTimeout::ZERO));
     }
     attempt()
 }
 
-/// Makes sure that nothing on this node claims a device.
+/// Checks that nothing on this node holds a device exclusively.
 ///
 /// # Errors
-/// Who does, or what the system says.
+/// The device is in use, in which case the message names its users, or it cannot be checked.
 pub fn device_is_free(path: &Path) -> Result<(), String> {
     let look = || match block::is_free(path) {
         Ok(false) => None,
@@ -50,7 +49,7 @@ pub fn device_is_free(path: &Path) -> Result<(), String> {
     }
 }
 
-/// Who uses what is mounted at a point: processes, files of it that are devices, mounts below it.
+/// Describes the users of a mount: processes, nested mounts, loop devices and swap files.
 pub fn of_mount(point: &str) -> Vec<String> {
     let table = mounts::of_process(None).unwrap_or_default();
     let device = mounts::covering(&table, point).map(|mounted| mounted.device);
@@ -78,7 +77,7 @@ pub fn of_mount(point: &str) -> Vec<String> {
     found
 }
 
-/// Who claims a device: mounts of it in any namespace, devices stacked on it, processes that have it open.
+/// Describes the users of a device: mounts in any namespace, stacked devices, and processes that have it open.
 pub fn of_device(path: &Path) -> Vec<String> {
     let Ok(number) = block::number(path) else { return Vec::new() };
     let mut found = mounts_of(number);
@@ -95,7 +94,7 @@ pub fn of_device(path: &Path) -> Vec<String> {
     found
 }
 
-/// What lies on a device, by the name that people know, and how LVM lets go of it.
+/// Describes a stacked device by its mapper name, with the command that deactivates an LVM volume.
 fn stacked(name: &str) -> String {
     let read = |what: &str| fs::read_to_string(format!("/sys/block/{name}/dm/{what}")).unwrap_or_default();
     let (map, uuid) = (read("name"), read("uuid"));
@@ -107,7 +106,7 @@ fn stacked(name: &str) -> String {
     }
 }
 
-/// The end of a sentence that says who: `: A; B`, or nothing.
+/// Formats holders as the message suffix `: A; B`, which is empty if there are none.
 pub fn told(holders: &[String]) -> String {
     let mut words: Vec<String> = holders.iter().take(NAMED_MAX).cloned().collect();
     if holders.len() > NAMED_MAX {
@@ -116,7 +115,7 @@ pub fn told(holders: &[String]) -> String {
     if words.is_empty() { String::new() } else { format!(": {}", words.join("; ")) }
 }
 
-/// Every mount namespace once, through some process in it.
+/// Describes the device's mounts in all mount namespaces, reading each through one of its processes.
 fn mounts_of(number: DeviceNumber) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
@@ -143,13 +142,13 @@ fn processes() -> impl Iterator<Item = Process> {
 }
 
 impl Process {
-    /// Where a link in its directory of /proc leads; nothing is opened or asked of the filesystem itself, which may hang.
+    /// Reads a link in /proc/PID without touching the target filesystem, which may hang.
     fn link(&self, name: &str) -> Option<PathBuf> {
         fs::read_link(format!("/proc/{}/{name}", self.pid)).ok()
     }
 
-    /// Every mount of its namespace; none where it sees a part of them only. Kernel threads may see none of those that came after
-    /// the first root.
+    /// The mounts of the process's namespace; `None` if it sees only some of them. Kernel threads may see only the
+    /// initial root.
     fn mounts(&self) -> Option<Vec<Mounted>> {
         let sees_all = self.link("root").is_some_and(|root| root == Path::new("/"));
         mounts::of_process(Some(self.pid)).ok().filter(|all| sees_all && !all.is_empty())
@@ -165,7 +164,7 @@ impl Process {
         entries.filter_map(|entry| fs::read_link(entry.path()).ok())
     }
 
-    /// What it has there, if anything.
+    /// Describes how the process uses the mount, if it does.
     fn uses(&self, point: &Path) -> Option<String> {
         let on = |path: Option<PathBuf>| path.is_some_and(|path| path.starts_with(point));
         let what = if on(self.link("cwd")) {

@@ -11,7 +11,7 @@ use crate::host::pr::{BlockDevice, map, multipathd};
 use crate::package::LunResource;
 use crate::resource::reservation::{Abort, Policy, PrFault, ReservationKey, Reservations, give_up, take};
 
-/// Takes it.
+/// Registers `key` and reserves the LUN.
 pub fn start(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskReport {
     let named = |why: String| format!("{}: {why}", lun.device);
     let open = || -> Result<BlockDevice, String> {
@@ -39,13 +39,13 @@ pub fn start(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRep
     }
 }
 
-/// Nothing must go over a path that is not registered: such a write would be refused, and the filesystem told so. It is used
-/// again once it has come back and is registered.
+/// Disables unregistered paths, because the LUN would reject writes over them and the filesystem would see I/O errors.
+/// A path is enabled again once it has recovered and is registered.
 fn without_the_lost(device: &BlockDevice) -> Option<String> {
     let (map, lost) = (device.map()?, device.unregistered());
     let unused = map.paths().ok().flatten().unwrap_or_default().into_iter().filter(|path| !path.is_used);
     for path in unused.filter(|path| !lost.contains(&path.number)) {
-        // One that an earlier owner kept from being used. multipathd does the same, where it runs.
+        // Re-enable a path that an earlier ownership disabled, as multipathd would.
         let _ = map.reinstate(path.number);
     }
     if lost.is_empty() {
@@ -72,11 +72,11 @@ fn take_it(device: &mut impl Reservations, lun: &LunResource, key: ReservationKe
     take(device, key, Policy { abort, preempt_foreign: lun.preempt_foreign }).map_err(|e| e.to_string())
 }
 
-/// Gives it up. It must be in use by nothing on this node; a registration that cannot be ended then writes nothing, and
-/// is ended by the next owner.
+/// Releases the LUN, which must be unused on this node. A registration that cannot be removed is then harmless, and the
+/// next owner preempts it.
 pub fn stop(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskReport {
     let path = Path::new(&lun.device);
-    // It was never taken, and no other node must take it either as long as that package has it here.
+    // The LUN was never acquired, but no other node may take it while another package uses it here.
     if let Err(why) = others.leave_device(&lun.device) {
         return Err(why).into();
     }
@@ -85,20 +85,20 @@ pub fn stop(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRepo
         (Ok(device), _) => device,
         (Err(e), _) if block::is_absence(&e) => return Ok(()).into(),
         (Err(e), Ok(())) => return left(lun, &format!("cannot open the device ({e})")),
-        // Nobody can be asked who has it now.
+        // The registrations cannot be checked.
         (Err(_), Err(why)) => return Err(format!("{}: {why}", lun.device)).into(),
     };
     if let Err(why) = free {
-        // What uses it without this ownership's registration is refused as soon as the next owner has reserved it.
+        // If this ownership is not registered, the next owner's reservation blocks the remaining user.
         return match device.keys() {
             Ok(keys) if !keys.iter().any(|other| other.is_of(key)) => left(lun, &why),
             Ok(_) | Err(_) => Err(format!("{}: {why}", lun.device)).into(),
         };
     }
-    // Before its key goes: what it found registered it would register again.
+    // Do this before unregistering, or multipathd would register the key again.
     device.map().into_iter().for_each(|map| multipathd::forget(map, key));
     match give_up(&mut device, key) {
-        // Taking it begins with the same question: what cannot be asked was never registered.
+        // Acquisition begins with the same command, so an unsupported device was never registered.
         Ok(()) | Err(PrFault::Unsupported { .. }) => Ok(()).into(),
         Err(fault) => left(lun, &format!("cannot unregister this node's key ({fault})")),
     }

@@ -1,4 +1,4 @@
-//! What LVM says of a volume group, and what follows from it. Nothing is run here.
+//! Parses LVM's reports and plans the takeover of a volume group. Runs no commands.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +6,22 @@ use serde::Deserialize;
 
 pub use crate::host::block::lvm_system_id as system_id;
 
-/// The question: every field of the group that this release of LVM knows, and each device.
+/// The report fields to request: all volume group fields that the installed LVM supports, and each device.
 pub const FIELDS: &str = "vg_all,pv_name,pv_uuid,pv_missing";
 
 /// A volume group as a node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// The system ID of the node that it belongs to; empty where it belongs to nobody.
+    /// The owner's system ID; empty if there is none.
     owner: String,
-    /// Devices that are there, by this node's names.
+    /// The local names of the devices that are present.
     pub devices: Vec<String>,
-    /// Those that are not, by LVM's own numbers.
+    /// The UUIDs of missing devices.
     missing: Vec<String>,
     /// Whether lvmlockd shares it among nodes.
     is_shared: bool,
     is_exported: bool,
-    /// Whether a system activates it by itself when it starts.
+    /// Whether the group is activated automatically at boot.
     is_autoactivated: bool,
 }
 
@@ -30,7 +30,7 @@ struct Reports {
     report: Vec<BTreeMap<String, Vec<Row>>>,
 }
 
-/// One device of the group, with what is said of the group in each row again.
+/// One device. Every row repeats the group's fields.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Row {
@@ -44,13 +44,13 @@ struct Row {
     pv_missing: String,
 }
 
-/// Whether a field that is a word or nothing is the word. LVM's settings may have it write numbers.
+/// Parses a boolean field, which LVM prints as a word or an empty string, or as a number if so configured.
 fn is_so(field: &str) -> bool {
     !matches!(field, "" | "0" | "-1")
 }
 
 impl Group {
-    /// Reads what `vgs --reportformat json` answers to [`FIELDS`]; none where there is no such group in it.
+    /// Parses the output of `vgs --reportformat json` for [`FIELDS`]. Returns `None` if it contains no group.
     pub fn read(json: &str) -> Option<Self> {
         let reports: Reports = serde_json::from_str(json).ok()?;
         let rows: Vec<Row> = reports.report.into_iter().flat_map(BTreeMap::into_values).flatten().collect();
@@ -72,7 +72,7 @@ impl Group {
         Some(group)
     }
 
-    /// Why it cannot become this node's as it is, and what to do.
+    /// Why the node with system ID `own` cannot take over the group, with a remedy.
     pub fn obstacle(&self, own: &str) -> Option<String> {
         if self.is_shared {
             return Some(
@@ -84,7 +84,7 @@ impl Group {
         if self.is_exported {
             return Some("the volume group is exported; import it with 'vgimport'".to_owned());
         }
-        // LVM changes the owner on all devices or on none. Who owns it already can go on without a mirror's half.
+        // Changing the owner needs all devices. The current owner can continue with a degraded mirror.
         (self.owner != own && !self.missing.is_empty()).then(|| {
             format!(
                 "cannot take over the volume group because devices are missing on this node: {}. Check that each of \
@@ -95,12 +95,12 @@ impl Group {
         })
     }
 
-    /// What LVM is told before the group is activated: it belongs to this node, and no system activates it by itself.
+    /// The commands to run before activation, which assign the group to this node and disable autoactivation.
     pub fn changes(&self, name: &str, own: &str) -> Vec<Vec<String>> {
         let mut changes = Vec::new();
         if self.owner != own {
             let mut change = words(&["vgchange", "-y", "--systemid", own]);
-            // As LVM itself writes them: it stands in a setting.
+            // Keep only the characters that LVM allows, because the ID is embedded in a configuration string.
             let old: String = self.owner.chars().filter(|c| c.is_ascii_alphanumeric() || "._-+".contains(*c)).collect();
             if !old.is_empty() {
                 change.extend(["--config".to_owned(), format!("local/extra_system_ids=[\"{old}\"]")]);
@@ -119,7 +119,7 @@ fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
 }
 
-/// The volumes that should be active and are not, of a list of `name|active|skipped on purpose`.
+/// The volumes that should be active but are not, from lines of the form `name|active|skip activation`.
 pub fn inactive(volumes: &str) -> Vec<&str> {
     let rows = volumes.lines().map(|line| line.trim().split('|').map(str::trim).collect::<Vec<_>>());
     let idle = rows.filter_map(|row| match row[..] {

@@ -1,15 +1,17 @@
-//! LUNs and filesystems: each operation in a process of its own (`pkgctl storage`), because any of them can hang in the
-//! kernel for as long as a device does not answer, and the keeper must not (rule 23).
+//! Storage operations. Each runs in its own helper process (`pkgctl storage`), because it can hang in the kernel while
+//! a device is unresponsive, and the keeper must not (rule 23).
 //!
-//! The process is told what to do, and when it dies unless told otherwise: a start must not go on after the lease. An
-//! undoing has no deadline. It runs in the keeper's mount namespace, so that a mount is the host's; programs that are
-//! started later see it, because their namespaces follow the host's.
+//! A starting helper has a kill deadline that moves with the lease, so that a start cannot outlive it. An undo has no
+//! deadline. Helpers run in the keeper's mount namespace, so their mounts are the host's and are visible to programs
+//! started later.
 //!
-//! - [`role`]: the process. [`child`]: the keeper's end of it.
-//! - [`lun`], [`volumes`], [`filesystem`], `bind`, `network`: what it does. [`tool`]: programs that it runs; [`lvm`]: what one of them says. [`paths`]: a LUN's, while it is owned. [`holders`]: who keeps a device or a mount from being given up.
-//! - [`mounted`]: whether a mount is still where it was made.
-//! - [`claims`]: whose a device or a mount point is, whatever it is called.
-//! - [`record`]: what one keeper's life may leave, for the next to undo.
+//! - [`role`], [`child`]: the helper process, and the keeper's handle to it.
+//! - [`lun`], [`volumes`], [`filesystem`], `bind`, `network`: the operations.
+//! - `tool`, [`lvm`]: running external programs, and parsing LVM's output.
+//! - [`paths`], [`mounted`]: monitoring of a LUN's paths and of mounts.
+//! - [`holders`]: the users of a busy device or mount.
+//! - [`claims`]: conflicts over devices and mount points.
+//! - [`record`]: lists the active storage for the next keeper to undo.
 //!
 //! A failed start is undone, because it may have partly succeeded.
 
@@ -36,25 +38,24 @@ use crate::package::{FilesystemResource, LunResource, VolumeGroupResource};
 use crate::resource::Storage;
 use crate::resource::reservation::ReservationKey;
 
-/// What is to be done, or undone.
+/// The storage on which a helper acts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Task {
-    /// Take a LUN under a key; give it up.
+    /// A LUN to reserve or release.
     Lun {
-        /// Which.
         lun: LunResource,
         /// The ownership's key.
         key: ReservationKey,
     },
-    /// Make a volume group this node's and activate it; deactivate it.
+    /// A volume group to take over and activate, or to deactivate.
     VolumeGroup(VolumeGroupResource),
-    /// Mount; unmount.
+    /// A filesystem to mount or unmount.
     Filesystem(FilesystemResource),
 }
 
 impl Task {
-    /// As the agent knows it.
+    /// The agent's representation of this storage.
     pub fn storage(&self) -> Storage {
         match self {
             Task::Lun { lun, .. } => Storage::Lun(lun.clone()),
@@ -63,7 +64,7 @@ impl Task {
         }
     }
 
-    /// The device that it is about, as it was named; a group has none but those below it.
+    /// The configured device path. A volume group has none, so its name is returned.
     pub fn device(&self) -> &str {
         match self {
             Task::Lun { lun, .. } => &lun.device,
@@ -72,7 +73,7 @@ impl Task {
         }
     }
 
-    /// Where it is mounted, if it is.
+    /// The mount point of a filesystem.
     pub fn mount(&self) -> Option<&str> {
         match self {
             Task::Lun { .. } | Task::VolumeGroup(_) => None,
@@ -80,11 +81,11 @@ impl Task {
         }
     }
 
-    /// Whether somebody else has what it is about in use here: its device mounted, its group active. Looks at the kernel's tables
-    /// alone, which do not hang.
+    /// Whether the device is already mounted or the volume group active on this node. Reads only kernel tables, which
+    /// cannot hang.
     pub fn is_there(&self) -> bool {
         match self {
-            // Whose a registration is its key says.
+            // A registration's key already identifies its owner.
             Task::Lun { .. } => false,
             Task::VolumeGroup(group) => volumes::is_active(&group.group),
             Task::Filesystem(mount) if mount.is_network() => network::is_mounted(mount),
@@ -92,7 +93,7 @@ impl Task {
         }
     }
 
-    /// What it is about, for people.
+    /// The name used in messages.
     pub fn name(&self) -> &str {
         match self {
             Task::Lun { lun, .. } => &lun.device,
@@ -102,47 +103,43 @@ impl Task {
     }
 }
 
-/// Which way.
+/// The action that a helper performs on its [`Task`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Act {
-    /// Take or mount.
+    /// Acquire or mount.
     Do,
-    /// Unmount or give up, whatever of it there is.
+    /// Release or unmount, also after a partial start.
     Undo,
-    /// Watch what was taken, until there is something to tell of it.
+    /// Monitor an acquired LUN until there is something to report.
     Watch,
     /// Discard the queued writes of a network mount. It runs beside other operations, and `Undo` still follows.
     Abort,
 }
 
-/// The first message to the process.
+/// The first message to the helper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Which way.
     pub act: Act,
-    /// What.
     pub task: Task,
-    /// What is not its own.
     pub others: Others,
-    /// A process that has been killed, and must have ended first.
+    /// The PID of a killed helper that must exit first.
     pub after: Option<i32>,
-    /// The mount as it was made, wherever it is by now.
+    /// Identifies the mount, even if it has been moved.
     pub mark: Option<Mark>,
-    /// What it is about was there before a start that did not succeed: not ours to end.
+    /// The storage was in use before a start that did not succeed, so the undo must leave it active.
     pub was_found: bool,
 }
 
-/// Its only message.
+/// The helper's only reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskReport {
-    /// Done, or why not.
     pub outcome: Result<(), String>,
-    /// What an operator should read although it was done.
+    /// A message for the operator, even after success.
     pub note: Option<String>,
-    /// Whether there is something to watch from now on, or may be.
+    /// Whether the storage needs, or may still need, an [`Act::Watch`] helper.
     pub is_watched: bool,
-    /// What was mounted.
+    /// The identity of the new mount.
     pub mark: Option<Mark>,
 }
 

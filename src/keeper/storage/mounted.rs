@@ -1,8 +1,8 @@
-//! Whether what was mounted is still what programs find: somebody may unmount it, mount something over it, move or rename
-//! its place, and the kernel stops writing after errors. Programs would go on on the disk below.
+//! Detects lost mounts. Another process may unmount, cover, move or rename a mount, and programs would then use the
+//! underlying disk. The kernel may also stop writing to a filesystem after errors.
 //!
-//! A thread waits for the kernel's word that the table of mounts has changed, and looks once a second besides, because
-//! nobody tells of a renamed directory or of errors. It is there only once something is mounted.
+//! A thread, started with the first mount, waits for changes to the mount table. It also polls once a second, because
+//! renamed directories and filesystem errors cause no notification.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -23,12 +23,12 @@ use crate::host::clock::boot_now;
 use crate::host::mounts::{self, Mounted};
 use crate::keeper_protocol::Place;
 
-/// Time between two looks for what nobody tells of.
+/// Interval for detecting changes that cause no notification.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Reading a long table may take up to this part of the thread's time, however often it changes.
+/// After a scan, the thread sleeps this many times as long, which bounds the cost of a large, busy mount table.
 const PART: u32 = 10;
 
-/// A mount of ours, as it was made.
+/// The identity and initial state of a mount created by pkgctl.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     id: u32,
@@ -38,19 +38,19 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// What was mounted last at a mount point.
+    /// The topmost mount at `point`.
     pub fn of(table: &[Mounted], point: &str) -> Option<Self> {
         let there = table.iter().rev().find(|mounted| mounted.point == point)?;
         let (device, is_read_only) = (there.device.to_string(), there.is_read_only);
         Some(Self { id: there.id, device, point: point.to_owned(), is_read_only })
     }
 
-    /// The mount itself, wherever it is by now.
+    /// Finds the mount, even if it has been moved.
     pub fn find<'m>(&self, table: &'m [Mounted]) -> Option<&'m Mounted> {
         table.iter().find(|mounted| mounted.id == self.id && mounted.device.to_string() == self.device)
     }
 
-    /// Why programs do not find it any more as it was; none if they do.
+    /// Describes how the mount was lost; `None` if it is intact.
     fn trouble(&self, table: &[Mounted]) -> Option<String> {
         let point = &self.point;
         let Some(own) = self.find(table) else { return Some(format!("{point} was unmounted by another process")) };
@@ -69,7 +69,8 @@ impl Mark {
         }
     }
 
-    /// XFS says nothing of its end in the table, but refuses to tell of its root, which needs no disk.
+    /// Detects an XFS shutdown. The mount table does not show it, but `stat` on the root fails without accessing the
+    /// disk.
     fn has_stopped(&self) -> Option<String> {
         let point = &self.point;
         // A filesystem without a block device may be on a server that does not answer.
@@ -78,19 +79,18 @@ impl Mark {
     }
 }
 
-/// Everything that is mounted.
+/// The monitored mounts.
 #[derive(Debug, Default)]
 struct Marks {
     of: BTreeMap<Place, Kept>,
-    /// How many there have been.
+    /// The number of marks ever added.
     count: u64,
 }
 
 #[derive(Debug)]
 struct Kept {
     mark: Mark,
-    /// Tells it from every other mount: the kernel gives the number of one that is gone to the next, so that two marks of
-    /// one place may be alike.
+    /// A unique serial number. The kernel reuses mount ids, so two marks of one resource may be equal.
     number: u64,
     /// Whether it is to stay mounted.
     stays: bool,
@@ -102,7 +102,7 @@ impl Marks {
         self.of.insert(place, Kept { mark, number: self.count, stays: true });
     }
 
-    /// Those that are to stay.
+    /// The mounts that are not being unmounted.
     fn staying(&self) -> Vec<(Place, u64, Mark)> {
         let staying = self.of.iter().filter(|(_, kept)| kept.stays);
         staying.map(|(place, kept)| (place.clone(), kept.number, kept.mark.clone())).collect()
@@ -113,7 +113,6 @@ impl Marks {
     }
 }
 
-/// What is not as it was, and why.
 #[derive(Debug)]
 struct Loss {
     place: Place,
@@ -121,19 +120,19 @@ struct Loss {
     why: String,
 }
 
-/// Everything that is looked at, for who mounts and unmounts.
+/// The handle with which the storage thread registers and unregisters mounts.
 #[derive(Debug)]
 pub struct MountWatch {
     marks: Arc<Mutex<Marks>>,
-    /// Wakes the thread: there is another mark.
+    /// Wakes the monitor thread when a mark is added.
     more: Arc<EventFd>,
     /// Wakes the keeper.
     news: Arc<EventFd>,
-    /// The thread's, until it is started.
+    /// Moved to the monitor thread when it starts.
     sender: Option<Sender<Loss>>,
 }
 
-/// What is not as it was, for who ends what lay on it.
+/// Delivers lost mounts to the keeper's loop, which terminates their dependents.
 #[derive(Debug)]
 pub struct Losses {
     marks: Arc<Mutex<Marks>>,
@@ -141,10 +140,10 @@ pub struct Losses {
     losses: Receiver<Loss>,
 }
 
-/// Nothing yet, and nothing lost.
+/// Creates both ends of an empty mount monitor.
 ///
 /// # Errors
-/// As the kernel gives them.
+/// An eventfd cannot be created.
 pub fn watch() -> Result<(MountWatch, Losses), Errno> {
     let bell = || EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK).map(Arc::new);
     let (marks, news, (sender, losses)) = (Arc::<Mutex<Marks>>::default(), bell()?, channel());
@@ -153,10 +152,10 @@ pub fn watch() -> Result<(MountWatch, Losses), Errno> {
 }
 
 impl MountWatch {
-    /// What is mounted now, and is looked at from now on.
+    /// Starts monitoring a mount.
     ///
     /// # Errors
-    /// Nobody can look.
+    /// The monitor thread cannot be started or woken.
     pub fn add(&mut self, place: Place, mark: Mark) -> io::Result<()> {
         lock(&self.marks).add(place, mark);
         if let Some(sender) = self.sender.take() {
@@ -169,12 +168,12 @@ impl MountWatch {
         Ok(())
     }
 
-    /// What is to stay mounted, as it was made.
+    /// The mounts that are not being unmounted.
     pub fn marks(&self) -> Vec<(Place, Mark)> {
         lock(&self.marks).staying().into_iter().map(|(place, _, mark)| (place, mark)).collect()
     }
 
-    /// It is to be unmounted from now on. Answers what it was.
+    /// Stops monitoring a mount that is about to be unmounted, and returns its mark.
     pub fn give_up(&self, place: &Place) -> Option<Mark> {
         lock(&self.marks).of.get_mut(place).map(|kept| {
             kept.stays = false;
@@ -182,20 +181,20 @@ impl MountWatch {
         })
     }
 
-    /// Nothing of it is left.
+    /// Removes the mark after the unmount.
     pub fn forget(&self, place: &Place) {
         lock(&self.marks).of.remove(place);
     }
 }
 
 impl Losses {
-    /// The next thing that is not as it was, and why; each is told once. Call it until it has nothing.
+    /// The next lost mount, with the reason. Each loss is reported once. Call this until it returns `None`.
     pub fn next(&self) -> Option<(Place, String)> {
-        // Read first: what comes after it rings again.
+        // Reset the eventfd first, so that no wakeup is lost.
         let _ = self.news.read();
         loop {
             let Loss { place, number, why } = self.losses.try_recv().ok()?;
-            // It may have been given up or mounted anew meanwhile.
+            // The resource may have been stopped or mounted again in the meantime.
             if lock(&self.marks).stays(&place, number) {
                 return Some((place, why));
             }
@@ -210,7 +209,7 @@ impl AsFd for Losses {
     }
 }
 
-/// The thread.
+/// The state of the monitor thread.
 struct Eyes {
     marks: Arc<Mutex<Marks>>,
     more: Arc<EventFd>,
@@ -219,7 +218,7 @@ struct Eyes {
 
 impl Eyes {
     fn look(&self, table: &File, losses: &Sender<Loss>) {
-        // What was told is left alone until it is mounted anew.
+        // A loss is reported once per mount.
         let mut told: BTreeSet<u64> = BTreeSet::new();
         loop {
             let begun = boot_now();
@@ -248,7 +247,7 @@ impl Eyes {
     fn wait(&self, table: &File, is_any: bool) {
         let changed = PollFlags::POLLPRI | PollFlags::POLLERR;
         let mut watched = [PollFd::new(self.more.as_fd(), PollFlags::POLLIN), PollFd::new(table.as_fd(), changed)];
-        // Without anything of ours there, nobody's mounts matter.
+        // Ignore the mount table while there is nothing to monitor.
         let (watched, within) = match is_any {
             true => (&mut watched[..], PollTimeout::try_from(LOOK_EVERY).unwrap_or(PollTimeout::MAX)),
             false => (&mut watched[..1], PollTimeout::NONE),

@@ -1,7 +1,6 @@
-//! Watching the paths of a LUN that this node owns: whichever comes back, or is new, is registered before anything is
-//! written over it.
+//! Monitors the paths of an owned multipath LUN, and registers each new or recovered path before it carries writes.
 //!
-//! Each watch ends with the first thing that it has to tell, and the keeper begins the next.
+//! A monitor exits with its first report, and the keeper starts another.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,39 +21,39 @@ use crate::host::pr::{BlockDevice, multipathd};
 use crate::package::LunResource;
 use crate::resource::reservation::{Abort, Gated, PathOutcome, PrFault, ReservationKey, Reservations, come_back};
 
-/// How often it is looked while a path is missing. multipathd looks every 5 s, and does not register what it puts to use
-/// unless it has been told the key.
+/// Poll interval while a path is missing. multipathd checks every 5 s, and enables paths without registering them
+/// unless it knows the key.
 const WHILE_ONE_IS_MISSING: Duration = Duration::from_millis(100);
-/// How often it is looked otherwise, beside what the kernel says of new devices.
+/// Poll interval otherwise. Device events also trigger a check.
 const WHILE_ALL_ARE_THERE: Duration = Duration::from_secs(1);
-/// The kernel's own word on devices, before udev's.
+/// The netlink group of the kernel's uevents, which precede udev's.
 const KERNEL_EVENTS: u32 = 1;
 const EVENT_BYTES: usize = 8 << 10;
 
-/// What tells a device from a later one of the same number.
+/// Distinguishes a device from a later one with the same number.
 type Identity = u64;
 
 struct Watch {
     map: Map,
-    /// As it is registered.
+    /// The key as it is registered on the LUN.
     key: ReservationKey,
     unit: Option<String>,
-    /// Registered, and nothing to do for them.
+    /// The registered paths.
     good: BTreeMap<DeviceNumber, Identity>,
-    /// Disks that are no path of this LUN.
+    /// Disks that are not paths of this LUN.
     strangers: BTreeMap<DeviceNumber, Identity>,
-    /// Questions under way: one to a path, however long that hangs.
+    /// The probes in progress: at most one per path, however long it hangs.
     asked: BTreeMap<DeviceNumber, PathProbe>,
 }
 
-/// Watches until there is something to tell.
+/// Monitors the LUN until a path recovers or another node takes over.
 pub fn watch(lun: &LunResource, key: ReservationKey) -> TaskReport {
     let mut said = None;
     loop {
         match begin(lun, key) {
             Ok(Some(watch)) => return watch.run(&lun.device),
             Ok(None) => return Err(format!("{}: {}", lun.device, overtaken())).into(),
-            // No path answers just now.
+            // No path is responding.
             Err(why) if said.as_ref() == Some(&why) => wait(None, WHILE_ALL_ARE_THERE),
             Err(why) => eprintln!("{}: {}; retrying", lun.device, said.insert(why)),
         }
@@ -81,7 +80,7 @@ fn overtaken() -> String {
 impl Watch {
     fn run(mut self, device: &str) -> TaskReport {
         multipathd::tell(self.map, self.key);
-        // Without them it is looked every second.
+        // Without uevents, polling still finds changes within a second.
         let events = events().ok();
         let mut faults = BTreeMap::new();
         loop {
@@ -109,7 +108,7 @@ impl Watch {
         }
     }
 
-    /// The map's paths by now, and disks that are the same unit and not in it yet.
+    /// The map's current paths, and disks with the same WWID that are not in the map yet.
     fn candidates(&mut self) -> Vec<DeviceNumber> {
         let paths = self.map.paths().ok().flatten().unwrap_or_default();
         let mut all: Vec<DeviceNumber> = paths.into_iter().map(|path| path.number).collect();
@@ -156,7 +155,8 @@ impl Watch {
         let mut device = BlockDevice::open_path(self.map, path).map_err(|e| failed(&e.to_string()))?;
         let tended = match device.is_registered(self.key)? {
             true => {
-                // It may have been barred by an attempt that was ended. What is in no map has nobody to use it yet.
+                // An interrupted attempt may have left the path disabled. Failure is harmless for a path outside the
+                // map, which is unused.
                 let _ = device.admit(0);
                 Tended::Good
             }
@@ -169,8 +169,8 @@ impl Watch {
         Ok(tended)
     }
 
-    /// Ends what an older ownership has registered since. On its node multipathd may do that for a path that comes back, if
-    /// the machine stood still between its look and its command.
+    /// Preempts keys of older ownerships that have reappeared. A former owner's multipathd can register a recovered
+    /// path if its machine stalled between the check and the command.
     fn end_strays(&self) {
         let Some(path) = self.good.keys().next() else { return };
         let Ok(mut device) = BlockDevice::open_path(self.map, *path) else { return };
@@ -178,7 +178,7 @@ impl Watch {
         for stray in device.keys().unwrap_or_default() {
             if !stray.is_of(self.key) && self.key.sibling(stray).is_some_and(|token| Some(token) < own) {
                 eprintln!("reservation key {stray} of a previous owner reappeared on the LUN; removing the key");
-                // If it is refused, the next look finds it again, or that this ownership is over.
+                // On failure, the next check finds the key again or detects the loss of ownership.
                 let _ = device.preempt(self.key, stray, Abort::No);
             }
         }
@@ -186,11 +186,11 @@ impl Watch {
 }
 
 enum Tended {
-    /// Registered.
+    /// Already registered.
     Good,
-    /// It does not answer.
+    /// Not responding.
     Missing,
-    /// Registered just now.
+    /// Newly registered.
     Back,
     Overtaken,
 }
@@ -206,7 +206,7 @@ fn events() -> io::Result<Socket> {
     Ok(events)
 }
 
-/// Waits for word of a device, or some time.
+/// Waits for a device event or until `pause` has passed.
 fn wait(events: Option<&Socket>, pause: Duration) {
     let pause = PollTimeout::try_from(pause).unwrap_or(PollTimeout::ZERO);
     let Some(events) = events else {
@@ -216,7 +216,7 @@ fn wait(events: Option<&Socket>, pause: Duration) {
     // SAFETY: the socket outlives the call.
     let fd = unsafe { BorrowedFd::borrow_raw(events.as_raw_fd()) };
     let _ = poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], pause);
-    // What it says does not matter: it is looked at everything.
+    // The contents do not matter, because all paths are checked.
     while events.recv_from(&mut Vec::with_capacity(EVENT_BYTES), 0).is_ok() {}
 }
 
@@ -224,13 +224,13 @@ fn identity_of(number: DeviceNumber) -> Option<Identity> {
     Some(fs::metadata(format!("/sys/dev/block/{number}/")).ok()?.ino())
 }
 
-/// What a disk says that it is: the same for every path to it.
+/// A disk's WWID, which is the same on all its paths.
 fn unit_of(number: DeviceNumber) -> Option<String> {
     let read = |name: &str| fs::read_to_string(format!("/sys/dev/block/{number}/{name}")).ok();
     read("device/wwid").or_else(|| read("wwid")).filter(|unit| !unit.trim().is_empty())
 }
 
-/// Whether its driver gives it commands at all. One that is held back would hold back whoever asks.
+/// Whether the driver accepts commands for the device. Probing a blocked device would hang.
 fn is_running(number: DeviceNumber) -> bool {
     let state = fs::read_to_string(format!("/sys/dev/block/{number}/device/state"));
     state.map_or(true, |state| matches!(state.trim(), "running" | "live"))

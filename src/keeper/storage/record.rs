@@ -1,5 +1,5 @@
-//! What this keeper's life has taken or mounted, or is about to, for the next life to undo (rule 5). Written before
-//! anything is done; no fsync: it matters after a crash of the keeper, not of the node.
+//! Records storage before it is acquired, so that the next keeper can release it (rule 5). No fsync is needed, because
+//! the record matters only after a keeper crash, not a machine crash.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -12,7 +12,7 @@ use crate::host::own_files;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The record.
+/// The contents of `storage.json` in the run directory.
 #[derive(Debug)]
 pub struct Record {
     path: PathBuf,
@@ -21,21 +21,21 @@ pub struct Record {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Content {
-    /// Mounts do not outlive a boot, and a registration that does is ended by the next owner.
+    /// The boot id. Mounts do not survive a reboot, and the next owner preempts any registration that does.
     boot: String,
     /// In the order of their starts.
     tasks: Vec<Task>,
-    /// Those of them whose device was mounted, or whose group was active, before their start: that is somebody else's until the
-    /// start has succeeded.
+    /// The tasks whose device was already mounted, or whose group was already active. pkgctl does not own these until
+    /// their start succeeds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     found: Vec<Task>,
 }
 
 impl Record {
-    /// Opens the record, with what an earlier life of this boot has left in it.
+    /// Opens the record, keeping any entries from the current boot.
     ///
     /// # Errors
-    /// It is there and cannot be read: nobody knows then what is left.
+    /// The file exists but cannot be read, so the leftover storage is unknown.
     pub fn open(run_dir: &Path) -> io::Result<Self> {
         let path = run_dir.join("storage.json");
         let boot = fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned();
@@ -49,27 +49,27 @@ impl Record {
         Ok(Self { path, content })
     }
 
-    /// What is recorded, the last first: to be undone in this order.
+    /// The recorded tasks in the order for undoing them, newest first.
     pub fn left(&self) -> Vec<Task> {
         self.content.tasks.iter().rev().cloned().collect()
     }
 
-    /// Whether it is recorded.
+    /// Whether `task` is recorded.
     pub fn lists(&self, task: &Task) -> bool {
         self.content.tasks.contains(task)
     }
 
-    /// Whether what it is about was there before its start, and the start has not succeeded.
+    /// Whether the storage was in use before its start, and the start has not succeeded.
     pub fn was_found(&self, task: &Task) -> bool {
         self.content.found.contains(task)
     }
 
-    /// Adds one, with whether what it is about is there already.
+    /// Records a task. `is_there` means that its storage is already in use.
     ///
     /// # Errors
-    /// It must not be begun then.
+    /// The file cannot be written. The task must not be started.
     pub fn add(&mut self, task: &Task, is_there: bool) -> io::Result<()> {
-        // What is here is on file too, so that an undoing needs no room.
+        // A listed task is already on disk, so an undo needs no free space.
         if self.lists(task) {
             return Ok(());
         }
@@ -81,10 +81,10 @@ impl Record {
         })
     }
 
-    /// Its start has succeeded: it is ours to undo, whatever was there.
+    /// Records a successful start. pkgctl now owns the storage, even if it was in use before.
     ///
     /// # Errors
-    /// The next life then leaves it as it is.
+    /// The file cannot be written. The next keeper would leave the storage active.
     pub fn succeeded(&mut self, task: &Task) -> io::Result<()> {
         if !self.was_found(task) {
             return Ok(());
@@ -93,10 +93,10 @@ impl Record {
         self.write()
     }
 
-    /// Strikes one off.
+    /// Removes a task.
     ///
     /// # Errors
-    /// The next life then undoes what is undone, which does no harm.
+    /// The file cannot be written. This is harmless: the next keeper repeats the undo.
     pub fn remove(&mut self, task: &Task) -> io::Result<()> {
         self.content.tasks.retain(|other| other != task);
         self.content.found.retain(|other| other != task);
@@ -110,7 +110,7 @@ impl Record {
             fs::rename(&new, &self.path)
         };
         write().map_err(|e| {
-            // Half of it takes room from others.
+            // A partial file would waste space.
             let _ = fs::remove_file(&new);
             io::Error::new(e.kind(), format!("{}: {e}", new.display()))
         })

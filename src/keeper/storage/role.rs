@@ -1,5 +1,5 @@
-//! `pkgctl storage WHAT KEEPER DEADLINE`: one operation on one LUN or filesystem, then the end of the process. It dies with
-//! the keeper, and a start dies at its deadline, wherever it is; what it was in the middle of is undone by another.
+//! `pkgctl storage NAME KEEPER DEADLINE`: the helper process, which performs one storage operation and exits. It dies
+//! with the keeper, and a start is killed at its deadline at any stage. Another helper then undoes the partial work.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -22,12 +22,12 @@ use crate::host::packets::{Packets, Wait};
 use crate::host::process::{Process, block_signals, die_with_parent, keep_children};
 use crate::keeper::leash::wire::deadline;
 
-/// How long a killed process may take to end.
+/// How long to wait for a killed helper to exit, in milliseconds.
 const ENDS_WITHIN: u16 = 5000;
-/// Stands for the deadline of a process that has none.
+/// The DEADLINE argument of a helper without a deadline.
 pub(super) const NO_DEADLINE: &str = "-";
 
-/// Runs the role, with a socket to the keeper as standard input.
+/// The entry point. Standard input is a socket to the keeper.
 pub fn run(words: &[OsString]) -> ExitCode {
     let Some((parent, first)) = parse(words) else {
         eprintln!("pkgctl storage is an internal command started by the keeper; nothing was done");
@@ -44,12 +44,12 @@ pub fn run(words: &[OsString]) -> ExitCode {
         Ok(order) => answer(&line, &carry_out(&order)),
         Err(errno) => answer(&line, &Err(format!("cannot set up the storage helper process: {}", errno.desc())).into()),
     };
-    // If the keeper is gone there is nobody left to tell.
+    // The reply fails if the keeper is gone.
     told.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 fn parse(words: &[OsString]) -> Option<(Pid, Option<BootTime>)> {
-    // The first is for people who look at processes.
+    // The first argument is only for process listings.
     let [_, parent, first] = words else { return None };
     let parent = parent.to_str()?.parse().ok().map(Pid::from_raw)?;
     let first = match first.to_str()? {
@@ -59,7 +59,7 @@ fn parse(words: &[OsString]) -> Option<(Pid, Option<BootTime>)> {
     Some((parent, first))
 }
 
-/// Bound to the keeper's life and armed: only then the order is read, which the keeper sends once it has recorded this
+/// Sets PDEATHSIG and arms the timer before reading the order. The keeper sends the order once it has recorded this
 /// process.
 fn begin(line: &Arc<Packets>, parent: Pid, first: Option<BootTime>) -> Result<Order, Errno> {
     die_with_parent(parent)?;
@@ -70,15 +70,15 @@ fn begin(line: &Arc<Packets>, parent: Pid, first: Option<BootTime>) -> Result<Or
     let line = Arc::clone(line);
     let listen = move || {
         let Err(errno) = listen(&line, first, &orders);
-        // Once the order was given this is the keeper's end, and PDEATHSIG's business.
+        // After the order, an error means that the keeper has died, which PDEATHSIG handles.
         let _ = orders.send(Err(errno));
     };
     thread::Builder::new().name("pkgctl-deadline".into()).spawn(listen).map_err(|_| Errno::EAGAIN)?;
     order.recv().map_err(|_| Errno::EPIPE)?
 }
 
-/// Moves the deadline as told, on a thread of its own, because the operation may be anywhere in the kernel. The timer
-/// kills the process, whichever thread has made it.
+/// Receives the order and deadline updates. Runs on its own thread because the operation may block in the kernel. The
+/// timer kills the whole process.
 fn listen(line: &Packets, first: Option<BootTime>, orders: &Sender<Result<Order, Errno>>) -> Result<Infallible, Errno> {
     let mut timer = match first {
         None => None,
@@ -138,9 +138,9 @@ fn carry_out(order: &Order) -> TaskReport {
     }
 }
 
-/// What it has under way must not come after this. One that hangs in the kernel is not waited for without end.
+/// Waits for a killed helper, so that its commands cannot follow this one's. Times out if it hangs in the kernel.
 fn await_end(pid: Pid) {
-    // The keeper has not reaped it, so that the number is its own still; or it has, and nothing is under way.
+    // Either the keeper has not reaped it and the PID is still valid, or it is gone and has nothing in flight.
     let Ok(process) = Process::open(pid) else { return };
     let _ = poll(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], ENDS_WITHIN);
 }

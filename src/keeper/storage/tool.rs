@@ -1,4 +1,4 @@
-//! Programs of the system's that an operation runs. They die with its process.
+//! Runs system tools for a storage helper. They are killed when the helper dies.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -8,40 +8,40 @@ use std::process::{Command, Output, Stdio};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 
-/// Where they are.
+/// The search path.
 const DIRECTORIES: [&str; 2] = ["/sbin", "/usr/sbin"];
-/// What one has said that a message repeats, in characters.
+/// Maximum characters of a tool's output quoted in a message.
 const SAID_MAX_CHARS: usize = 300;
 
-/// How one ended.
+/// The result of running a tool.
 #[derive(Debug)]
 pub struct Ran {
     /// Its exit code; none after a signal.
     pub code: Option<i32>,
     /// Its standard output.
     pub output: String,
-    /// All that it has said, in one line, cut where it is long.
+    /// Standard output and error as a single truncated line.
     pub said: String,
-    /// The same of its standard error.
+    /// Standard error as a single truncated line.
     errors: String,
 }
 
 impl Ran {
-    /// In words: `exit code 5`.
+    /// Describes the exit status, such as `exit code 5`.
     pub fn how(&self) -> String {
         self.code.map_or_else(|| "a signal".to_owned(), |code| format!("exit code {code}"))
     }
 
-    /// What it has complained of, or all that it has said.
+    /// Standard error, or the standard output if that is empty.
     pub fn complaint(&self) -> &str {
         if self.errors.is_empty() { &self.said } else { &self.errors }
     }
 }
 
-/// Runs one to its end.
+/// Runs a tool to completion.
 ///
 /// # Errors
-/// It is not there, or cannot be run.
+/// The tool is missing or cannot be executed.
 pub fn run(name: &str, arguments: &[&str]) -> Result<Ran, String> {
     let paths = DIRECTORIES.iter().map(|dir| PathBuf::from(dir).join(name));
     let Some(path) = paths.into_iter().find(|path| path.exists()) else {

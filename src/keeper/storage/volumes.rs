@@ -1,7 +1,7 @@
-//! Volume groups of LVM: made this node's own, activated, and deactivated.
+//! Takes over, activates and deactivates LVM volume groups.
 //!
-//! A group belongs to the node whose system ID stands in it: no other activates it, at its start neither. Who owns the
-//! package writes its own there, once it has reserved the LUNs below, so that a node of before cannot.
+//! Only the node whose system ID is in a group's metadata can activate it, even at boot. The package's owner writes its
+//! ID after reserving the underlying LUNs, so a former owner cannot change it back.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,10 +17,10 @@ use crate::package::{VolumeGroupResource, group_of};
 const LVM: &str = "lvm";
 const MAPS: &str = "/sys/block";
 
-/// Makes it this node's, and activates every volume.
+/// Assigns the group to this node and activates all its volumes.
 ///
 /// # Errors
-/// Why not, and what to do. Something of it may be active, for [`stop`] to undo.
+/// The message includes a remedy. Some volumes may be active; [`stop`] deactivates them.
 pub fn start(resource: &VolumeGroupResource, others: &Others) -> Result<(), String> {
     let name = &resource.group;
     let named = |why: String| format!("{name}: {why}");
@@ -36,7 +36,7 @@ pub fn start(resource: &VolumeGroupResource, others: &Others) -> Result<(), Stri
     activate(name).map_err(named)
 }
 
-/// The name under which this node owns groups.
+/// This node's LVM system ID.
 fn own_id() -> Result<String, String> {
     let said = ask(&["systemid"])?;
     system_id(&said).map(str::to_owned).ok_or_else(|| {
@@ -58,7 +58,7 @@ fn look(name: &str) -> Result<Group, String> {
     })
 }
 
-/// Whoever reserves the LUNs is the only one who writes to the group: as long as it lies on nothing else.
+/// Checks that the group is entirely on the package's reserved devices. Otherwise another node could write to it.
 fn lies_on_luns(group: &Group, others: &Others) -> Result<(), String> {
     let luns = others.ours.iter().filter_map(|task| match task {
         Task::Lun { lun, .. } => block::number(Path::new(&lun.device)).ok(),
@@ -84,7 +84,7 @@ fn lies_on_luns(group: &Group, others: &Others) -> Result<(), String> {
 
 fn activate(name: &str) -> Result<(), String> {
     ask(&["vgchange", "-ay", name])?;
-    // That ends well where it has activated nothing.
+    // `vgchange` succeeds even if it activates nothing.
     let fields = "lv_name,lv_active,lv_skip_activation";
     let volumes = ask(&["lvs", "--noheadings", "--separator", "|", "-o", fields, name])?;
     match inactive(&volumes)[..] {
@@ -97,7 +97,7 @@ fn activate(name: &str) -> Result<(), String> {
     }
 }
 
-/// What a command of LVM's answers.
+/// Runs an LVM command and returns its standard output.
 fn ask<S: AsRef<str>>(arguments: &[S]) -> Result<String, String> {
     let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
     let ran = run(LVM, &arguments)?;
@@ -107,10 +107,10 @@ fn ask<S: AsRef<str>>(arguments: &[S]) -> Result<String, String> {
     }
 }
 
-/// Deactivates it. It has stopped when none of its volumes is there; nothing is forced.
+/// Deactivates the group without force. Succeeds only when none of its volumes is active.
 ///
 /// # Errors
-/// Who keeps it.
+/// A volume is in use; the message names its users.
 pub fn stop(resource: &VolumeGroupResource) -> Result<(), String> {
     let name = &resource.group;
     if active(name).is_empty() {
@@ -118,7 +118,7 @@ pub fn stop(resource: &VolumeGroupResource) -> Result<(), String> {
     }
     let ended = run(LVM, &["vgchange", "-an", name]);
     if !matches!(&ended, Ok(Ran { code: Some(0), .. })) {
-        // Its devices are gone, or LVM takes the group for the next owner's: what is left here are the kernel's maps.
+        // The devices are gone, or the group already belongs to the next owner. Only the kernel's maps remain.
         remove_maps(name);
     }
     if holders::patiently(|| active(name).is_empty().then_some(())).is_some() {
@@ -135,11 +135,11 @@ pub fn stop(resource: &VolumeGroupResource) -> Result<(), String> {
     ))
 }
 
-/// Undoes a start that found it active already and did not succeed: it stays active. No other node must have it while somebody
-/// uses it here.
+/// Undoes a failed start that found the group already active, and leaves it active. No other node may take the group
+/// while it is in use here.
 ///
 /// # Errors
-/// Who does.
+/// A volume is in use; the message names its users.
 pub fn leave(resource: &VolumeGroupResource) -> Result<(), String> {
     active(&resource.group).iter().try_for_each(|(map, device)| {
         holders::device_is_free(device).map_err(|why| {
@@ -151,12 +151,12 @@ pub fn leave(resource: &VolumeGroupResource) -> Result<(), String> {
     })
 }
 
-/// Whether any of its volumes is there.
+/// Whether any of the group's volumes is active.
 pub fn is_active(group: &str) -> bool {
     !active(group).is_empty()
 }
 
-/// Removes what the kernel has of its volumes and nobody uses. A map that others lie on goes after them.
+/// Removes the group's unused device-mapper maps. Repeats while it makes progress, because maps can be stacked.
 fn remove_maps(name: &str) {
     let mut left = usize::MAX;
     loop {
@@ -171,7 +171,7 @@ fn remove_maps(name: &str) {
     }
 }
 
-/// Its volumes that the kernel has, by the names of their maps.
+/// The map names and device paths of the group's active volumes.
 fn active(group: &str) -> Vec<(String, PathBuf)> {
     let maps = fs::read_dir(MAPS).into_iter().flatten().flatten();
     let volumes = maps.filter_map(|map| {

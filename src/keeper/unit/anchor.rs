@@ -1,5 +1,5 @@
-//! `pkgctl anchor [NAME.service]`: holds a leash open in which something else goes on. With a service it ends when the lease of
-//! that does, and as that did: whoever looks at the leash is to see what became of the service.
+//! `pkgctl anchor [NAME.service]`: a placeholder main process that keeps a leash open. Given a service, it exits when
+//! the service's lease unit stops, and reproduces the service's exit status for the keeper to report.
 
 use std::ffi::OsString;
 use std::fs;
@@ -20,12 +20,12 @@ use crate::host::own_files;
 use crate::host::packets::{Packets, Wait};
 use crate::keeper_protocol::Exit;
 
-/// Nobody else is to take a service's lease.
+/// Keeps other users from obtaining a service's lease pipe.
 const PRIVATE_MODE: u32 = 0o700;
-/// The package waits for this with what it does next.
+/// Timeout for querying the exit status, which delays the package's next action.
 const SAYS_WITHIN_MS: u16 = 500;
 
-/// Waits for its end.
+/// The entry point. Without a service, it sleeps until it is killed.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let [unit] = arguments else {
         loop {
@@ -62,7 +62,7 @@ fn stop_on_sigterm(unit: OsString) {
     });
 }
 
-/// How the service's main process has ended, if systemd says so soon.
+/// The exit status of the service's main process, if systemd reports it in time.
 fn how(unit: &str) -> Option<Exit> {
     let asked = Command::new("systemctl")
         .args(["show", "--property=ExecMainCode,ExecMainStatus", unit])
@@ -72,7 +72,7 @@ fn how(unit: &str) -> Option<Exit> {
         .spawn();
     let mut asked = asked.ok()?;
     let mut answer = asked.stdout.take()?;
-    // It writes all at once, and is not waited for when systemd itself hangs.
+    // systemctl writes its output all at once. The timeout covers a hung systemd.
     let mut fds = [PollFd::new(answer.as_fd(), PollFlags::POLLIN)];
     let is_there = poll(&mut fds, SAYS_WITHIN_MS).is_ok_and(|ready| ready > 0);
     if !is_there {
@@ -86,7 +86,7 @@ fn how(unit: &str) -> Option<Exit> {
     read(&text)
 }
 
-/// systemctl's words for it: waitid(2)'s code, and the status that goes with it.
+/// Parses systemctl's output, which has the code and status from waitid(2).
 fn read(text: &str) -> Option<Exit> {
     let number =
         |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse::<i32>().ok());
@@ -98,7 +98,7 @@ fn read(text: &str) -> Option<Exit> {
     }
 }
 
-/// Gives the other end of the pipe to whoever comes, and waits until that process is gone.
+/// Sends the pipe's read end to the first client, the lease unit, and waits until it disconnects.
 fn hold(socket: &Path) -> io::Result<()> {
     if let Some(directory) = socket.parent() {
         own_files::dir(directory, PRIVATE_MODE)?;

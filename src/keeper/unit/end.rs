@@ -1,5 +1,5 @@
-//! `pkgctl end NAME.service`: the last command of a service's lease. Whatever is left of the service then is killed, until its
-//! cgroup is empty and stays so: a stop command of its own may begin only now.
+//! `pkgctl end NAME.service`: the final command of a service's lease unit. Kills the service's remaining processes
+//! until its cgroup stays empty, because the service's own stop command may start only now.
 
 use std::ffi::OsString;
 use std::fs;
@@ -15,12 +15,12 @@ use crate::host::units::bond::Binding;
 use crate::host::units::tag::Tag;
 
 const LOOK_EVERY_MS: u16 = 2;
-/// Looks at an empty cgroup after which nothing more is expected in it: a fifth of a second.
+/// The cgroup must be empty for this many consecutive polls (200 ms).
 const EMPTY_LOOKS: u32 = 100;
-/// Looks at one with processes that do not die, after which PID 1 is left alone with them: a minute.
+/// After this many polls (one minute), unkillable processes are left to systemd.
 const LOOKS_MAX: u32 = 30_000;
 
-/// Runs the role.
+/// The entry point of `pkgctl end`.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let [unit] = arguments else {
         eprintln!("pkgctl end is an internal command started by systemd; nothing was done");
@@ -48,13 +48,13 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Kills what is in it; how many that were.
+/// Kills the cgroup's processes and returns their number.
 fn kill(cgroup: &Path) -> usize {
     let left = cgroup::processes(cgroup);
     if left.is_empty() {
         return 0;
     }
-    // Kernels before 5.14, and cgroups of version 1, know no kill at once.
+    // `cgroup.kill` needs cgroup v2 and Linux 5.14.
     if fs::write(cgroup.join("cgroup.kill"), "1").is_err() {
         signal_all(&left, Signal::SIGKILL);
     }

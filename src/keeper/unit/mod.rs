@@ -1,4 +1,4 @@
-//! Services of systemd under this node's lease, although they are not our children.
+//! Binds systemd services to this node's lease, although they are not the keeper's children.
 //!
 //! ```text
 //! keeper ── leash ── anchor, which has the only writer of a pipe
@@ -6,13 +6,14 @@
 //!         └─ NAME.service, bound to it
 //! ```
 //!
-//! A reader can say whom the kernel is to signal when the pipe is closed, and with what. So a leash that dies by its timer
-//! kills every process group of the service, and the process of its lease, in the same moment; nothing of ours has to run
-//! for that. A session that began since the last look is left to PID 1: it stops what is bound to a lease that has ended, and the
-//! lease's last command kills until the service's cgroup is gone.
+//! Each reader of a pipe can have the kernel send SIGKILL to a process or process group when the last writer closes.
+//! When the timer kills the leash, the kernel therefore also kills the lease unit's process and every process group of
+//! the service, without running any pkgctl code. Groups created since the last scan are left to systemd, which stops
+//! the service with its lease unit. That unit's final command kills until the service's cgroup is empty.
 //!
-//! - `anchor`: the process in the leash. `tie`: that of the service's lease. `end`: the lease's last command.
-//! - `cgroup`: which processes a service has. `tag`: those that have left its cgroup.
+//! - `anchor`: the process in the leash.
+//! - `tie`: the lease unit's main process. `kill_remaining`: its final command.
+//! - `cgroup`: lists a service's processes. Those that have left the cgroup are found by their `Tag`.
 //!
 //! An `unfenced` service is not killed: PID 1 stops it gracefully when its lease ends.
 
@@ -22,7 +23,8 @@ mod tie;
 
 use std::path::{Path, PathBuf};
 
-/// Where the anchor of a service takes the process of its lease. PID 1 starts that with nothing but the name.
+/// The path of the socket that connects a lease unit to its anchor. It is fixed because systemd passes only the
+/// service's name.
 pub fn line(unit: &str) -> PathBuf {
     Path::new("/run/pkgctl/units").join(unit)
 }

@@ -1,4 +1,5 @@
-//! `pkgctl lease NAME.service`: what PID 1 runs beside a service for as long as that may run.
+//! `pkgctl lease NAME.service`: the main process of a service's lease unit. It *ties* the service's process groups to
+//! the anchor's pipe, so that the kernel kills them when the pipe closes.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -26,7 +27,7 @@ use crate::host::systemd::Systemd;
 use crate::host::units::bond::Binding;
 use crate::host::units::tag::{Tag, Tracker};
 
-/// Time between two looks for new process groups, while there is none yet and later.
+/// Intervals between scans for new process groups, before and after the first is found.
 const LOOK_SOON_MS: u16 = 5;
 const LOOK_EVERY_MS: u16 = 100;
 /// A oneshot unit may never have a process; the short interval is used for two seconds at most.
@@ -34,7 +35,7 @@ const SOON_LOOKS_MAX: u64 = 400;
 /// How long an anchor may take to listen.
 const LISTENS_WITHIN_MS: u16 = 2000;
 
-/// Runs the role.
+/// The entry point of `pkgctl lease`.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let [unit] = arguments else {
         eprintln!("pkgctl lease is an internal command started by systemd; nothing was done");
@@ -60,13 +61,13 @@ fn lease(unit: &str) -> io::Result<()> {
     let binding = Binding::of(unit).unwrap_or_default();
     let mut ties = Ties { pipe, of: BTreeMap::new(), tagged: binding.tag.map(Tracker::new) };
     let _own = ties.tie(getpid().as_raw())?;
-    // A pipe that was closed before signals nobody.
+    // A pipe that is already closed would never send the signal.
     if ties.is_closed() {
         return Err(Errno::EPIPE.into());
     }
-    // First of all: the service waits for it, and to lock memory takes milliseconds.
+    // Report readiness first, because the service is waiting and locking memory takes milliseconds.
     Systemd::of_environment().ready();
-    // As for leashes: refused where the keeper's own are, which says so.
+    // Errors are ignored because the keeper reports the same refusals for itself.
     let _ = sched::prefer_fifo(sched::HANDS_PRIORITY);
     let _ = sched::protect_from_oom();
     let _ = sched::lock_memory();
@@ -102,7 +103,7 @@ fn follow(unit: &str, tag: Option<Tag>, ties: &mut Ties, line: &Packets) -> io::
     Ok(())
 }
 
-/// The anchor's end of the line. Its leash is open before the anchor listens: on a busy machine PID 1 may be sooner.
+/// Connects to the anchor. Retries because on a busy machine systemd may start this unit before the anchor listens.
 fn reach(socket: &Path) -> io::Result<UnixStream> {
     for _ in 0..LISTENS_WITHIN_MS / LOOK_SOON_MS {
         match UnixStream::connect(socket) {
@@ -115,17 +116,17 @@ fn reach(socket: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(socket)
 }
 
-/// Whom the kernel kills when the pipe is closed.
+/// The process groups that the kernel kills when the pipe closes.
 struct Ties {
     pipe: OwnedFd,
-    /// By process group.
+    /// One reader of the pipe per process group id.
     of: BTreeMap<i32, File>,
     /// Follows processes that leave the cgroup.
     tagged: Option<Tracker>,
 }
 
 impl Ties {
-    /// Ties every process group that the service has now, and lets go of those that are gone: their numbers may come again.
+    /// Ties the service's current process groups, and drops those that are gone because their ids may be reused.
     fn look(&mut self, unit: &str, found: &mut Option<PathBuf>) {
         if found.as_ref().is_none_or(|cgroup| !cgroup.is_dir()) {
             *found = cgroup::of(unit);
@@ -136,7 +137,7 @@ impl Ties {
         }
         let mut here = BTreeMap::new();
         for pid in processes {
-            // Held while it is asked and tied, so that its number means no other.
+            // The pidfd detects an exit, and thus possible PID reuse, while the group is being tied.
             let Ok(process) = Process::open(pid) else { continue };
             let Some(group) = getpgid(Some(pid)).ok().map(Pid::as_raw).filter(|group| *group > 1) else { continue };
             if here.contains_key(&group) || group == getpgrp().as_raw() {
@@ -152,7 +153,7 @@ impl Ties {
         self.of = here;
     }
 
-    /// Opens the pipe anew for somebody: a process, or a group as a negative number.
+    /// Reopens the pipe so that its closing kills `owner`, which is a PID or a negated process group id.
     fn tie(&self, owner: i32) -> io::Result<File> {
         let path = format!("/proc/self/fd/{}", self.pipe.as_raw_fd());
         let file = File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC).open(path)?;

@@ -1,5 +1,5 @@
-//! Other addresses on the interface of ours, the node's own and other packages', whatever came first; and the routes that come
-//! with all of them.
+//! Floating addresses that share an interface with the node's own and other packages' addresses, in any order, and
+//! their routes.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -20,7 +20,8 @@ fn ip(address: &str) -> IpAddr {
     address.parse().unwrap()
 }
 
-/// Whether deleting a primary address deletes the others of its subnet, as Debian 12's kernel does by default.
+/// Sets `promote_secondaries`. When it is off, as on Debian 12, deleting a primary address deletes the others in its
+/// subnet.
 fn promote(promote: bool) {
     for of in ["all", DEVICE] {
         let path = format!("/proc/sys/net/ipv4/conf/{of}/promote_secondaries");
@@ -28,7 +29,7 @@ fn promote(promote: bool) {
     }
 }
 
-/// The source with which the node would speak to the client; none without a route.
+/// The source address for traffic to the client; `None` without a route.
 fn source_to(client: &str) -> Option<IpAddr> {
     let any = if ip(client).is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(any).unwrap();
@@ -53,7 +54,7 @@ fn an_address_that_goes_takes_no_other_along_whatever_came_first() {
         promote(false);
         let mut b = Bench::leased();
         let (own, own_prefix) = OWN[0];
-        // The node's own comes last, as from DHCP; packages may state other prefix lengths than each other.
+        // The node's own address is added last, as with DHCP. Packages may use different prefix lengths.
         for (one_prefix, two_prefix) in [(24, 24), (25, 24), (24, 25)] {
             delete_address(ip(own), own_prefix);
             let one = start(&mut b, "one", on_device(ONE[0].0, one_prefix));
@@ -64,12 +65,12 @@ fn an_address_that_goes_takes_no_other_along_whatever_came_first() {
             stop(&mut b, &two);
             assert!(has(own), "one of /{two_prefix} went, and with it the node's own");
         }
-        // The node's own was there first and starts over.
+        // The node's own address exists first, and is deleted and added again.
         let one = start(&mut b, "one", on_device(ONE[0].0, 24));
         delete_address(ip(own), own_prefix);
         assert!(has(ONE[0].0), "ours stays when the node's own goes");
         add_address(ip(own), own_prefix);
-        // The lease ends, with nobody to ask.
+        // The lease expires without a stop request.
         b.voter.stop_acking();
         super::await_lapse(&mut b, &one);
         assert!(has(own) && !has(ONE[0].0));
@@ -82,7 +83,7 @@ fn a_killed_keepers_address_is_cleaned_up_without_the_others_of_its_subnet() {
         promote(false);
         let (own, prefix) = OWN[0];
         delete_address(ip(own), prefix);
-        // As a keeper of 0.1.0 left it: with its subnet, and first.
+        // As a 0.1.0 keeper left it: a primary address with a subnet prefix.
         add_address(ip(ONE[0].0), 24);
         add_address(ip(own), prefix);
         let _b = Bench::leased_in(|run_dir| {
@@ -108,19 +109,19 @@ fn a_subnet_is_reached_while_any_address_of_it_is_there_and_not_after_the_last()
 
             let one = start(&mut b, "one", on_device(ONE[family].0, ONE[family].1));
             let two = start(&mut b, "two", on_device(TWO[family].0, TWO[family].1));
-            // IPv6 chooses among equals as it likes.
+            // IPv6 may choose either address.
             let source = source_to(client);
             assert!([ONE, TWO].iter().any(|package| source == Some(ip(package[family].0))), "{source:?}");
             stop(&mut b, &one);
             assert_eq!(source_to(client), Some(ip(TWO[family].0)), "the other package is still there");
 
-            // The node's own comes and goes meanwhile, and is what the node speaks with while it is there.
+            // The node's own address is the source whenever it exists.
             add_address(ip(own), prefix);
             assert_eq!(source_to(client), Some(ip(own)));
             delete_address(ip(own), prefix);
             assert_eq!(source_to(client), Some(ip(TWO[family].0)));
 
-            // A network manager takes away what it has not made.
+            // A network manager deletes routes that it did not create.
             let to = Subnet::of(ip(client), prefix).unwrap();
             let index = Route::open().and_then(|mut route| route.link(DEVICE)).unwrap().unwrap().index;
             let source = Some(ip(TWO[family].0)).filter(IpAddr::is_ipv4);
@@ -128,7 +129,7 @@ fn a_subnet_is_reached_while_any_address_of_it_is_there_and_not_after_the_last()
             Route::open().and_then(|mut other| other.delete_route(&route)).unwrap();
             until("the route is put back", || source_to(client) == Some(ip(TWO[family].0)));
 
-            // What goes down loses its routes.
+            // An interface that goes down loses its routes.
             set_up(DEVICE, false);
             set_up(DEVICE, true);
             until("it is reached again", || source_to(client) == Some(ip(TWO[family].0)));
@@ -168,7 +169,7 @@ fn an_address_that_somebody_flushes_is_put_back_under_its_connections() {
         });
         let mut connections =
             scene.on_client(|| [ONE[0].0, ONE[1].0].map(|address| ask::by_established_tcp(ip(address))));
-        // `ip addr flush`, a DHCP client that starts over, a network manager that takes it for its own.
+        // Simulates `ip addr flush`, or the restart of a DHCP client or network manager.
         for (address, of_subnet) in OWN.into_iter().chain([(ONE[0].0, 32), (ONE[1].0, 128)]) {
             delete_address(ip(address), of_subnet);
         }
@@ -199,7 +200,7 @@ fn a_copy_of_an_address_does_not_outlast_it() {
         let mut b = Bench::leased();
         delete_address(ip(OWN[0].0), OWN[0].1);
         let place = start(&mut b, "one", on_device(ONE[0].0, 24));
-        // Somebody configures it by hand, too; it is the first of its subnet.
+        // An administrator also adds the address, which makes it the subnet's primary.
         add_address(ip(ONE[0].0), 24);
         add_address(ip(OWN[0].0), OWN[0].1);
         stop(&mut b, &place);

@@ -1,5 +1,5 @@
-//! What happens to the interface of an address: another hardware address, no link, set down, deleted and made again, a port of
-//! a bridge. IPv4 and IPv6 alike.
+//! Changes to the interface of IPv4 and IPv6 addresses: a new MAC address, carrier loss, shutdown, recreation and
+//! joining a bridge.
 
 use std::net::IpAddr;
 
@@ -13,14 +13,14 @@ use crate::scene::{
 };
 
 const VIPS: [(&str, u8); 2] = [("10.0.0.100", 24), ("fd00::100", 64)];
-/// Nobody has it.
+/// An unused MAC address.
 const NOBODY: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
 
 fn vips() -> [IpAddr; 2] {
     VIPS.map(|(address, _)| address.parse().unwrap())
 }
 
-/// Both addresses, served.
+/// Starts both addresses with echo servers.
 fn both_up(b: &mut Bench) -> [Place; 2] {
     [("four", VIPS[0]), ("six", VIPS[1])].map(|(name, (address, prefix))| {
         let place = start(b, name, on_device(address, prefix));
@@ -29,7 +29,7 @@ fn both_up(b: &mut Bench) -> [Place; 2] {
     })
 }
 
-/// Waits for a word of the keeper about the interface; none: that it is well.
+/// Waits until the keeper reports the `wanted` interface fault, or no fault for `None`.
 fn await_interface(b: &mut Bench, wanted: Option<&str>) {
     b.agent.hear(|frame| {
         let FromKeeper::Lease(view) = frame else { return None };
@@ -42,9 +42,9 @@ fn both_answer(scene: &Scene) {
     until("both answer", || scene.on_client(|| vips().into_iter().all(|vip| ask::by_udp(vip)(1))));
 }
 
-/// Neither address may have been given up meanwhile.
+/// Asserts that no address has lapsed.
 fn none_lapsed(b: &mut Bench, places: &[Place]) {
-    // Whatever was said before the answer has been heard with it.
+    // A round trip ensures that all earlier frames have been received.
     let place = places[0].clone();
     let ip = on_device(VIPS[0].0, VIPS[0].1);
     assert_eq!(b.agent.ask(Op::StartIp { place, ip }), OperationOutcome::Ok);
@@ -72,7 +72,7 @@ fn neighbours_hear_of_a_new_hardware_address_and_of_a_link_that_is_back() {
         scene.link(false);
         until("the link is gone", || !super::has_carrier());
         scene.link(true);
-        // What went down has forgotten its neighbours.
+        // Taking the link down flushed the client's neighbour cache.
         forget();
         heard(Mac([2, 0, 0, 0, 0, 0x12]));
     });
@@ -87,7 +87,7 @@ fn an_interface_without_its_link_is_said_and_holds_its_addresses_until_it_is_bac
         await_interface(&mut b, Some("has no carrier"));
         scene.link(true);
         await_interface(&mut b, None);
-        // IPv6 addresses are gone while it is down, IPv4's are not.
+        // An interface that is down loses its IPv6 addresses, but keeps those of IPv4.
         set_up(DEVICE, false);
         await_interface(&mut b, Some("is down"));
         set_up(DEVICE, true);
@@ -98,7 +98,7 @@ fn an_interface_without_its_link_is_said_and_holds_its_addresses_until_it_is_bac
     });
 }
 
-/// Which node a package is on is for others to decide; what else it has may be reached.
+/// The start must succeed: placement is the planner's decision, and the package's other resources may be reachable.
 fn start_without_link(scene: &Scene, is_up: bool) {
     let mut b = Bench::leased();
     scene.link(false);
@@ -136,7 +136,7 @@ fn an_interface_that_is_made_again_has_its_addresses_again() {
         await_interface(&mut b, None);
         both_answer(scene);
         none_lapsed(&mut b, &places);
-        // It is guarded there: without a lease it answers nobody.
+        // The recreated interface is guarded too.
         b.voter.stop_acking();
         super::await_lapse(&mut b, &places[0]);
         super::await_lapse(&mut b, &places[1]);
@@ -161,7 +161,7 @@ fn an_address_on_a_port_of_a_bridge_is_refused_with_the_bridges_name() {
         make_port(DEVICE, false);
         let places = both_up(&mut b);
         both_answer(scene);
-        // It becomes one under an address that is up.
+        // The interface joins the bridge while it has active addresses.
         make_port(DEVICE, true);
         await_interface(&mut b, Some("a port of the bridge br0"));
         make_port(DEVICE, false);

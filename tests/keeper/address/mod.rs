@@ -1,8 +1,7 @@
-//! A whole keeper and its addresses, between two hosts in network namespaces; a client asks from the other one.
+//! Floating addresses of a real keeper, probed by a client in another network namespace.
 //!
-//! Here: an owner with nothing of ours running. Keeper, leash and init are frozen while a package's address answers and its
-//! program runs; both end by the lease's end. `company`: addresses of others beside ours, and routes. `interfaces`: what
-//! happens to links. `unguarded`: what becomes of an address that cannot be guarded.
+//! This file tests frozen, stopped and killed keepers. `coexistence` covers other addresses and routes, `interfaces`
+//! link changes, and `unguarded` an address that cannot be guarded.
 
 mod company;
 mod interfaces;
@@ -56,12 +55,12 @@ fn has_carrier() -> bool {
     Route::open().and_then(|mut route| route.link(DEVICE)).unwrap().is_some_and(|link| link.carrier)
 }
 
-/// An address on the node's interface as a package names it.
+/// An address resource on the node's interface.
 fn on_device(address: &str, prefix: u8) -> IpResource {
     IpResource { address: address.parse().unwrap(), prefix, device: DEVICE.to_owned() }
 }
 
-/// Takes an address over as a resource of its own.
+/// Starts an address resource.
 fn start(b: &mut Bench, resource: &str, ip: IpResource) -> Place {
     let place = b.place(resource, 100);
     assert_eq!(b.agent.ask(Op::StartIp { place: place.clone(), ip }), OperationOutcome::Ok);
@@ -100,7 +99,7 @@ fn with_every_process_of_ours_frozen_address_and_program_end_before_any_promise_
         ask::serve(vip());
         let began = ask::now();
         let askers = askers(scene);
-        // It answers while it is asked for a while.
+        // Let the probes succeed for a while.
         eventually("half a second", || (ask::now().since(began) > Duration::from_millis(500)).then_some(()));
 
         let process = open(pid);

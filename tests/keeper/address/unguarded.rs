@@ -1,4 +1,4 @@
-//! An address whose guard is gone and cannot be put back must not stay.
+//! An address must be removed if its guard rules are lost and cannot be restored.
 
 use netlink_packet_core::NLM_F_CREATE;
 use netlink_packet_netfilter::NetfilterProtoFamily;
@@ -15,7 +15,7 @@ fn an_address_that_can_be_neither_guarded_nor_shut_is_deleted_at_once() {
         let mut b = Bench::leased();
         let places = [("one", "10.0.0.100"), ("two", "fd00::100")]
             .map(|(name, address)| start(&mut b, name, on_device(address, if name == "one" { 24 } else { 64 })));
-        // Somebody flushes the ruleset, and takes the table's name for himself: the kernel lets nobody else change it.
+        // Another process flushes the ruleset and creates an owned table of the same name, which only it can change.
         let mut other = Nft::open().expect("nftables");
         let mut batch = Shape::default().build();
         take_table(&mut batch);

@@ -1,5 +1,5 @@
-//! What `nft` of this machine does in a host's namespace, as its administrator would. Needs the package nftables; the
-//! environment variable PKGCTL_NFT names further programs of other versions, separated by colons.
+//! Runs `nft` in a test namespace, as an administrator would. Needs the nftables package. PKGCTL_NFT may list other
+//! versions of the program, separated by colons.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use std::thread;
 
 use nix::sched::{CloneFlags, unshare};
 
-/// Every `nft` that there is; says so and answers none where there is not even one.
+/// The available `nft` programs. Reports a skip and returns `None` if there are none.
 pub fn programs() -> Option<Vec<String>> {
     let further = std::env::var("PKGCTL_NFT").unwrap_or_default();
     let mut all: Vec<String> = further.split(':').filter(|path| !path.is_empty()).map(str::to_owned).collect();
@@ -21,20 +21,20 @@ pub fn programs() -> Option<Vec<String>> {
     Some(all)
 }
 
-/// Runs it in the calling thread's namespace; answers what it prints, or what it complains of.
+/// Runs `nft` in the calling thread's namespace. Returns its output, or its standard error on failure.
 pub fn run(nft: &str, words: &[&str], input: &str) -> Result<String, String> {
     let pipes = || (Stdio::piped(), Stdio::piped(), Stdio::piped());
     let (stdin, stdout, stderr) = pipes();
     let child = Command::new(nft).args(words).stdin(stdin).stdout(stdout).stderr(stderr).spawn();
     let mut child = child.map_err(|e| e.to_string())?;
-    // One that ends without reading has said why.
+    // If it exits without reading, its standard error has the reason.
     let _ = child.stdin.take().expect("its input").write_all(input.as_bytes());
     let output = child.wait_with_output().map_err(|e| e.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-/// The same on a host of its own, which has no interface but `lo`: as early at boot.
+/// Runs `nft` in a new network namespace that has only `lo`, as during early boot.
 pub fn run_at_boot(nft: &str, words: &[&str], input: &str) -> Result<String, String> {
     thread::scope(|scope| {
         let task = scope.spawn(|| {
@@ -45,7 +45,7 @@ pub fn run_at_boot(nft: &str, words: &[&str], input: &str) -> Result<String, Str
     })
 }
 
-/// A table of somebody else's with a set of so many addresses, as block lists are.
+/// An unrelated table with a block list of the given size.
 pub fn block_list(addresses: u32) -> String {
     let all: Vec<String> = (0..addresses).map(|n| std::net::Ipv4Addr::from_bits(0x6440_0000 + n).to_string()).collect();
     format!(

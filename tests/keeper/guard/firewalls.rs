@@ -1,5 +1,5 @@
-//! The guard beside other people's firewalls: what they save and load, flush and fill does no harm to addresses, and they
-//! none to the firewall.
+//! The guard alongside other firewalls. Saving, loading and flushing rulesets or filling large sets must not harm
+//! addresses, and the guard must not harm the firewall.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
@@ -14,14 +14,14 @@ use super::{END, TTL_MS, VIP4, VIP6, assert_silence, guarding, ip, node_has, pas
 use crate::ask::{self, Asker, now};
 use crate::scene::{DEVICE, Scene, scene, until};
 
-/// More packages than one message of 0.1.0 had room for.
+/// More packages than fitted in one netlink message in 0.1.0.
 const MANY: u32 = 240;
 
 fn address(n: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 10).to_bits() + n)
 }
 
-/// A keeper that holds so many addresses, each of a package of its own, with a server that answers on all of them.
+/// A keeper with `count` addresses, one per package, and an echo server on all of them.
 fn keeper_of_many(run: &std::path::Path, count: u32) -> Keeper {
     let mut keeper = Keeper::start(run);
     keeper.order(&format!("lease {TTL_MS}"));
@@ -35,7 +35,7 @@ fn keeper_of_many(run: &std::path::Path, count: u32) -> Keeper {
     keeper
 }
 
-/// How many of the addresses let a question in, asked all at once.
+/// Probes all addresses simultaneously and counts those that reply.
 fn answering(scene: &Scene, count: u32) -> usize {
     scene.on_client(move || {
         let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
@@ -115,7 +115,7 @@ fn an_ordinary_reload_of_the_firewall_leaves_connections_and_the_guard() {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
         let mut keeper = serving_keeper(run_dir.path());
-        // As saved by an administrator while the addresses were up, or written without them.
+        // Reload rulesets both with and without a saved copy of the guard.
         let saved = run(&nft, &["list", "ruleset"], "").expect("it lists");
         let own = "table inet filter { chain input { type filter hook input priority 0; policy accept; }; }\n";
         let mut connection = scene.on_client(|| ask::by_established_tcp(ip(VIP4)));
@@ -154,17 +154,17 @@ fn a_copy_of_the_guard_that_is_loaded_where_nothing_is_guarded_goes_away() {
             keeper.order(&format!("down testpkg1 {address}"));
             keeper.expect(&format!("done down testpkg1/{address}"));
         }
-        // Answered once the order before it has left nothing.
+        // This order completes only after the previous one's cleanup.
         keeper.order(&format!("down testpkg1 {VIP4}"));
         keeper.expect(&format!("done down testpkg1/{VIP4}"));
         assert_eq!(tables(), []);
 
-        // Beside a keeper that holds nothing.
+        // Load the copy while the keeper holds no address.
         run(&nft, &["-f", "-"], &saved).expect("it loads");
         keeper.expect("note removed a copy of the guard");
         assert_eq!(tables(), []);
 
-        // Before a keeper starts; the address lives elsewhere, and this host is a client of it like any other.
+        // Load it before a keeper starts. The address is on another host, and this host is an ordinary client.
         keeper.kill();
         run(&nft, &["-f", "-"], &saved).expect("it loads");
         scene.on_client(|| {
@@ -179,7 +179,7 @@ fn a_copy_of_the_guard_that_is_loaded_where_nothing_is_guarded_goes_away() {
     });
 }
 
-/// What 0.1.0 had, with an element that nobody renews.
+/// The ruleset of 0.1.0, with an element that is no longer renewed.
 const OLD_GUARD: &str = "
 table netdev pkgctl {
   set lease { type mark; flags timeout; elements = { 0x1 timeout 1m } }
@@ -211,7 +211,7 @@ fn what_an_earlier_version_guarded_is_cleaned_up_after() {
     });
 }
 
-/// Sends on what comes for the address to a server of the client's, as container engines do, and sends its answers back.
+/// Forwards the address's traffic to a server on the client by NAT, as container engines do.
 const TRANSLATION: &str = "
 table ip translation {
   chain prerouting { type nat hook prerouting priority -100; ip daddr 10.0.0.100 udp dport 7 dnat to 10.0.0.9:7; }
@@ -259,7 +259,7 @@ fn a_large_set_of_somebody_else_shuts_nothing_and_nobody_is_blamed() {
             run(&nft, &["-f", "-"], &rules).expect("it loads");
             run(&nft, &["delete", "table", "inet", "blocklist"], "").expect("it goes");
         }
-        // The worker looks at what it has heard before it takes an order.
+        // The worker handles pending events before the next order.
         keeper.up("testpkg2", "10.0.0.101");
         let asked = asker.finish();
         if keeper.count("is now unblocked") > 0 {
@@ -280,7 +280,7 @@ fn what_is_not_heard_of_interfaces_takes_nothing_down() {
         keeper.order(&format!("until {TTL_MS} 600000"));
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
-        // More news than a subscription holds, while nobody reads them.
+        // Overflow the netlink subscription while the keeper is frozen.
         keeper.freeze();
         let many = (0..20_000).map(|n| IpAddr::from(Ipv4Addr::from_bits(0x7f10_0000 + n)));
         crate::scene::add_addresses_to("lo", many, 32);

@@ -1,5 +1,5 @@
-//! A process that holds addresses as a keeper does: the address worker, with a lease fed by hand. Tests stop, thaw and
-//! kill it. It is this test program again, running only [`child`].
+//! A minimal keeper that tests can freeze, thaw and kill: the address worker with a simulated lease. It is this test
+//! binary, re-executed to run only [`child`].
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
@@ -22,12 +22,11 @@ use pkgctl::package::{IpResource, Millis, PackageName, ResourceName};
 
 use crate::ask::now;
 
-/// Names the run directory to the process that is a keeper.
+/// The environment variable that passes the run directory to the child.
 const CHILD: &str = "PKGCTL_GUARD_KEEPER";
 /// Far more than any machine takes; only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The process.
 pub struct Keeper {
     child: Child,
     orders: ChildStdin,
@@ -36,7 +35,8 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Starts it in this thread's network namespace. Its lease is renewed as long as it runs; `none` until `lease`.
+    /// Starts the process in this thread's network namespace. It has no lease until the `lease` order, and then renews
+    /// it while it runs.
     pub fn start(run: &Path) -> Self {
         let mut command = Command::new(std::env::current_exe().expect("this test's executable"));
         command.args(["guard::keeper_process", "--exact", "--ignored", "--nocapture", "--test-threads=1"]);
@@ -83,7 +83,7 @@ impl Keeper {
         self.seen.iter().map(String::as_str).filter(|line| line.contains(text)).collect()
     }
 
-    /// How many they are.
+    /// The number of events so far that contain `text`.
     pub fn count(&mut self, text: &str) -> usize {
         self.seen(text).len()
     }
@@ -92,7 +92,7 @@ impl Keeper {
         Pid::from_raw(i32::try_from(self.child.id()).expect("a pid"))
     }
 
-    /// Stops every thread of it, and returns a time before which it read its clock last.
+    /// Stops all its threads, and returns an upper bound on its last clock reading.
     pub fn freeze(&self) -> HolderTime {
         kill(self.pid(), Signal::SIGSTOP).expect("it can be stopped");
         match waitpid(self.pid(), Some(WaitPidFlag::WUNTRACED)) {
@@ -127,16 +127,16 @@ pub fn place(package: &str, resource: &str) -> Place {
     }
 }
 
-/// How the process feeds its lease.
+/// How the lease is simulated.
 #[derive(Clone, Copy)]
 enum Feed {
     None,
-    /// A lease renewed all the time, until it has once run out (rule 8a).
+    /// Renewed continuously, but never after it has expired (rule 8a).
     Renewed(Millis, HolderTime),
     Fixed,
 }
 
-/// The body of the keeper process; returns at once in any other.
+/// The child's main function. Returns immediately in any other process.
 pub fn child() {
     let Some(run) = std::env::var_os(CHILD) else { return };
     let setup = Setup {

@@ -1,7 +1,7 @@
 //! The address guard against a real kernel: two hosts in network namespaces, and a keeper process to stop and kill.
 //!
-//! The names of the tests are the promises. No test asserts a tight time: what is asserted is that nothing *asked*
-//! after a lease's end is answered, and that what should answer does.
+//! No test depends on tight timing. They assert that no probe *sent* after the lease's expiry is answered, and that
+//! active addresses do answer.
 
 mod firewall;
 mod firewalls;
@@ -34,7 +34,7 @@ fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
-/// A keeper with a lease, holding both addresses, which are served.
+/// A keeper with a lease and both addresses, each with an echo server.
 fn serving_keeper(run: &std::path::Path) -> Keeper {
     let mut keeper = Keeper::start(run);
     keeper.order(&format!("lease {TTL_MS}"));
@@ -45,7 +45,7 @@ fn serving_keeper(run: &std::path::Path) -> Keeper {
     keeper
 }
 
-/// Askers of every kind, from the client and from the node itself.
+/// Starts every kind of probe, from the client and from the node itself.
 fn ask_in_every_way(scene: &Scene) -> Vec<Asker> {
     type Way = (&'static str, fn() -> Ask);
     let ways: [Way; 8] = [
@@ -69,7 +69,6 @@ fn ask_in_every_way(scene: &Scene) -> Vec<Asker> {
     askers
 }
 
-/// Lets the clock reach `until`.
 fn pass(until: HolderTime) {
     let (_never, timer) = mpsc::channel::<()>();
     let _ = timer.recv_timeout(until.since(now()));
@@ -132,7 +131,7 @@ fn everything_stops_at_the_deadline_when_the_renewer_is_stopped() {
         let askers = ask_in_every_way(scene);
         pass_for(500);
         let frozen = keeper.freeze();
-        // The last lease it can have read, and the end of its elements.
+        // An upper bound on the expiry of its lease and elements.
         let t = frozen + lease_length(Millis(TTL_MS));
         pass(t + Duration::from_millis(400));
         let thawed = now();
@@ -195,7 +194,7 @@ fn a_thawed_renewer_revives_no_element_and_opens_again_by_a_new_one_while_its_le
         let before = now();
         keeper.thaw();
         let note = keeper.expect("is now unblocked, and its connections were preserved");
-        // Stopped inside a transaction, the thread can only tell that the transaction took so long.
+        // A freeze during a transaction looks like a slow transaction.
         assert!(note.contains("did not run") || note.contains("renewal"), "{note}");
         until("it answers again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
         assert!((1..1000).any(connection), "the connection from before goes on");
@@ -258,7 +257,7 @@ fn nothing_announces_an_address_after_the_lease_and_anybody_may_ask_for_it() {
             let late = tap.announce(&mut voice, BootTime(now().0)).expect_err("it is too late");
             assert_eq!(late.kind(), std::io::ErrorKind::TimedOut);
             assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(gone));
-            // The same is heard in time, so that the silence above means something.
+            // An announcement before the deadline does arrive, which validates the check above.
             tap.announce(&mut voice, BootTime(u64::MAX)).expect("it is sent");
             assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(mac_here()));
         }
@@ -274,7 +273,7 @@ fn nothing_is_lost_while_renewing() {
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
         let asked = scene.on_client(|| Asker::start("udp4", ask::by_udp_patiently(ip(VIP4))));
-        // Some fifty renewals.
+        // About fifty renewals.
         pass_for(1500);
         let asked = asked.finish();
         if keeper.count("is now unblocked") > 0 {
@@ -302,7 +301,7 @@ fn nothing_is_lost_while_another_program_goes_on_with_the_guard() {
         keeper.kill();
         next.order(&format!("adopt testpkg1 {VIP4}"));
         next.up("testpkg2", "10.0.0.101");
-        // Longer than the element that the first one left.
+        // Outlast the first keeper's element.
         pass_for(TTL_MS / 2);
         let asked = asked.finish();
         assert_eq!(asked.questions.len() - asked.answered(HolderTime(0), END), 0, "lost");
@@ -343,7 +342,7 @@ fn a_flushed_ruleset_is_put_back_and_guards_again() {
         let guarded_by = tables().len();
         assert!(guarded_by >= 2, "netdev and inet, and arp where the kernel has it");
         for _ in 0..3 {
-            // What `nft flush ruleset` does to our tables.
+            // Equivalent to `nft flush ruleset` for the guard's tables.
             Nft::open().expect("nftables").commit(&Shape::default().build()).expect("flushed");
             keeper.expect("floating addresses were changed");
             assert_eq!(tables().len(), guarded_by, "the tables are back");
@@ -363,7 +362,7 @@ fn a_planned_stop_resets_connections_and_leaves_nothing() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = serving_keeper(run.path());
-        // As most servers listen: for both families, with IPv4's connections in sockets of IPv6.
+        // A dual-stack listener, as most servers use. Its IPv4 connections are IPv6 sockets.
         let both = TcpListener::bind("[::]:0").expect("a port");
         let port = both.local_addr().expect("its number").port();
         std::thread::spawn(move || both.incoming().collect::<Vec<_>>());
@@ -388,7 +387,7 @@ fn a_planned_stop_resets_connections_and_leaves_nothing() {
             keeper.expect(&format!("done down testpkg1/{address}"));
             assert!(!node_has(address));
         }
-        // Answered once the order before it has left nothing.
+        // This order completes only after the previous one's cleanup.
         keeper.order(&format!("down testpkg1 {VIP4}"));
         keeper.expect("done down testpkg1/10.0.0.100");
         assert_eq!(tables(), []);
@@ -435,7 +434,7 @@ fn a_take_over_updates_the_neighbours_caches() {
             keeper.up("testpkg1", address);
             assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(mac_here()), "{address}");
         }
-        // And on demand, when a peer has come back.
+        // Announcements can also be requested, as when a peer returns.
         scene.on_client(move || [VIP4, VIP6].map(|address| crate::scene::set_neighbour(ip(address), gone)));
         keeper.order("announce");
         until("the client hears again", || {
@@ -521,7 +520,7 @@ fn a_renamed_interface_stays_guarded() {
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
         if !rename(DEVICE, "lan0") {
-            // Before kernel 6.2 an interface is renamed while it is down.
+            // Before Linux 6.2, an interface must be down to be renamed.
             set_up(DEVICE, false);
             assert!(rename(DEVICE, "lan0"), "an interface that is down can be renamed");
             set_up("lan0", true);

@@ -1,5 +1,5 @@
-//! A host with two interfaces on one network. Linux answers ARP for every address of the host on each of them, and each
-//! hears what the other says; neither must keep an address answering after its lease, or from being taken over.
+//! A host with two interfaces on one network. Linux answers ARP for all local addresses on both, and each receives the
+//! other's packets. This must neither keep an address responding after the lease nor prevent a takeover.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -20,7 +20,7 @@ use crate::scene::{
     BRIDGE, CLIENT, DEVICE, SECOND, Scene, add_address, add_address_to, delete_address, neighbour, scene, until,
 };
 
-/// An address of the node that nobody guards.
+/// An unguarded address of the node.
 const PLAIN: &str = "10.0.0.77";
 
 fn leased_keeper(run: &std::path::Path) -> Keeper {
@@ -29,7 +29,7 @@ fn leased_keeper(run: &std::path::Path) -> Keeper {
     keeper
 }
 
-/// Whether the interface of the node at the other end of this one of the client answers for an address.
+/// Whether the node answers a neighbour probe that the client sends on `device`.
 fn answers_on(scene: &Scene, device: &'static str, address: &'static str) -> bool {
     scene.on_client(move || ask::by_neighbour_on(device, ip(address))(1))
 }
@@ -83,7 +83,7 @@ fn replies_that_leave_by_another_interface_find_their_way() {
         scene.second_interface();
         add_address_to(SECOND, ip(FAR[1]), 24);
         scene.on_client(|| {
-            // The client answers and is asked at its bridge alone.
+            // Move the client's addresses to its bridge.
             delete_address(ip(CLIENT[0]), 24);
             for address in [CLIENT[0], FAR[0]] {
                 add_address_to(BRIDGE, ip(address), 24);
@@ -98,7 +98,7 @@ fn replies_that_leave_by_another_interface_find_their_way() {
     });
 }
 
-/// Someone on the second interface's network who goes on claiming an address for a hardware address.
+/// A thread that keeps announcing an address with a given MAC address on the second interface.
 struct Claimer {
     stop: Sender<()>,
     thread: JoinHandle<()>,
@@ -143,7 +143,7 @@ fn what_another_interface_of_the_same_host_says_is_no_conflict() {
 
         let ourselves = Claimer::start(VIP4, mac_of(SECOND));
         keeper.up("testpkg1", VIP4);
-        // Heard on the address's interface while it is up, before the stranger's, which is told.
+        // The host's own claims arrive first, but only the foreign one is reported.
         let stranger = Claimer::start(VIP4, foreign);
         let note = keeper.expect("note address conflict: the machine with hardware address");
         assert!(note.contains(&foreign.to_string()), "{note}");

@@ -1,4 +1,4 @@
-//! A leash to try things on, and looks at the processes in it from outside.
+//! A leash fixture, and functions that inspect its processes from outside.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -14,9 +14,9 @@ use pkgctl::keeper::protocol::Exit;
 use pkgctl::resource::ProgramSpec;
 
 pub const EXE: &str = env!("CARGO_BIN_EXE_pkgctl");
-/// What shows whose leash it is.
+/// The name in the leash's process title.
 pub const WHOSE: &str = "p/web";
-/// Longest that anything here may take on a busy machine.
+/// Timeout for any step, generous enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 pub fn after(ms: u64) -> BootTime {
@@ -42,7 +42,7 @@ impl Bench {
         }
     }
 
-    /// A leash as spawned, whatever becomes of it.
+    /// Spawns a leash without waiting for it to be ready.
     pub fn unready(deadline: BootTime) -> Self {
         let leash = Leash::spawn(Path::new(EXE), WHOSE, deadline).unwrap();
         Self { leash, dir: tempfile::tempdir().unwrap() }
@@ -69,7 +69,7 @@ impl Bench {
         self.leash.start(spec, log.as_fd())
     }
 
-    /// Runs a program to its end and answers how that was.
+    /// Runs a program to completion and returns its exit status.
     pub fn run(&mut self, spec: &ProgramSpec) -> Exit {
         self.begin(spec).unwrap();
         loop {
@@ -81,7 +81,7 @@ impl Bench {
         }
     }
 
-    /// Starts a program and answers its process as the host sees it.
+    /// Starts a program and returns its operation and host PID.
     pub fn start(&mut self, spec: &ProgramSpec) -> (OpId, i32) {
         self.begin(spec).unwrap();
         match self.next() {
@@ -114,7 +114,7 @@ impl Bench {
         }
     }
 
-    /// Lines of the log, once there are so many.
+    /// Waits until the log has `count` lines, and returns them.
     pub fn lines(&self, count: usize) -> Vec<String> {
         until(|| self.log().lines().count() >= count);
         self.log().lines().map(str::to_owned).collect()
@@ -126,7 +126,7 @@ pub fn wait_readable(fd: impl AsFd) {
     let _ = poll(&mut fds, PollTimeout::from(100u8));
 }
 
-/// Looks again and again; a condition of the outside world has no descriptor to wait on.
+/// Polls a condition that has no descriptor to wait on.
 pub fn until(mut condition: impl FnMut() -> bool) {
     let end = boot_now() + PATIENCE;
     while !condition() {
@@ -147,7 +147,7 @@ pub fn namespace(pid: i32, kind: &str) -> Option<String> {
     std::fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok().map(|link| link.display().to_string())
 }
 
-/// A zombie is dead: it acts no more.
+/// Zombies count as dead.
 pub fn alive(pid: i32) -> bool {
     status(pid, "State").is_some_and(|state| !state.starts_with('Z') && !state.starts_with('X'))
 }

@@ -1,5 +1,5 @@
-//! How long after its deadline a leash's namespace acts for the last time, and how long it takes to be gone: idle and
-//! with every CPU busy. A measurement; what it finds is compared with the margins of rule 22.
+//! Measures how long after the deadline a leash's programs last run and its namespace disappears, both idle and under
+//! full CPU load. Compare the results with the margins of rule 22.
 
 use std::fs::{self, File};
 use std::os::fd::AsFd;
@@ -18,13 +18,13 @@ use pkgctl::keeper::leash::leash_margin;
 use super::bench::{Bench, PATIENCE, after, parent, until};
 
 const ROUNDS: usize = 100;
-/// Programs in the namespace that act as often as they can.
+/// The number of programs that write timestamps in a tight loop.
 const BEATERS: u64 = 3;
-/// Where a beating program writes, and that it is meant to.
+/// The timestamp file. The program does nothing unless this is set.
 const BEAT_FILE: &str = "PKGCTL_TEST_BEAT_FILE";
 const BEAT_SLOT: &str = "PKGCTL_TEST_BEAT_SLOT";
 
-/// The program: writes down the time, over and over.
+/// The main function of those programs.
 pub fn beat() {
     let Some(path) = std::env::var_os(BEAT_FILE) else {
         println!("only for the measurement; nothing done");
@@ -62,8 +62,8 @@ impl Drop for Load {
     }
 }
 
-/// The last act after the deadline, and the end of the namespace after it, in milliseconds; and whether with
-/// SCHED_FIFO.
+/// Returns the milliseconds from the deadline to the last timestamp and to the namespace's exit, and whether SCHED_FIFO
+/// was used.
 fn round() -> Option<(f64, f64, bool)> {
     let mut bench = Bench::new(after(600_000))?;
     let file = bench.dir.path().join("beats");
@@ -91,7 +91,7 @@ fn round() -> Option<(f64, f64, bool)> {
 
 /// Prints the distribution of many rounds.
 pub fn measure() {
-    // So that the end is seen when it comes, where that can be had, and not when this process has its turn.
+    // Where permitted, SCHED_FIFO keeps this process's scheduling delay out of the measurement.
     println!("measured with scheduling {}", prefer_fifo(KEEPER_PRIORITY));
     for loaded in [false, true] {
         let load = loaded.then(Load::start);

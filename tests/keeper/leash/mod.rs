@@ -1,6 +1,6 @@
-//! Leashes as real processes: what they run ends by their deadline, whatever is frozen.
+//! Real leash processes. Their programs must die by the deadline, whichever processes are frozen.
 //!
-//! Needs the right to make PID and mount namespaces; without it each test says so and passes.
+//! The tests are skipped without permission to create PID and mount namespaces.
 
 mod bench;
 mod lateness;
@@ -64,7 +64,7 @@ fn a_frozen_tree_of_daemons_is_dead_after_its_deadline_and_not_before() {
     until(|| {
         let before = boot_now();
         let dead = all.iter().filter(|pid| !alive(**pid)).count();
-        // Read after the clock: whoever was dead then had died before that.
+        // The clock is read after the scan, so any dead process died before this reading.
         assert!(dead == 0 || boot_now() >= deadline, "{dead} died before the deadline, seen after {before:?}");
         dead == all.len()
     });
@@ -85,7 +85,7 @@ fn with_keeper_leash_and_init_frozen_everything_is_dead_by_the_last_deadline() {
 
 #[test]
 fn a_dead_keeper_takes_everything_with_it_even_what_is_frozen() {
-    // So far ahead that no deadline can have done it.
+    // The deadline is too far ahead to be the cause.
     let Some(keeper) = StandIn::start(Duration::from_millis(FAR_MS)) else { return };
     freeze(&[keeper.leash, keeper.init]);
     assert!(keeper.programs.iter().all(|pid| alive(*pid)));
@@ -146,7 +146,7 @@ fn a_restart_shares_no_namespace_with_leftovers() {
     let (init, namespace_then) = (parent(main), namespace(parent(main), "pid"));
     old.leash.signal(op, 15).unwrap();
     while !matches!(old.next(), LeashEvent::Exited { exit: Exit::Code(1), .. }) {}
-    // The shell's own sleep ends by itself.
+    // Wait for the shell's short sleep to exit.
     until(|| tree(init).len() == 2);
     let leftovers = tree(init);
     assert_eq!(leftovers.len(), 2, "init and the daemon outlive the main process: {leftovers:?}");
@@ -227,7 +227,7 @@ fn a_program_gets_exactly_its_environment_and_only_its_descriptors() {
 
 #[test]
 fn a_program_starts_as_an_ordinary_process() {
-    // Whatever the keeper has, the program starts with 022. (Other tests of this process do not look at modes.)
+    // The program must get umask 022 regardless of the keeper's. No other test in this process depends on the umask.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     let Some(mut bench) = Bench::new(after(FAR_MS)) else { return };
     let (_, pid) = bench.start(&bench.spec(&["/bin/sleep", "1000"]));
@@ -243,7 +243,7 @@ fn a_program_starts_as_an_ordinary_process() {
     assert!(files.split_whitespace().nth(3).unwrap().parse::<u64>().unwrap() <= 1024, "{files}");
     let priority = limits.lines().find(|line| line.starts_with("Max realtime priority")).unwrap();
     assert_eq!(priority.split_whitespace().skip(3).collect::<Vec<_>>(), ["0", "0"], "soft and hard");
-    // Policy is the 41st field; those after the name in brackets are counted from the third.
+    // The policy is field 41, and the fields after the name start at 3.
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     assert_eq!(stat.rsplit(')').next().unwrap().split_whitespace().nth(38), Some("0"), "SCHED_OTHER");
 }
@@ -259,7 +259,7 @@ fn a_program_has_its_own_processes_and_mounts_and_shares_the_rest() {
     for kind in ["ipc", "uts", "net", "user"] {
         assert_eq!(namespace(pid, kind), namespace(here, kind), "{kind}");
     }
-    // What it sees in /proc is its own namespace: pid 1 is our init.
+    // /proc shows the leash's namespace, whose PID 1 is pkgctl's init.
     bench.run(&bench.spec(&["/bin/cat", "/proc/1/comm"]));
     assert_eq!(bench.log(), "pkgctl-init\n");
     let init = parent(pid);
@@ -279,7 +279,7 @@ fn a_program_runs_as_the_user_it_is_given() {
             while !matches!(bench.next(), LeashEvent::Exited { .. }) {}
             assert_eq!(bench.log(), expected);
         }
-        // In a user namespace with one user, there is no other to become.
+        // A user namespace may map only one user.
         LeashEvent::Refused { fault, .. } => {
             assert!(matches!(fault.step, ExecStep::Groups | ExecStep::Group | ExecStep::User), "{fault}");
             test_support::skip!("users cannot be changed here (euid {}): {fault}", geteuid());

@@ -1,5 +1,5 @@
-//! Kernels without `close_range` (before 5.9) or without its flag (before 5.11), played by a filter that refuses the call as
-//! they do.
+//! Uses a seccomp filter to simulate kernels without `close_range` (before 5.9) or without its CLOEXEC flag (before
+//! 5.11).
 
 use libc::{
     BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, PR_SET_NO_NEW_PRIVS, PR_SET_SECCOMP, SECCOMP_MODE_FILTER,
@@ -7,7 +7,7 @@ use libc::{
 };
 use nix::errno::Errno;
 
-/// Where the kernel keeps the call's number and its third argument's lower half in `seccomp_data`.
+/// Offsets in `seccomp_data` of the system call number and of the lower half of the third argument.
 const NUMBER: u32 = 0;
 const FLAGS: u32 = 16 + 2 * 8;
 
@@ -15,11 +15,11 @@ const FLAGS: u32 = 16 + 2 * 8;
 pub enum Kernel {
     /// 5.8: no such call.
     WithoutTheCall,
-    /// 5.10: no flag that marks descriptors.
+    /// 5.10: no `CLOSE_RANGE_CLOEXEC`.
     WithoutTheFlag,
 }
 
-/// Runs something on a thread that such a kernel serves, and every process that it starts.
+/// Runs `test` on a thread with the filter, which its child processes inherit.
 pub fn on(kernel: Kernel, test: impl FnOnce() + Send) {
     std::thread::scope(|scope| {
         let thread = scope.spawn(move || {
@@ -37,7 +37,7 @@ fn serve(kernel: Kernel) {
     let load = |at| statement(BPF_LD | BPF_W | BPF_ABS, at);
     let allow = statement(BPF_RET | BPF_K, SECCOMP_RET_ALLOW);
     let call = u32::try_from(libc::SYS_close_range).unwrap();
-    // A jump counts the statements that it leaves out when the value is another one.
+    // `unless(value, n)` skips n instructions if the loaded value differs.
     let mut filter = match kernel {
         Kernel::WithoutTheCall => vec![load(NUMBER), unless(call, 1), refuse(Errno::ENOSYS), allow],
         Kernel::WithoutTheFlag => {
@@ -46,7 +46,7 @@ fn serve(kernel: Kernel) {
     };
     let program = sock_fprog { len: u16::try_from(filter.len()).unwrap(), filter: filter.as_mut_ptr() };
     let (yes, no): (c_ulong, c_ulong) = (1, 0);
-    // SAFETY: the kernel reads program and filter during the call; both are this thread's alone.
+    // SAFETY: the kernel reads `program` and `filter` only during the call, and this thread owns both.
     let set = unsafe {
         libc::prctl(PR_SET_NO_NEW_PRIVS, yes, no, no, no);
         libc::prctl(PR_SET_SECCOMP, c_ulong::from(SECCOMP_MODE_FILTER), &program)

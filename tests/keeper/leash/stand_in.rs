@@ -17,27 +17,28 @@ use super::bench::{Bench, alive, parent};
 
 /// The test that is the stand-in's main function.
 const ROLE: &str = "leash::stand_in_for_the_keeper";
-/// How far ahead it arms, in milliseconds. Without it, it was run by `cargo test -- --ignored` and has nothing to do.
+/// How far ahead the deadline is set, in milliseconds. If unset, as under `cargo test -- --ignored`, the stand-in does
+/// nothing.
 const AHEAD: &str = "PKGCTL_TEST_STAND_IN_AHEAD_MS";
-/// How often it arms.
+/// Interval between deadline updates.
 const EVERY: Duration = Duration::from_millis(50);
 
 /// A stand-in that keeps moving its leash's deadline, with a tree of daemons in the leash.
 pub struct StandIn {
     process: Child,
     lines: BufReader<std::process::ChildStdout>,
-    /// It ends when this is closed.
+    /// The stand-in exits when this is closed.
     _stdin: ChildStdin,
     pub leash: i32,
     pub init: i32,
     pub programs: Vec<i32>,
     last: BootTime,
-    /// What must not outlive the test, even if what is tested does not work.
+    /// Killed on drop, so that they do not outlive a failed test.
     ends: Vec<Process>,
 }
 
 impl StandIn {
-    /// One that has moved the deadline a few times, so far ahead each time, or none where namespaces are refused.
+    /// Starts a stand-in and waits for a few deadline updates. Returns `None` if namespaces are not permitted.
     pub fn start(ahead: Duration) -> Option<Self> {
         let exe = std::env::current_exe().unwrap();
         let mut process = Command::new(exe)
@@ -113,7 +114,7 @@ impl Drop for StandIn {
     }
 }
 
-/// What the stand-in does: a tree of daemons in a leash, and the deadline moved until standard input is closed.
+/// Starts daemons in a leash, and keeps moving the deadline until standard input is closed.
 pub fn main() {
     let Some(ahead) = std::env::var(AHEAD).ok().and_then(|ms| ms.parse().ok()).map(Duration::from_millis) else {
         println!("only for other tests; nothing done");
@@ -127,7 +128,7 @@ pub fn main() {
     let stdin = std::io::stdin();
     loop {
         let at = boot_now() + ahead;
-        // Said before it is done: the reader must never know less than the leash.
+        // Print first, so that the test knows every deadline that the leash may have.
         println!("ARMED {}", at.0);
         std::io::stdout().flush().unwrap();
         bench.leash.arm(at).unwrap();

@@ -11,10 +11,10 @@ use pkgctl::keeper::protocol::Storage;
 use pkgctl::package::{FilesystemResource, LunResource};
 
 const BYTES: u64 = 32 << 20;
-/// The least that mkfs.xfs takes.
+/// The minimum size for mkfs.xfs.
 const XFS_BYTES: u64 = 320 << 20;
 
-/// How the mounts of the test's namespace reach others: as systemd sets a host up, or as a container finds it.
+/// The propagation of the root mount: shared as under systemd, or private as in a container.
 #[derive(Clone, Copy, Debug)]
 pub enum Root {
     Shared,
@@ -29,18 +29,18 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Takes this thread, and every process that it starts, into a mount namespace of its own. Says why it cannot.
+    /// Moves this thread into a new mount namespace and creates an ext4 disk. Reports a skip on failure.
     pub fn make(root: Root, test: &str) -> Option<Self> {
         Self::make_a("ext4", root, test)
     }
 
-    /// The same with another filesystem.
+    /// Like [`Self::make`], with a given filesystem type.
     pub fn make_a(kind: &'static str, root: Root, test: &str) -> Option<Self> {
         let made = own_namespace(root).and_then(|()| Self::of(kind));
         made.inspect_err(|why| test_support::skip!("{test}: needs root, mkfs.{kind} and a loop device: {why}")).ok()
     }
 
-    /// One in the mount namespace that is there already.
+    /// Creates another disk in the current mount namespace.
     pub fn in_a_file() -> Result<Self, String> {
         Self::of("ext4")
     }
@@ -89,7 +89,7 @@ impl Disk {
         mounts::of_process(None).unwrap().iter().filter(|mounted| mounted.device == number).count()
     }
 
-    /// How many mounts there are at the mount point, of whatever.
+    /// The number of mounts of any device at the mount point.
     pub fn layers(&self) -> usize {
         let point = self.mount_point();
         mounts::of_process(None).unwrap().iter().filter(|mounted| Path::new(&mounted.point) == point).count()
@@ -99,7 +99,7 @@ impl Disk {
         block::is_free(Path::new(&self.device)).unwrap()
     }
 
-    /// Mounts it somewhere else, as an operator does.
+    /// Mounts the device manually, as an operator would.
     pub fn mount_at(&self, name: &str) -> PathBuf {
         let point = self.path(name);
         std::fs::create_dir_all(&point).unwrap();
@@ -110,7 +110,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // The namespace goes with the test, and its mounts with it; the device is freed when the last one is gone.
+        // The kernel frees the device once the test's namespace and its mounts are gone.
         let _ = run(Command::new("losetup").args(["--detach", &self.device]));
     }
 }

@@ -1,5 +1,5 @@
-//! A filesystem of a package that somebody else changes while a program lies on it: the program ends at once, and the
-//! filesystem can be mounted again once nothing is in the way.
+//! A filesystem is lost while a program uses it. The program must be killed immediately, and the filesystem must be
+//! mountable again once any obstacle is removed.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,10 +16,10 @@ use crate::bench::Bench;
 use crate::processes::{await_end, eventually, open};
 use crate::scene::scene;
 
-/// Opens a file for each line, as most programs do that are not caught by an unmount.
+/// Reopens the file for each line, so that it does not keep the mount busy.
 const BEATS: &str = "while :; do echo beat >>beats; sleep 0.01; done";
 
-/// Who is named, and how that is put right.
+/// The expected refusal text, and the function that removes its cause.
 type Obstacle = (&'static str, fn(&Disk));
 
 struct Loss {
@@ -27,11 +27,11 @@ struct Loss {
     root: Root,
     options: &'static [&'static str],
     script: &'static str,
-    /// What somebody does to it.
+    /// Causes the loss.
     harm: fn(&Disk),
-    /// What is said of that.
+    /// The expected text in the report.
     words: &'static str,
-    /// What keeps it from being mounted again, and how that is put right.
+    /// An obstacle to mounting the filesystem again.
     in_the_way: Option<Obstacle>,
 }
 
@@ -65,7 +65,7 @@ impl Loss {
         eventually("what it writes", || point.join("beats").exists().then_some(()));
         let program = open(pid);
 
-        // An error may cost what is only in memory.
+        // A filesystem error may discard unwritten data.
         nix::unistd::sync();
         (self.harm)(&disk);
         let harmed = boot_now();

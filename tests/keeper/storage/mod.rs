@@ -1,7 +1,7 @@
-//! LUNs and filesystems on a real keeper process, with loop devices: the test plays its agent and the other voters. Each
-//! test has network and mount namespaces of its own. What needs root and loop devices says so and passes without.
+//! Storage on a real keeper process with loop devices. The test plays the agent and the other voters, in its own
+//! network and mount namespaces. Tests are skipped without root and loop devices.
 //!
-//! Loop devices have no reservations; those are shown in tests/guests, and on a LUN in memory in the library's tests.
+//! Loop devices have no reservations. Those are covered by tests/guests, and by unit tests with an in-memory LUN.
 
 mod disk;
 mod lost;
@@ -52,7 +52,7 @@ fn mounted(root: Root, test: &str) -> Option<(Bench, Disk, Place)> {
     Some((b, disk, place))
 }
 
-/// A process that sits in a directory.
+/// A process that keeps a mount busy.
 struct Squatter(Child);
 
 impl Squatter {
@@ -60,7 +60,7 @@ impl Squatter {
         Self(Command::new("/bin/sleep").arg("1000").current_dir(dir).spawn().unwrap())
     }
 
-    /// One that has a copy of every mount, which nothing takes away from it.
+    /// Holds private copies of all mounts, to which unmounts do not propagate.
     fn in_a_namespace_of_its_own() -> Self {
         let mut command = Command::new("/bin/sleep");
         // SAFETY: two system calls between fork and exec.
@@ -85,7 +85,7 @@ impl Squatter {
     }
 }
 
-/// What every kind of host must show: as systemd sets one up, and as a container finds it.
+/// Checks that mounts and unmounts reach programs, with either kind of root propagation.
 fn a_program_sees_it(root: Root, test: &str) {
     let Some((mut b, disk, filesystem)) = mounted(root, test) else { return };
     let program = b.place("program", TOKEN);
@@ -95,7 +95,7 @@ fn a_program_sees_it(root: Root, test: &str) {
         return;
     }
     eventually("what the program writes", || point.join("file").exists().then_some(()));
-    // Another package's program, started later, has a copy of the mount that must not keep it.
+    // A program started later inherits the mount, but must not keep the device busy.
     let other = b.start(&b.place("bystander", TOKEN), "sleep 1000", test).unwrap();
     eventually("its view", || {
         std::fs::read_to_string(format!("/proc/{other}/mountinfo")).ok()?.contains("srv/x").then_some(())
@@ -111,7 +111,7 @@ fn a_program_sees_it(root: Root, test: &str) {
     assert!(!seen.contains(&disk.device), "unmounted there too: {seen}");
     assert!(matches!(release(&mut b), OperationOutcome::Refused { .. }), "the bystander is of the same package here");
 
-    // And again, under the next ownership; what was written is there.
+    // Mount again with the next token. The data is preserved.
     let next = b.place("filesystem", TOKEN + 1);
     assert_eq!(start(&mut b, &next, disk.filesystem()), OperationOutcome::Ok);
     assert_eq!(std::fs::read_to_string(point.join("file")).unwrap(), "seen\n");
@@ -295,7 +295,7 @@ fn a_device_or_mount_point_of_another_package_is_refused_whatever_its_name_and_s
             let given_back = Op::Release { package: other(token).package, token: Token(token) };
             assert_eq!(b.agent.ask(given_back), OperationOutcome::Ok, "it may go elsewhere");
         }
-        // Under both names at once: its undoing must not take the other's mount away.
+        // With aliases for both device and mount point, the undo must not remove the first package's mount.
         let late = other(TOKEN + 9);
         let why = failed(start(&mut b, &late, with(&disk, &device_alias, &mount_alias.join("x"))));
         assert!(why.contains("of package 'p'") && why.contains(&device_alias), "{why}");

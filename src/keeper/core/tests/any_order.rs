@@ -1,4 +1,4 @@
-//! Whatever happens in whatever order, what must never happen does not.
+//! Property test: the safety rules hold for arbitrary sequences of events.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 
-/// Something that may happen; numbers choose among what there is.
+/// A random event. Numeric fields select among the existing resources or event kinds.
 #[derive(Clone, Debug)]
 enum Step {
     Time(u64),
@@ -73,7 +73,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     )
 }
 
-/// A datagram of one of these kinds, from anybody.
+/// A datagram of one of `kinds` from an arbitrary sender.
 fn stranger(kinds: std::ops::Range<u8>) -> impl Strategy<Value = Step> {
     let drawn = (0..5u64, kinds, 0..12u64, 0..6u64);
     drawn.prop_map(|(from, kind, session, seq)| Step::Stranger { from, kind, session, seq })
@@ -84,24 +84,24 @@ fn unleased(resource: u8) -> Place {
     place("p", ["a", "b", "c"][usize::from(resource)], 0, SessionId::NONE)
 }
 
-/// What a process does for a LUN or filesystem.
+/// A storage helper's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doing {
     Do,
     Undo,
 }
 
-/// The world outside the core, as far as what it does is lawful.
+/// A model of the core's environment.
 struct World {
     bench: Bench,
     /// Leashes that are not gone.
     leashes: BTreeSet<Place>,
-    /// The same of programs that are under no lease, and whether anything may end them.
+    /// Unleased programs that are not gone, and whether the core may terminate each.
     unleased: BTreeMap<Place, bool>,
     terminated: bool,
     /// Addresses the worker holds or works on.
     addresses: BTreeSet<Place>,
-    /// LUNs and filesystems of which something may be left, with the operation that is under way.
+    /// Storage that may be at least partly active, with the operation in progress.
     storages: BTreeMap<Place, Option<Doing>>,
     /// The largest token released with an answer of Ok.
     released: Token,
@@ -213,7 +213,7 @@ impl World {
         self.look();
     }
 
-    /// As an agent does: only once the session before is over, or none was.
+    /// Like an agent, registers a session only if the previous one is over.
     fn register(&mut self) {
         if self.sessions.last().is_none_or(|last| self.over.contains(last)) {
             let session = self.bench.register();
@@ -223,7 +223,7 @@ impl World {
 
     fn release(&mut self, token: Token) {
         let package = PackageName::new("p").unwrap();
-        // Whether something is up is looked at before: the answer must not come while it is.
+        // Sampled before the request, which must not succeed while any resource is up.
         let up = self.is_up();
         let id = self.bench.op(Op::Release { package, token });
         let released = self.bench.said.iter().any(|effect| {
@@ -264,7 +264,7 @@ impl World {
             1 => (AddressEvent::Stuck { why }, true),
             _ => (AddressEvent::Down, false),
         };
-        // The worker says these only to an order that it was given.
+        // The worker emits these events only in response to a request.
         if !left {
             self.addresses.remove(&place);
         }
@@ -282,7 +282,7 @@ impl World {
             (Doing::Undo, true) => StorageEvent::Down,
             (Doing::Undo, false) => StorageEvent::Stuck { why },
         };
-        // What failed may have left something; only what was undone has not.
+        // A failed operation may leave state behind. Only a successful undo does not.
         match event {
             StorageEvent::Down => drop(self.storages.remove(&place)),
             _ => drop(self.storages.insert(place.clone(), None)),
@@ -290,7 +290,7 @@ impl World {
         self.bench.storage(&place, event);
     }
 
-    /// One operation at a time for a place; nothing is undone under what runs on top of it at a lapse.
+    /// Checks that a resource has only one operation at a time.
     fn begin(&mut self, place: Place, doing: Doing) {
         let before = self.storages.insert(place.clone(), Some(doing)).flatten();
         assert_eq!(before, None, "two operations at a time for {place:?}");
@@ -306,7 +306,7 @@ impl World {
 
     fn stranger(&mut self, from: NodeId, kind: u8, session: SessionId, seq: u64) {
         let (ttl, nonce, set, incarnation) = (TTL, Nonce(session.0), SetId(1), Incarnation(9));
-        // Now and then it was for another life of this keeper.
+        // Some datagrams are addressed to an earlier keeper process.
         let life = if seq == 5 { Nonce(NONCE.0 - 1) } else { NONCE };
         let message = match kind {
             0 => Message::Renew { session, seq, ttl, life },
@@ -321,7 +321,7 @@ impl World {
         self.bench.input(Input::Datagram { from, message });
     }
 
-    /// Looks at what the core has said, and holds the promises against it.
+    /// Consumes the core's effects and checks the safety rules.
     fn look(&mut self) {
         let now = HolderTime::from_millis(self.bench.ms);
         for effect in std::mem::take(&mut self.bench.said) {

@@ -1,9 +1,9 @@
-//! Whatever is asked for at once: starts wait for their turn, and nothing else waits for them.
+//! Concurrent starts are queued, and the queue delays no other work.
 
 use super::*;
 use crate::keeper::core::limits::{ENDED_PER_MS, START_HOLDS_PLACE, STARTS_MAX};
 
-/// Places of as many packages as may start at a time, and some more.
+/// A few more resources than may start concurrently, each in its own package.
 fn crowd(session: SessionId) -> Vec<Place> {
     (0..STARTS_MAX + 3).map(|n| place(&format!("p{n}"), &format!("r{n}"), 9, session)).collect()
 }
@@ -55,7 +55,7 @@ fn stops_renewals_and_deadlines_wait_for_no_start() {
     b.op(stop(&runs));
     assert_eq!(b.done(), ["signal program 15"]);
     let until = at_ms(b.renewed()) + LEASE_MS;
-    // To end many takes longer than to end one.
+    // Killing many programs takes longer than killing one.
     let longer = (STARTS_MAX + 4) / ENDED_PER_MS;
     assert_eq!(b.done(), [format!("lease Some({until})"), format!("arm {}", until - MARGIN_MS - longer as u64)]);
 }

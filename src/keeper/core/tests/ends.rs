@@ -1,8 +1,8 @@
-//! Orderly ends: the agent retires, or the process is asked to end; and connections that go wrong.
+//! Going out of service, graceful shutdown and handshake errors.
 
 use super::*;
 
-/// A package with a program over an address, both up.
+/// Starts a package with an address and then a program.
 fn two_up(b: &mut Bench, session: SessionId) -> (Place, Place) {
     let (i, p) = (place("p", "ip", 9, session), place("p", "program", 9, session));
     b.start_ip(&i);
@@ -94,7 +94,7 @@ fn an_agent_that_does_not_finish_is_not_waited_for_longer_than_promised() {
     let (i, p) = two_up(&mut b, session);
     b.input(Input::Terminate);
     let asked = "signal program 15".to_owned();
-    // In parts, because everything said is kept until it is looked at.
+    // Advance in steps, because effects accumulate until they are consumed.
     for _ in 0..limits::LEAVE_WAIT.as_secs() - 10 {
         b.live(900);
         assert!(!b.done().contains(&asked), "not before");
@@ -126,7 +126,7 @@ fn an_agent_that_does_not_begin_with_hello_or_says_it_twice_is_sent_away() {
     assert!(matches!(&b.told()[..], [FromKeeper::Welcome(w), ..] if w.version == VERSION), "a newer agent adapts");
 }
 
-/// An address that its agent gave up and that could not be deleted; then the link breaks.
+/// The agent fails to remove an address and then disconnects.
 fn stuck_and_detached(b: &mut Bench, session: SessionId) -> Place {
     let i = place("p", "ip", 9, session);
     b.start_ip(&i);

@@ -1,4 +1,4 @@
-//! The keeper's own session, and its part as voter.
+//! The keeper's own session, and its role as a voter.
 
 use super::*;
 use crate::engine::state::DatagramKey;
@@ -214,7 +214,7 @@ fn a_voter_that_begins_a_new_incarnation_after_it_agreed_is_asked_again() {
     b.run(2000);
     b.frame(ToKeeper::Collect { session, ttl: TTL, voters: vec![ME, NodeId(3)] });
     b.told();
-    // The session's owner cannot hear, and goes on asking: this voter forgets the fence (rule 11).
+    // The holder can send but not receive, so it keeps querying and this voter clears the fence (rule 11).
     let incarnation = Incarnation(b.index + 1);
     b.learn(Fact::VoterUp { voter: ME, nonce: NONCE, incarnation });
     b.run(300);
@@ -316,7 +316,7 @@ fn with_enforcement_off_as_in_the_lab_the_end_of_a_lease_ends_nothing() {
         b.start_ip(&i);
         b.address(&i, AddressEvent::Up);
         b.done();
-        // Longer than the lease, and than the agent's silence is borne.
+        // Longer than both the lease and the agent's grace period.
         b.run(20_000);
         assert!(b.core.next_wake(now(b.ms)) > Duration::ZERO, "it does not turn for nothing");
         !b.done().is_empty()

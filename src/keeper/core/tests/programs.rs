@@ -1,4 +1,4 @@
-//! Programs and addresses from start to end, across agents.
+//! The lifecycle of programs and addresses, including agent restarts.
 
 use super::*;
 use crate::keeper_protocol::{Running, RunningKind};
@@ -7,7 +7,7 @@ fn stop(place: &Place) -> Op {
     Op::StopProgram { place: place.clone(), signal: 15, grace: Millis(200) }
 }
 
-/// What the agent was told of ends.
+/// Takes the exits and lapses reported to the agent.
 fn ends(b: &mut Bench) -> Vec<String> {
     let told = b.told().into_iter();
     told.filter_map(|frame| match frame {

@@ -1,5 +1,5 @@
-//! LUNs and filesystems: a start that fails is undone, a stop that is stuck is held, and at the lease's end everything
-//! goes down from the top.
+//! LUNs and filesystems: a failed start is undone, a stuck stop blocks the release, and lease expiry stops resources in
+//! reverse order.
 
 use super::*;
 use crate::keeper_protocol::{Running, RunningKind};
@@ -159,7 +159,7 @@ fn a_start_that_the_leases_end_finds_on_its_way_is_killed_and_undone() {
     b.done();
     b.run(2000);
     assert!(b.done().contains(&"kill filesystem".to_owned()));
-    // The mount was done in the moment before.
+    // The mount completed just before the kill.
     b.storage(&f, StorageEvent::Up);
     assert_eq!(b.done(), ["undo filesystem"]);
     assert!(b.last_view().is_none_or(|view| !view.over));

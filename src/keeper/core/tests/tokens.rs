@@ -1,4 +1,4 @@
-//! Which ownerships may start anything, and releases (rules 20 and 21).
+//! Admission of starts, and releases (rules 20 and 21).
 
 use super::*;
 

@@ -1,13 +1,13 @@
-//! Another program goes on where this one has stopped.
+//! In-place upgrades: taking and restoring snapshots.
 
 use super::*;
 use crate::engine::codec;
 
-/// What release 0.2.0 leaves for the program after it: every later one reads it, or says beforehand that it cannot.
+/// A snapshot written by 0.2.0. Every later release must either read it or decline the upgrade beforehand.
 const LEFT: &[u8] = include_bytes!("left-by-0.2.0");
 
 impl Bench {
-    /// Another program goes on, that long after this one has stopped, if nothing is under way. Answers whether it did.
+    /// Simulates an upgrade that takes `after_ms`. Returns false if the core is not idle.
     pub(super) fn upgrade(&mut self, after_ms: u64) -> bool {
         let Some(left) = self.core.snapshot() else { return false };
         self.ms += after_ms;
@@ -19,7 +19,7 @@ impl Bench {
     }
 }
 
-/// A node with one of each kind, all of it up.
+/// A node with one active resource of each kind.
 fn busy() -> (Bench, SessionId) {
     let (mut b, session) = Bench::leased();
     let at = |resource, token| place("p", resource, token, session);
@@ -48,7 +48,7 @@ fn lease_promises_and_everything_that_is_up_are_the_next_programs() {
     assert_eq!((welcome.nonce, welcome.lease.session), (NONCE, before.session));
     assert_eq!(welcome.running, shown);
     assert_eq!(welcome.released.values().collect::<Vec<_>>(), [&Token(5)]);
-    // As if nothing had been: it lives as long as it is renewed, and no longer.
+    // As before the upgrade, the lease lasts only while it is renewed.
     b.live(5000);
     assert!(b.core.is_settled());
     b.run(LEASE_MS);
@@ -86,7 +86,7 @@ fn a_lease_that_ends_while_the_next_program_starts_is_over() {
     assert!(b.sent_to(2).iter().all(|sent| !is_renewal(sent)), "session {session} is not renewed any more");
 }
 
-/// For a release that changes what it leaves: under a name of its own, beside the others.
+/// Run this for a release that changes the snapshot. It adds a fixture named after the version.
 #[test]
 #[ignore = "writes what later releases are held against"]
 fn write_down_what_this_release_leaves() {

@@ -1,4 +1,4 @@
-//! The watchdog: petted by a keeper that lives, starved by one that cannot take down what must be down.
+//! A running keeper pets the watchdog, unless a resource outlives the lease.
 
 use super::*;
 use crate::engine::state;
@@ -17,7 +17,7 @@ fn watched() -> (Bench, SessionId) {
     (b, session)
 }
 
-/// How often something was done since last asked.
+/// Consumes the effects and counts those equal to `what`.
 fn count(b: &mut Bench, what: &str) -> usize {
     b.done().iter().filter(|done| *done == what).count()
 }
@@ -33,7 +33,7 @@ fn it_is_petted_from_its_opening_on_several_times_a_timeout_with_or_without_a_le
     assert_eq!(view(&mut b), Some(state::Watchdog::Armed { timeout: TIMEOUT }));
     b.live(10_000);
     assert!((4..=6).contains(&count(&mut b, PET)));
-    // The lease ends with nothing up: nothing is wrong.
+    // Losing the lease is harmless without active resources.
     b.run(20_000);
     assert!((9..=11).contains(&count(&mut b, PET)));
 }
@@ -62,7 +62,7 @@ fn a_program_that_outlives_its_lease_starves_it_after_a_grace_and_is_named() {
     b.done();
     b.run(30_000);
     assert_eq!(count(&mut b, PET), 0);
-    // The machine has not been reset, and the program is gone at last.
+    // The program finally dies before the machine is reset.
     b.gone(&p);
     assert_eq!(count(&mut b, PET), 1);
     assert_eq!(view(&mut b), Some(state::Watchdog::Armed { timeout: TIMEOUT }));
@@ -145,7 +145,7 @@ fn one_that_would_reset_machines_whose_lease_survives_is_disarmed() {
     assert!(why.contains("watchdog_timeout = \"3s\""), "{why}");
     b.run(20_000);
     assert_eq!(count(&mut b, PET), 0);
-    // Long enough, to the millisecond.
+    // Exactly the minimum timeout.
     let (mut b, _) = Bench::leased();
     opened(&mut b, Millis(TTL.0 * 2));
     assert_eq!(count(&mut b, PET), 1);

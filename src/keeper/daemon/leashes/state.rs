@@ -1,4 +1,4 @@
-//! The leashes while nothing is being started or ended, for the program that goes on as their keeper.
+//! Saves and restores the leashes for an in-place upgrade.
 
 use std::os::fd::{AsFd, OwnedFd, RawFd};
 use std::path::Path;
@@ -16,10 +16,10 @@ use crate::keeper::fork_server::ForkServer;
 use crate::keeper::leash::{Leash, LeashState, OpId, Outputs, OutputsState};
 use crate::keeper_protocol::Place;
 
-/// How long the thread that sees to output may take for an answer: nothing else is asked of it then, but its disk may hang.
+/// How long to wait for the worker thread. It has no other jobs at this point, but its disk may hang.
 const ANSWER_WITHIN: Duration = Duration::from_millis(50);
 
-/// Every leash with what belongs to it.
+/// The upgrade state of [`Leashes`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeashesState {
     server: Option<(RawFd, RawFd)>,
@@ -39,7 +39,7 @@ struct LiveState {
 }
 
 impl Leashes {
-    /// Where they are; none while anything is under way.
+    /// The upgrade state, or `None` while an operation is in progress.
     pub fn state(&self, kept: &mut Descriptors) -> Option<LeashesState> {
         if !self.asked.is_empty() || !self.events.is_empty() || !self.ready.is_empty() {
             return None;
@@ -54,7 +54,7 @@ impl Leashes {
         let (say, heard) = channel();
         self.jobs.send(move |ground| {
             let mut kept = Descriptors::default();
-            // Nobody waits for it any more if it is late.
+            // The receiver may have timed out.
             let _ = say.send((ground.outputs.state(&mut kept), kept));
             None
         });
@@ -63,10 +63,10 @@ impl Leashes {
         Some(LeashesState { server, armed: self.armed, live, outputs, left, last_number: self.last_number })
     }
 
-    /// Goes on as their keeper.
+    /// Restores the leashes after the exec.
     ///
     /// # Errors
-    /// Why it cannot; what runs in them ends with this process.
+    /// The state cannot be restored. The programs are then killed when this process exits.
     pub fn resume(inits: Inits, state: LeashesState) -> Result<Self, String> {
         let LeashesState { server, armed, live, outputs, left, last_number } = state;
         let outputs = Outputs::resume(Path::new(OWN_EXE), outputs).map_err(|e| e.to_string())?;

@@ -58,7 +58,7 @@ impl Stops {
         self.0.send((leash, Message::Begin(stop, Member::of(main)?))).map_err(io::Error::other)
     }
 
-    /// Has the remaining processes signalled, and the leash ended after the last of them.
+    /// Makes the thread signal the remaining processes, and kill the leash once they have exited.
     pub(super) fn main_exited(&self, leash: u64) {
         // Without the thread the timeout ends the leash.
         let _ = self.0.send((leash, Message::MainExited));

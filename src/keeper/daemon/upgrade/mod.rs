@@ -1,14 +1,14 @@
-//! The keeper becomes the program that was installed in the place of its own, and everything under it runs on: the lease, what
-//! it guards and what it has started are the process's, and the process stays.
+//! In-place upgrade: the keeper executes the newly installed binary. The lease and the resources belong to the process,
+//! so they survive the exec.
 //!
 //! ```text
-//! asked ─ the new program says that it can ─ a moment in which nothing is being started or ended ─ exec
+//! request ─ the new binary confirms compatibility ─ wait until no operation is in progress ─ exec
 //! ```
 //!
-//! The kernel does not know that anything has happened: leases end and programs are killed when they would have been, should the
-//! new program not come up. It has most of a guard's slice of time for that.
+//! The kernel's timers keep running. If the new binary fails to start, addresses are blocked and programs killed on
+//! schedule. It has most of one guard slice in which to resume.
 //!
-//! - `state`: what the one writes and the other reads.
+//! - `state`: the data passed across the exec.
 
 mod state;
 
@@ -35,28 +35,27 @@ use super::turn::Daemon;
 use crate::engine::{HolderTime, codec};
 use crate::host::inherited::Descriptors;
 
-/// How long the agent may go unheard, so that commands beside programs come to an end and no others begin.
+/// How long the agent's frames are left unread, so that running commands finish and no new ones start.
 const PAUSE: Duration = Duration::from_secs(2);
-/// Between two such pauses, and after an exec that failed.
+/// Interval between two such pauses.
 const BETWEEN_PAUSES: Duration = Duration::from_secs(10);
 
 /// An attempt that takes this long has waited for a thread whose disk may hang. Repeating it every turn would delay renewals.
 const SLOW_ATTEMPT: Duration = Duration::from_millis(40);
 
-/// How far an upgrade is.
+/// The progress of an upgrade.
 #[derive(Debug, Default)]
 pub(super) enum Upgrade {
-    /// Nobody has asked.
     #[default]
     None,
-    /// The new program is asked whether it can go on from here.
+    /// Checking whether the new binary can resume from this keeper's state.
     Trial(Receiver<Result<PathBuf, String>>),
-    /// It can. The agent is not heard between these times.
+    /// Waiting for an idle moment. The agent's frames are not read during `pause`.
     Due { program: PathBuf, pause: (HolderTime, HolderTime), retry_at: HolderTime },
 }
 
 impl Daemon {
-    /// Somebody has installed another program, and wants this process to go on as that one.
+    /// Begins an upgrade, unless one is in progress.
     pub(super) fn upgrade(&mut self) {
         match self.upgrade {
             Upgrade::None => {}
@@ -64,7 +63,7 @@ impl Daemon {
         }
         let (say, heard) = channel();
         let asks = Builder::new().name("pkgctl-upgrade".into()).spawn(move || {
-            // The loop ends first, and then the process.
+            // Fails only while the process is exiting.
             let _ = say.send(program().and_then(ask));
         });
         match asks {
@@ -73,14 +72,14 @@ impl Daemon {
         }
     }
 
-    /// Whether the agent has to wait for a moment.
+    /// Whether reading from the agent is suspended.
     pub(super) fn is_pausing(&self) -> bool {
         let Upgrade::Due { pause: (from, until), .. } = &self.upgrade else { return false };
         let now = self.time();
         *from <= now && now < *until && self.core().is_settled()
     }
 
-    /// To be called with every turn.
+    /// Advances the upgrade. Called in every loop iteration.
     pub(super) fn mind_upgrade(&mut self) {
         match &mut self.upgrade {
             Upgrade::None => {}
@@ -121,7 +120,7 @@ impl Daemon {
         ));
     }
 
-    /// Becomes it, if nothing is under way now. It only returns if that has failed.
+    /// Executes `program`. Returns `None` if the keeper is busy, or an error if the exec fails.
     fn become_program(&mut self, program: &Path) -> Option<Result<Infallible, String>> {
         let mut kept = Descriptors::default();
         let state = self.inherited(&mut kept)?;
@@ -148,14 +147,14 @@ fn exec(program: &Path, state: &Inherited, mut kept: Descriptors) -> Result<Infa
     left.map_err(|errno| failed(&format!("cannot execute {}", program.display()), errno))
 }
 
-/// Where this program was started from. A program that was replaced is shown as deleted.
+/// The path of this binary, without the suffix that the kernel adds once the file has been replaced.
 fn program() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|e| format!("cannot locate the keeper's executable: {e}"))?;
     let name = own.to_string_lossy();
     Ok(name.strip_suffix(" (deleted)").map_or_else(|| own.clone(), PathBuf::from))
 }
 
-/// Asks a program whether it can go on from here. An earlier release does not understand the question.
+/// Checks that `program` can resume from this state format. Older releases reject the option.
 fn ask(program: PathBuf) -> Result<PathBuf, String> {
     let asked = Command::new(&program)
         .args(["keeper", &format!("--{CAN_RESUME}={FORMAT}")])

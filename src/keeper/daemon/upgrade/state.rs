@@ -1,4 +1,4 @@
-//! What a keeper leaves in its process for the program that goes on there.
+//! The state that an in-place upgrade passes to the new binary.
 
 use std::io::{Read, Seek};
 use std::os::fd::{AsFd, RawFd};
@@ -13,34 +13,29 @@ use crate::keeper::daemon::leashes::LeashesState;
 use crate::keeper::daemon::storages::StoragesState;
 use crate::keeper::daemon::turn::Daemon;
 
-/// The form of all this, of what the descriptors in it speak, and of nothing else. A program that cannot read this one says so
-/// before anything has happened.
+/// The version of [`Inherited`] and of the protocols on its descriptors, and of nothing else. A binary that does not
+/// support it declines before the upgrade begins.
 pub const FORMAT: u32 = 1;
 
-/// Everything, with descriptors by their numbers.
+/// The keeper's complete state. Descriptors are stored as numbers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Inherited {
-    /// What the core knows.
     pub core: Snapshot,
-    /// Where the clock is.
     pub clock: ClockState,
     /// The lock that keeps other keepers out.
     pub lock: RawFd,
     /// Whether leashes have real-time scheduling.
     pub are_leashes_fifo: bool,
-    /// What runs under the lease.
     pub leashes: LeashesState,
-    /// What runs under none.
     pub unleased: LeashesState,
-    /// What is taken and mounted.
     pub storages: StoragesState,
 }
 
 impl Inherited {
-    /// Reads what the program before has written.
+    /// Reads the state from an inherited descriptor.
     ///
     /// # Errors
-    /// Why it cannot be read.
+    /// The state cannot be read or decoded.
     pub fn read(number: RawFd) -> Result<Self, String> {
         let mut memory = std::fs::File::from(take(number).map_err(|errno| errno.desc().to_owned())?);
         let mut bytes = Vec::new();
@@ -50,7 +45,7 @@ impl Inherited {
 }
 
 impl Daemon {
-    /// All that, if nothing is under way.
+    /// Collects the state, or returns `None` while an operation is in progress.
     pub(super) fn inherited(&self, kept: &mut Descriptors) -> Option<Inherited> {
         if !self.inputs.is_empty() || self.has_left() {
             return None;
@@ -64,7 +59,7 @@ impl Daemon {
             are_leashes_fifo: self.are_leashes_fifo,
             leashes,
             unleased,
-            // Last, because it ends what watches LUNs.
+            // Last, because this kills the LUN monitors.
             storages: self.storages.state()?,
         })
     }
