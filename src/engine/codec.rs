@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn flattened_tagged_values_come_back() {
+    fn flattened_tagged_values_round_trip() {
         assert_eq!(decode::<Resource>(&encode(&resource())), Ok(resource()));
     }
 

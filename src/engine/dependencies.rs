@@ -51,15 +51,18 @@ fn reach<'s>(
 pub fn lack(state: &State, entry: &PackageEntry) -> Option<String> {
     let needed = bases(state, entry);
     let of = |base: &&PackageEntry| {
-        Some(format!("it depends on '{}', which {}", base.definition.name, trouble(state, base)?))
+        Some(format!("it depends on '{}', which {}", base.definition.name, why_unavailable(state, base)?))
     };
-    let anew = || std::iter::once(&entry).chain(&needed).find_map(|one| started_anew(state, one));
-    needed.iter().find_map(of).or_else(|| anew().map(|base| format!("it depends on '{base}', which has restarted")))
+    let restarted = || std::iter::once(&entry).chain(&needed).find_map(|one| restarted_base(state, one));
+    needed
+        .iter()
+        .find_map(of)
+        .or_else(|| restarted().map(|base| format!("it depends on '{base}', which has restarted")))
 }
 
 /// A dependency that was reassigned after this package, which must then restart too, however brief the outage was.
 /// Assignments before the current revision are ignored, because the dependency may not have been declared then.
-fn started_anew<'s>(state: &State, entry: &'s PackageEntry) -> Option<&'s PackageName> {
+fn restarted_base<'s>(state: &State, entry: &'s PackageEntry) -> Option<&'s PackageName> {
     let owner = entry.owner.as_ref().filter(|_| state.maintenance.of(&entry.definition.name).is_none())?;
     let since = owner.token.max(state.token_at(entry.revision));
     let is_newer = |base: &&PackageName| {
@@ -74,7 +77,7 @@ pub fn is_halted_with(state: &State, entry: &PackageEntry) -> bool {
     bases(state, entry).into_iter().any(|base| base.desired == Desired::Halted)
 }
 
-fn trouble(state: &State, base: &PackageEntry) -> Option<String> {
+fn why_unavailable(state: &State, base: &PackageEntry) -> Option<String> {
     // An owned dependency in maintenance counts as available.
     if base.owner.is_some() && state.maintenance.of(&base.definition.name).is_some() {
         return None;

@@ -43,18 +43,18 @@ impl LocalReport {
 
     /// Merges a new report with the previous one and truncates its strings. Only the first start is `Coming`; a later
     /// one counts as `Ill`.
-    pub fn after(before: Option<&Self>, said: &Self) -> Self {
-        let condition = match (before.map(|report| report.condition), said.condition) {
+    pub fn after(before: Option<&Self>, reported: &Self) -> Self {
+        let condition = match (before.map(|report| report.condition), reported.condition) {
             (None | Some(LocalHealth::Coming), condition) => condition,
             (Some(_), LocalHealth::Coming) => LocalHealth::Ill,
             (Some(_), condition @ (LocalHealth::Well | LocalHealth::Ill)) => condition,
         };
-        let resources = said.resources.iter().take(RESOURCES_MAX);
+        let resources = reported.resources.iter().take(RESOURCES_MAX);
         Self {
             condition,
-            since: before.filter(|report| report.condition == condition).map_or(said.since, |report| report.since),
+            since: before.filter(|report| report.condition == condition).map_or(reported.since, |report| report.since),
             resources: resources.map(|r| ResourceReport { detail: clip(&r.detail), ..r.clone() }).collect(),
-            note: clip(&said.note),
+            note: clip(&reported.note),
         }
     }
 
@@ -96,12 +96,12 @@ pub fn first_start(entry: &PackageEntry) -> Millis {
 mod tests {
     use super::*;
 
-    fn said(condition: LocalHealth, at: u64) -> LocalReport {
+    fn reported(condition: LocalHealth, at: u64) -> LocalReport {
         LocalReport { condition, since: WallMillis(at), resources: Vec::new(), note: String::new() }
     }
 
     #[test]
-    fn only_a_first_start_is_coming_and_the_time_is_that_of_the_change() {
+    fn a_restart_counts_as_unhealthy_and_since_tracks_condition_changes() {
         let mut report = None;
         for (at, condition, is, since) in [
             (1, LocalHealth::Coming, LocalHealth::Coming, 1),
@@ -111,7 +111,7 @@ mod tests {
             (5, LocalHealth::Ill, LocalHealth::Ill, 4),
             (6, LocalHealth::Well, LocalHealth::Well, 6),
         ] {
-            let next = LocalReport::after(report.as_ref(), &said(condition, at));
+            let next = LocalReport::after(report.as_ref(), &reported(condition, at));
             assert_eq!((next.condition, next.since), (is, WallMillis(since)), "at {at}");
             report = Some(next);
         }

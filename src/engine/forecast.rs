@@ -20,7 +20,7 @@ use crate::package::{Millis, NodeName, PackageName};
 /// Limit on the rounds for a state that does not converge. Each package adds four more.
 const ROUNDS_MAX: usize = 64;
 /// Longer than the leader waits for a node that may come back.
-const MOMENT: Millis = Millis(10_000);
+const RETURN_WAIT: Millis = Millis(10_000);
 
 /// The change to preview.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,35 +61,35 @@ pub struct PackageForecast {
 /// The cluster would refuse the command, or there is no such node.
 pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: &str) -> Result<Forecast, Rejected> {
     let (state_then, by, notes) = (state.clone(), by.to_owned(), Vec::new());
-    let mut future = Future { state: state_then, seen: seen.clone(), by, notes };
+    let mut simulation = Simulation { state: state_then, seen: seen.clone(), by, notes };
     match supposed {
-        Supposition::NodeLost(name) => future.lose(name)?,
+        Supposition::NodeLost(name) => simulation.lose(name)?,
         Supposition::Said(command) => {
-            future.apply(command.clone())?;
+            simulation.apply(command.clone())?;
         }
     }
-    let tolerance = Tolerance::of(&future.state, future.voters());
+    let tolerance = Tolerance::of(&simulation.state, simulation.voters());
     let majority = tolerance.has_quorum();
     let survives = tolerance.failures();
     if majority {
-        future.settle();
+        simulation.settle();
     }
     let changed = state.packages.iter().filter_map(|(name, now)| {
-        let then = future.state.packages.get(name);
-        if majority { changed(&future, name, now, then) } else { stopped(state, name) }
+        let then = simulation.state.packages.get(name);
+        if majority { changed(&simulation, name, now, then) } else { stopped(state, name) }
     });
     Ok(Forecast { majority, survives, packages: changed.collect() })
 }
 
 /// The state once the changes in progress have completed.
 pub(crate) fn pending(state: &State, seen: &Observations) -> State {
-    let mut future = Future { state: state.clone(), seen: seen.clone(), by: String::new(), notes: Vec::new() };
-    future.settle();
-    future.state
+    let mut simulation = Simulation { state: state.clone(), seen: seen.clone(), by: String::new(), notes: Vec::new() };
+    simulation.settle();
+    simulation.state
 }
 
 /// The simulated state and the simulated leader's observations.
-struct Future {
+struct Simulation {
     state: State,
     seen: Observations,
     by: String,
@@ -97,7 +97,7 @@ struct Future {
     notes: Vec<Note>,
 }
 
-impl Future {
+impl Simulation {
     /// Marks the node's session as unresponsive, with all other voters agreeing to expire it.
     fn lose(&mut self, name: &NodeName) -> Result<(), Rejected> {
         let node = self.state.node_named(name).ok_or_else(|| Rejected::NoSuchNode { node: name.to_string() })?;
@@ -126,13 +126,13 @@ impl Future {
 
     /// Simulates the leader and the owners until nothing changes. Returns whether the state converged.
     fn settle(&mut self) -> bool {
-        let rests = self.come_to_rest();
+        let converged = self.converge();
         // Some decisions wait briefly for a node that may return.
-        self.seen.wall.0 += MOMENT.0;
-        rests && self.come_to_rest()
+        self.seen.wall.0 += RETURN_WAIT.0;
+        converged && self.converge()
     }
 
-    fn come_to_rest(&mut self) -> bool {
+    fn converge(&mut self) -> bool {
         (0..ROUNDS_MAX + 4 * self.state.packages.len()).any(|_| {
             let (led, released) = (self.lead(), self.release());
             !(led || released || self.start())
@@ -223,7 +223,7 @@ impl Future {
 
 /// The forecast for a package whose ownership or desired state has changed.
 fn changed(
-    Future { state, notes, .. }: &Future,
+    Simulation { state, notes, .. }: &Simulation,
     name: &PackageName,
     now: &PackageEntry,
     then: Option<&PackageEntry>,
@@ -344,12 +344,12 @@ mod tests {
         #![proptest_config(seeded())]
 
         #[test]
-        fn from_any_state_it_comes_to_rest_and_what_is_more_important_runs(
+        fn planning_converges_and_respects_priorities(
             rooms in prop::collection::vec(4u32..12, 3..6),
             all in prop::collection::vec(wishes(), 1..9),
             lost in 0usize..6,
         ) {
-            let mut future = Future {
+            let mut simulation = Simulation {
                 state: cluster(&rooms),
                 seen: Observations { wall: WallMillis(1_000_000_000), ..Observations::default() },
                 by: "root".to_owned(),
@@ -359,42 +359,42 @@ mod tests {
                 let definition = package(at, rooms.len(), wishes.clone());
                 let name = definition.name.clone();
                 // Unsatisfiable constraints are rejected here.
-                if future.apply(Command::DefinePackage { definition, replaces: None }).is_ok() {
-                    future.apply(Command::RunPackage { package: name, node: None }).unwrap();
+                if simulation.apply(Command::DefinePackage { definition, replaces: None }).is_ok() {
+                    simulation.apply(Command::RunPackage { package: name, node: None }).unwrap();
                 }
             }
-            prop_assert!(future.settle(), "{:?}", owners(&future.state));
+            prop_assert!(simulation.settle(), "{:?}", owners(&simulation.state));
             for event in 0..2 {
                 if event == 1 {
                     let name = NodeName::new(format!("n{}", lost % rooms.len() + 1)).unwrap();
-                    future.lose(&name).unwrap();
-                    prop_assert!(future.voters().len() >= majority(rooms.len()));
-                    prop_assert!(future.settle(), "{:?}", owners(&future.state));
+                    simulation.lose(&name).unwrap();
+                    prop_assert!(simulation.voters().len() >= majority(rooms.len()));
+                    prop_assert!(simulation.settle(), "{:?}", owners(&simulation.state));
                 }
                 // No waiting package would fit if the less important ones were removed.
-                let State { packages, .. } = &future.state;
+                let State { packages, .. } = &simulation.state;
                 let runs = |entry: &PackageEntry| entry.owner.is_some();
                 let waits = packages.values().filter(|entry| entry.desired == Desired::Running && !runs(entry));
-                let waits = waits.filter(|entry| lack(&future.state, entry).is_none());
-                let rank = |entry: &PackageEntry| priority(&future.state, entry);
+                let waits = waits.filter(|entry| lack(&simulation.state, entry).is_none());
+                let rank = |entry: &PackageEntry| priority(&simulation.state, entry);
                 for entry in waits {
                     let less = |other: &&PackageEntry| runs(other) && rank(other) < rank(entry);
-                    let mut without = future.state.clone();
+                    let mut without = simulation.state.clone();
                     let lesser: Vec<PackageName> =
                         packages.values().filter(less).map(|other| other.definition.name.clone()).collect();
                     for name in lesser {
                         without.packages.remove(&name);
                     }
-                    let plan = planner::plan(&without, &future.seen);
+                    let plan = planner::plan(&without, &simulation.seen);
                     let name = &entry.definition.name;
                     let fits = plan.decisions.iter().any(|one| {
                         matches!(&one.step, Step::Propose(Command::Assign { package, .. }) if package == name)
                     });
-                    prop_assert!(!fits, "{name} waits for less important ones: {:?}", owners(&future.state));
+                    prop_assert!(!fits, "{name} waits for less important ones: {:?}", owners(&simulation.state));
                 }
-                let before = owners(&future.state);
-                prop_assert!(future.settle());
-                prop_assert_eq!(before, owners(&future.state), "nothing moves once it rests");
+                let before = owners(&simulation.state);
+                prop_assert!(simulation.settle());
+                prop_assert_eq!(before, owners(&simulation.state), "nothing moves once it rests");
             }
         }
     }

@@ -95,7 +95,7 @@ mod tests {
         #![proptest_config(config())]
 
         #[test]
-        fn frames_come_back_however_the_bytes_are_cut(texts in prop::collection::vec(".{0,40}", 0..8), cut in 1..50usize) {
+        fn frames_round_trip_with_any_chunk_size(texts in prop::collection::vec(".{0,40}", 0..8), cut in 1..50usize) {
             let bytes: Vec<u8> = texts.iter().flat_map(|t| encode(t, LIMIT).unwrap()).collect();
             let mut frames = Frames::new(LIMIT);
             let mut back = Vec::new();

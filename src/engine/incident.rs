@@ -161,7 +161,7 @@ impl PhaseKind {
 /// Builds incidents from events, which must be read in log order.
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
-    packages: BTreeMap<PackageName, PackageCourse>,
+    packages: BTreeMap<PackageName, PackageTracker>,
     /// The index and timings of the session expiry that was just read.
     expired: Option<(LogIndex, Timeline)>,
     over: Vec<Incident>,
@@ -169,19 +169,19 @@ pub struct Incidents {
 
 /// The state that is tracked for one package.
 #[derive(Clone, Debug, Default)]
-struct PackageCourse {
+struct PackageTracker {
     owner: Option<NodeName>,
     open: Option<Incident>,
     /// An update or restart that has not touched the owner's resources. It counts as complete unless it does.
     planned: Option<Incident>,
     /// When the current downtime began.
-    gone: Option<WallMillis>,
+    down_since: Option<WallMillis>,
     /// When the last of its resources came up.
-    back: Option<WallMillis>,
+    up_at: Option<WallMillis>,
     /// The resources that have failed and not yet restarted.
     down: BTreeSet<ResourceName>,
     /// The nodes whose every-node resources are not healthy.
-    unwell: BTreeSet<NodeName>,
+    unhealthy: BTreeSet<NodeName>,
     /// Whether all resources are up on the owner.
     is_up: bool,
     is_halted: bool,
@@ -197,11 +197,11 @@ impl Incidents {
         let timeline = event
             .timeline
             .or_else(|| self.expired.filter(|(index, _)| *index == event.index).map(|(_, timeline)| timeline));
-        let course = self.packages.entry(package.clone()).or_default();
-        self.over.extend(course.read_planned(package, event));
-        self.over.extend(course.read(package, event, timeline));
-        if course.open.is_some() {
-            self.over.extend(course.take_planned());
+        let tracker = self.packages.entry(package.clone()).or_default();
+        self.over.extend(tracker.read_planned(package, event));
+        self.over.extend(tracker.read(package, event, timeline));
+        if tracker.open.is_some() {
+            self.over.extend(tracker.take_planned());
         }
     }
 
@@ -212,7 +212,7 @@ impl Incidents {
 
     /// Returns all incidents in order of their start, including those in progress.
     pub fn finish(self) -> Vec<Incident> {
-        let open = self.packages.into_values().filter_map(|mut course| course.take_planned().or(course.open));
+        let open = self.packages.into_values().filter_map(|mut tracker| tracker.take_planned().or(tracker.open));
         let mut all: Vec<Incident> = self.over.into_iter().chain(open).collect();
         all.sort_by(|one, two| (one.id, &one.package).cmp(&(two.id, &two.package)));
         // Steps are reported on completion, which is not always the order in which they began.
@@ -221,7 +221,7 @@ impl Incidents {
     }
 }
 
-impl PackageCourse {
+impl PackageTracker {
     /// Follows updates and requested restarts. Returns the previous one if the event supersedes it.
     fn read_planned(&mut self, package: &PackageName, event: &Event) -> Option<Incident> {
         let what = event.what.as_str();
@@ -268,7 +268,7 @@ impl PackageCourse {
         match event.what.as_str() {
             "taken_over" => {
                 let over = self.begin(package, event, IncidentKind::Failover, timeline);
-                self.take(node);
+                self.set_owner(node);
                 return over;
             }
             // A halted package does not fail over.
@@ -307,26 +307,26 @@ impl PackageCourse {
                 return self.begin(package, event, IncidentKind::Start, None);
             }
             "ill" | "coming" => {
-                self.unwell.extend(node.clone());
+                self.unhealthy.extend(node.clone());
                 if event.what == "ill" && self.owner.is_some() && node == self.owner && self.is_up {
                     let over = if self.open.is_none() {
                         self.begin(package, event, IncidentKind::Restart, None)
                     } else {
                         None
                     };
-                    self.tell(event);
+                    self.record_steps(event);
                     return over;
                 }
             }
             "well" => {
-                self.unwell.retain(|unwell| Some(unwell) != node.as_ref());
+                self.unhealthy.retain(|unhealthy| Some(unhealthy) != node.as_ref());
                 if self.owner.is_some() && node == self.owner && self.open.is_some() && self.is_up {
-                    self.tell(event);
+                    self.record_steps(event);
                     return self.end(event, IncidentOutcome::Running);
                 }
             }
             // The new definition may have no every-node resources.
-            "defined" => self.unwell.clear(),
+            "defined" => self.unhealthy.clear(),
             "assigned" => {
                 let over = match &mut self.open {
                     Some(open) => {
@@ -339,10 +339,10 @@ impl PackageCourse {
                     }
                     None => self.begin(package, event, IncidentKind::Start, None),
                 };
-                self.take(node);
+                self.set_owner(node);
                 return over;
             }
-            "moved" => self.take(node),
+            "moved" => self.set_owner(node),
             "released" | "failed" => {
                 if event.what == "failed" {
                     match &mut self.open {
@@ -352,7 +352,7 @@ impl PackageCourse {
                         None => drop(self.begin(package, event, IncidentKind::Failover, None)),
                     }
                 }
-                self.tell(event);
+                self.record_steps(event);
                 self.owner = None;
                 if self.open.as_ref().is_some_and(|open| open.kind == IncidentKind::Stop) {
                     return self.end(event, IncidentOutcome::Stopped);
@@ -364,9 +364,9 @@ impl PackageCourse {
                 if self.open.is_none() && failed {
                     self.begin(package, event, IncidentKind::Restart, None);
                 }
-                self.tell(event);
+                self.record_steps(event);
                 self.is_up = event.what == "running" || (event.what == "report" && self.is_up);
-                let is_answered = self.owner.as_ref().is_none_or(|owner| !self.unwell.contains(owner));
+                let is_answered = self.owner.as_ref().is_none_or(|owner| !self.unhealthy.contains(owner));
                 if is_answered && (event.what == "running" || self.has_restarted()) {
                     return self.end(event, IncidentOutcome::Running);
                 }
@@ -377,7 +377,7 @@ impl PackageCourse {
                 return self.end(event, IncidentOutcome::Running);
             }
             "held" => {
-                self.tell(event);
+                self.record_steps(event);
                 if let Some(open) = &mut self.open {
                     open.outcome = IncidentOutcome::Held;
                 }
@@ -419,7 +419,7 @@ impl PackageCourse {
             None => Vec::new(),
         };
         if kind == IncidentKind::Failover {
-            self.gone = self.gone.or(Some(since));
+            self.down_since = self.down_since.or(Some(since));
         }
         let next = Incident {
             id: event.index,
@@ -439,7 +439,7 @@ impl PackageCourse {
         };
         let outcome = |before: &Incident| match before.outcome {
             IncidentOutcome::UnderWay => IncidentOutcome::Interrupted,
-            told => told,
+            other => other,
         };
         let before = self.open.replace(next)?;
         Some(Incident { until: Some(since.max(before.since)), outcome: outcome(&before), ..before })
@@ -452,7 +452,7 @@ impl PackageCourse {
     }
 
     /// Records a new owner.
-    fn take(&mut self, node: Option<NodeName>) {
+    fn set_owner(&mut self, node: Option<NodeName>) {
         if let Some(open) = &mut self.open {
             open.to.clone_from(&node);
         }
@@ -462,7 +462,7 @@ impl PackageCourse {
     }
 
     /// Adds the event's resource steps to the open incident, and tracks the downtime.
-    fn tell(&mut self, event: &Event) {
+    fn record_steps(&mut self, event: &Event) {
         if let Some(open) = self.open.as_mut().filter(|open| open.why.len() < TEXT_MAX_BYTES)
             && event.kind() == "forced"
             && !open.why.contains(&event.why.to_string())
@@ -475,7 +475,7 @@ impl PackageCourse {
             match step.end {
                 StepEnd::Up => {
                     self.down.remove(&step.name);
-                    self.back = self.back.max(Some(ended));
+                    self.up_at = self.up_at.max(Some(ended));
                 }
                 StepEnd::Failed => {
                     self.down.insert(step.name.clone());
@@ -483,7 +483,7 @@ impl PackageCourse {
                 StepEnd::Down => {}
             }
             if step.end != StepEnd::Up {
-                self.gone = self.gone.or(Some(began));
+                self.down_since = self.down_since.or(Some(began));
             }
             if let Some(open) = &mut self.open {
                 let why = (step.end == StepEnd::Failed).then(|| event.why.to_string());
@@ -494,11 +494,13 @@ impl PackageCourse {
 
     fn end(&mut self, event: &Event, outcome: IncidentOutcome) -> Option<Incident> {
         let runs = outcome == IncidentOutcome::Running;
-        let until = self.back.take().filter(|_| runs).unwrap_or(event.wall);
-        let gone = self.gone.take().filter(|_| runs);
+        let until = self.up_at.take().filter(|_| runs).unwrap_or(event.wall);
+        let down_since = self.down_since.take().filter(|_| runs);
         self.down.clear();
         let over = self.open.take()?;
-        let away = gone.filter(|_| over.kind != IncidentKind::Start).map(|gone| Millis(until.0.saturating_sub(gone.0)));
+        let away = down_since
+            .filter(|_| over.kind != IncidentKind::Start)
+            .map(|down_since| Millis(until.0.saturating_sub(down_since.0)));
         Some(Incident { until: Some(until.max(over.since)), away, outcome, ..over })
     }
 }
@@ -582,7 +584,7 @@ mod tests {
     }
 
     /// Renders one line per incident and one per phase.
-    fn told(events: &[&str]) -> Vec<String> {
+    fn render(events: &[&str]) -> Vec<String> {
         let mut incidents = Incidents::default();
         events.iter().for_each(|line| incidents.read(&event(line)));
         let name = |node: &Option<NodeName>| node.as_ref().map_or("-".to_owned(), ToString::to_string);
@@ -611,10 +613,10 @@ mod tests {
         ["1000 run", "1010 assigned n1", "1015 starting n1", "1060 running n1: ip up 20 25, app up 10 10"];
 
     #[test]
-    fn a_lost_owner_s_failover_is_told_from_its_last_renewal_to_the_last_resource() {
+    fn a_failover_spans_from_the_last_renewal_to_the_last_resource_start() {
         let lost = ["9000 taken_over n2", "9005 starting n2", "9050 running n2: ip up 20 20, app up 15 5"];
         assert_eq!(
-            told(&[&RUNS[..], &lost].concat())[4..],
+            render(&[&RUNS[..], &lost].concat())[4..],
             [
                 "9000 failover n1>n2 7600..9035 away 1435, running",
                 "  failure detection 0+1000",
@@ -635,7 +637,7 @@ mod tests {
             "5060 running n2: ip up 20 15, app up 10 6",
         ];
         assert_eq!(
-            told(&[&RUNS[..], &moved].concat()),
+            render(&[&RUNS[..], &moved].concat()),
             [
                 "1000 start ->n1 1000..1050 away -, running",
                 "  waiting for an owner 0+10",
@@ -651,12 +653,12 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_by_itself_is_a_restart_and_a_failover_once_it_may_not_be_restarted() {
+    fn a_crash_is_a_restart_until_the_limit_makes_it_a_failover() {
         let ends = ["3000 report n1: app failed 2 0", "3020 report n1: app up 5 8"];
         let gives_up = ["4000 stopping n1: app failed 1 0", "4010 failed n1: ip down 2 3", "4012 assigned n2"];
-        let back = ["4040 running n2: ip up 20 5, app up 10 5"];
+        let recovered = ["4040 running n2: ip up 20 5, app up 10 5"];
         assert_eq!(
-            told(&[&RUNS[..], &ends, &gives_up, &back].concat())[4..],
+            render(&[&RUNS[..], &ends, &gives_up, &recovered].concat())[4..],
             [
                 "3000 restart n1>- 2998..3015 away 17, running",
                 "  app failed 0+0",
@@ -672,17 +674,17 @@ mod tests {
     }
 
     #[test]
-    fn whoever_gets_no_answer_has_none_since_the_first_check_that_failed() {
+    fn downtime_starts_at_the_first_failed_check() {
         let ill = "9000 ill n1: web failed 3000 0";
         let moved = ["9010 moving_unreached n2", "9030 released n1: ip down 5 2", "9030 moved n2"];
-        let back = "9060 running n2: ip up 20 15";
+        let recovered = "9060 running n2: ip up 20 15";
         assert_eq!(
-            told(&[&RUNS[..], &[ill], &moved, &[back]].concat())[4],
+            render(&[&RUNS[..], &[ill], &moved, &[recovered]].concat())[4],
             "9000 failover n1>n2 6000..9040 away 3040, running"
         );
         // No other node is healthy, so the package stays.
         let well = "15000 well n1: web down 9000 5, web up 500 20";
-        assert_eq!(told(&[&RUNS[..], &[ill, well]].concat())[4], "9000 restart n1>- 6000..14500 away 8500, running");
+        assert_eq!(render(&[&RUNS[..], &[ill, well]].concat())[4], "9000 restart n1>- 6000..14500 away 8500, running");
         // The package fails over to a node that is still unhealthy.
         let lost = [
             "8000 ill n2: web failed 10 0",
@@ -690,14 +692,14 @@ mod tests {
             "9050 running n2: ip up 20 20",
             "12000 well n2: web up 0 9",
         ];
-        assert_eq!(told(&[&RUNS[..], &lost].concat())[4], "9000 failover n1>n2 7600..12000 away 4400, running");
+        assert_eq!(render(&[&RUNS[..], &lost].concat())[4], "9000 failover n1>n2 7600..12000 away 4400, running");
     }
 
     #[test]
     fn a_start_that_failed_everywhere_is_over_with_the_next_run() {
         let tries = ["1000 run", "1010 assigned n1", "1050 failed n1: app failed 3 0", "9000 run", "9010 assigned n1"];
-        let said = told(&[&tries[..], &["9060 running n1: app up 10 10"]].concat());
-        let heads: Vec<&String> = said.iter().filter(|line| !line.starts_with(' ')).collect();
+        let lines = render(&[&tries[..], &["9060 running n1: app up 10 10"]].concat());
+        let heads: Vec<&String> = lines.iter().filter(|line| !line.starts_with(' ')).collect();
         assert_eq!(
             heads,
             ["1000 start ->n1 1000..9000 away -, interrupted", "9000 start ->n1 9000..9050 away -, running"]
@@ -705,41 +707,41 @@ mod tests {
     }
 
     #[test]
-    fn what_is_halted_while_nobody_has_it_is_over_and_what_is_fenced_first_goes_on() {
+    fn a_halt_ends_an_open_failover_but_fencing_does_not() {
         let lost = ["9000 unowned n1", "9000 stopped"];
-        let said = told(&[&RUNS[..], &lost].concat());
-        assert_eq!(said[4..], ["9000 failover n1>- 9000..9000 away -, stopped"]);
+        let lines = render(&[&RUNS[..], &lost].concat());
+        assert_eq!(lines[4..], ["9000 failover n1>- 9000..9000 away -, stopped"]);
         // Its node was fenced after that.
-        assert_eq!(told(&[&RUNS[..], &lost, &["9900 unowned n1"]].concat()), said);
+        assert_eq!(render(&[&RUNS[..], &lost, &["9900 unowned n1"]].concat()), lines);
         // The owner is lost during a halt, so no node takes over.
         let stops = ["6000 stopped", "6001 stopping n1", "9000 unowned n1"];
-        assert_eq!(told(&[&RUNS[..], &stops].concat())[4..], ["6000 stop n1>- 6000..9000 away -, stopped"]);
+        assert_eq!(render(&[&RUNS[..], &stops].concat())[4..], ["6000 stop n1>- 6000..9000 away -, stopped"]);
         let fenced = ["9000 unowned n1", "9900 unowned n1", "9910 assigned n2", "9950 running n2: app up 10 5"];
-        let said = told(&[&RUNS[..], &fenced].concat());
-        assert_eq!(said[4..6], ["9000 failover n1>n2 9000..9940 away 940, running", "  waiting for an owner 0+910"]);
+        let lines = render(&[&RUNS[..], &fenced].concat());
+        assert_eq!(lines[4..6], ["9000 failover n1>n2 9000..9940 away 940, running", "  waiting for an owner 0+910"]);
         let again = ["10000 run", "10010 assigned n2", "10050 running n2: app up 10 5"];
-        let said = told(&[&RUNS[..], &lost, &again].concat());
-        assert_eq!(said[5], "10000 start ->n2 10000..10040 away -, running");
+        let lines = render(&[&RUNS[..], &lost, &again].concat());
+        assert_eq!(lines[5], "10000 start ->n2 10000..10040 away -, running");
     }
 
     #[test]
-    fn a_halt_ends_with_the_last_stop_and_what_nobody_takes_goes_on() {
+    fn a_halt_ends_with_the_last_stop_and_a_move_without_a_target_stays_open() {
         let halted = ["6000 stopped", "6001 stopping n1", "6009 released n1: app down 5 2, ip down 3 1"];
-        assert_eq!(told(&[&RUNS[..], &halted].concat())[4], "6000 stop n1>- 6000..6009 away -, stopped");
+        assert_eq!(render(&[&RUNS[..], &halted].concat())[4], "6000 stop n1>- 6000..6009 away -, stopped");
         let withdrawn = ["6000 stopped n1", "6009 released n1: app down 5 2"];
-        assert_eq!(told(&[&RUNS[..], &withdrawn].concat())[4], "6000 move n1>- 6000..- away -, under way");
-        assert_eq!(told(&["1000 defined", "2000 cleared n1"]), [""; 0]);
+        assert_eq!(render(&[&RUNS[..], &withdrawn].concat())[4], "6000 move n1>- 6000..- away -, under way");
+        assert_eq!(render(&["1000 defined", "2000 cleared n1"]), [""; 0]);
     }
 
     #[test]
     fn updates_and_requested_restarts_are_incidents_with_their_downtime() {
         for cause in ["5000 defined", "5000 restart n1"] {
             let events = [cause, "5010 starting n1", "5100 report n1: app down 70 10, app up 10 5", "6100 running n1"];
-            assert_eq!(told(&[&RUNS[..], &events].concat())[4], "5000 restart n1>- 5000..5090 away 70, running");
+            assert_eq!(render(&[&RUNS[..], &events].concat())[4], "5000 restart n1>- 5000..5090 away 70, running");
         }
         let later_crash = ["5000 defined", "9000 report n1: app failed 0 0"];
         assert_eq!(
-            told(&[&RUNS[..], &later_crash].concat())[4..6],
+            render(&[&RUNS[..], &later_crash].concat())[4..6],
             ["5000 restart n1>- 5000..5000 away -, running", "9000 restart n1>- 9000..- away -, under way"]
         );
     }

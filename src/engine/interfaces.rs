@@ -14,7 +14,7 @@ const KEPT_MAX: usize = 64;
 /// An interface is identified by its name or by its subnet, and an IPv6 subnet is the longest of those.
 const NAME_MAX_BYTES: usize = 43;
 /// Stored in the replicated state and compared by `apply`, so the wording must not change.
-const SILENT: &str = "does not answer pings";
+const PING_UNANSWERED: &str = "does not answer pings";
 
 /// Interfaces that carry no traffic, with the reason: `eth1` → `has no link (cable or switch port)`.
 /// From level 3 on, it also has the addresses of `ping` that do not answer.
@@ -32,18 +32,18 @@ impl DeadInterfaces {
     /// Adds addresses that do not answer a ping.
     pub(crate) fn with_silent(mut self, addresses: Vec<IpAddr>) -> Self {
         let room = KEPT_MAX.saturating_sub(self.0.len());
-        self.0.extend(addresses.iter().take(room).map(|address| (address.to_string(), SILENT.to_owned())));
+        self.0.extend(addresses.iter().take(room).map(|address| (address.to_string(), PING_UNANSWERED.to_owned())));
         self
     }
 
     /// Whether an address does not answer a ping.
     pub(crate) fn is_silent(&self, address: IpAddr) -> bool {
-        self.why(&address.to_string()) == Some(SILENT)
+        self.why(&address.to_string()) == Some(PING_UNANSWERED)
     }
 
     /// Whether an interface is dead, and not only a ping unanswered.
     pub(crate) fn has_interface(&self) -> bool {
-        self.0.values().any(|why| why != SILENT)
+        self.0.values().any(|why| why != PING_UNANSWERED)
     }
 
     pub fn is_empty(&self) -> bool {

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_noted_the_ledger_keeps_what_the_rule_says_and_reads_back_the_same() {
+    fn the_ledger_matches_the_naive_eviction_rule_and_round_trips() {
         let subjects = proptest::collection::vec(0..7u8, 0..60);
         proptest!(ProptestConfig::with_cases(20), |(subjects in subjects)| {
             let first = (0..LEDGER_MAX as u64).map(|at| event(at, [0, 1, 1, 2, 3, 3, 4][at as usize % 7]));

@@ -8,7 +8,7 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Unexpected, Visitor};
 /// Maximum nesting depth, low enough to prevent a stack overflow.
 const DEPTH_MAX: u16 = 1024;
 /// Strings are read in chunks of this size, because the declared length is untrusted.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A source of bytes.
 pub trait Source {
@@ -146,7 +146,7 @@ impl Reader<'_> {
         self.bytes.clear();
         while self.bytes.len() < length {
             let filled = self.bytes.len();
-            self.bytes.resize(length.min(filled + PIECE_BYTES), 0);
+            self.bytes.resize(length.min(filled + CHUNK_BYTES), 0);
             if !self.from.fill(&mut self.bytes[filled..]) {
                 return Err(ReadError::Ended);
             }
@@ -214,11 +214,11 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'_> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, ReadError> {
-        let holds = matches!(self.peek()?, 0x80..=0x8f | 0xde | 0xdf);
-        if holds && !matches!(self.head()?, Head::Map(1)) {
+        let has_payload = matches!(self.peek()?, 0x80..=0x8f | 0xde | 0xdf);
+        if has_payload && !matches!(self.head()?, Head::Map(1)) {
             return Err(ReadError::Form("a variant must be a map with one entry".into()));
         }
-        visitor.visit_enum(Variant { of: self, holds })
+        visitor.visit_enum(Variant { of: self, has_payload })
     }
 
     serde::forward_to_deserialize_any! {
@@ -266,12 +266,16 @@ impl<'de> de::MapAccess<'de> for Values<'_, '_> {
 struct Variant<'a, 'r> {
     of: &'a mut Reader<'r>,
     /// Whether a payload follows the name.
-    holds: bool,
+    has_payload: bool,
 }
 
 impl Variant<'_, '_> {
-    fn held(&self) -> Result<(), ReadError> {
-        if self.holds { Ok(()) } else { Err(de::Error::invalid_type(Unexpected::UnitVariant, &"a variant with data")) }
+    fn require_payload(&self) -> Result<(), ReadError> {
+        if self.has_payload {
+            Ok(())
+        } else {
+            Err(de::Error::invalid_type(Unexpected::UnitVariant, &"a variant with data"))
+        }
     }
 }
 
@@ -288,19 +292,19 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, '_> {
     type Error = ReadError;
 
     fn unit_variant(self) -> Result<(), ReadError> {
-        if self.holds && !matches!(self.of.head()?, Head::Nil) {
+        if self.has_payload && !matches!(self.of.head()?, Head::Nil) {
             return Err(de::Error::invalid_type(Unexpected::Other("a variant with data"), &"a unit variant"));
         }
         Ok(())
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, ReadError> {
-        self.held()?;
+        self.require_payload()?;
         seed.deserialize(self.of)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, ReadError> {
-        self.held()?;
+        self.require_payload()?;
         de::Deserializer::deserialize_any(self.of, visitor)
     }
 
@@ -377,7 +381,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_comes_back_and_no_part_of_it_is_taken_for_the_whole(tree in trees(), cut in any::<prop::sample::Index>()) {
+        fn values_round_trip_and_truncated_input_fails(tree in trees(), cut in any::<prop::sample::Index>()) {
             let bytes = written(&tree);
             prop_assert_eq!(read::<Tree>(&mut &*bytes).unwrap(), tree);
             prop_assert!(read::<Tree>(&mut &bytes[..cut.index(bytes.len())]).is_err());
@@ -395,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn long_arrays_and_maps_come_back() {
+    fn long_arrays_and_maps_round_trip() {
         for length in [15, 16, 65_535, 65_536] {
             let list: Vec<u32> = (0..length).collect();
             assert!(read::<Vec<u32>>(&mut &*written(&list)).unwrap() == list, "{length}");
@@ -405,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn lies_about_depth_and_length_end_in_an_error() {
+    fn excessive_depth_and_false_lengths_are_errors() {
         let refusal = |bytes: &[u8]| read::<serde_json::Value>(&mut &*bytes).unwrap_err().to_string();
         assert_eq!(refusal(&[0x91; 5000]), "values are nested too deeply");
         assert!(refusal(&[0xdb, 0xff, 0xff, 0xff, 0xff, b'a']).starts_with("unexpected end of data"));
@@ -415,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_another_form_is_refused_with_both_forms() {
+    fn a_type_mismatch_names_both_types() {
         let said = read::<Tree>(&mut &*written(&"Number")).unwrap_err().to_string();
         assert_eq!(said, "invalid type: unit variant, expected a variant with data");
         assert!(read::<bool>(&mut &*written(&3)).unwrap_err().to_string().contains("integer `3`, expected a boolean"));

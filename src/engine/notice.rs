@@ -275,7 +275,7 @@ mod tests {
         serde_json::from_value(json).unwrap()
     }
 
-    fn told(choice: &Choice, events: &[Event]) -> Vec<String> {
+    fn rendered(choice: &Choice, events: &[Event]) -> Vec<String> {
         let one = |notice: &Notice| format!("{} {}: {}", notice.id, notice.severity.word(), notice.sentence);
         choice.notices(events.iter(), LogIndex(0)).iter().map(one).collect()
     }
@@ -286,11 +286,11 @@ mod tests {
         events.extend(["a", "b", "c", "d", "e"].map(|package| event(7, "taken_over", package)));
         events.push(event(8, "starting", "a"));
         let all = "7 warning: w7; a fails over to n2: w7; b fails over to n2: w7; c fails over to n2: w7; 2 more packages are affected";
-        assert_eq!(told(&Choice::default(), &events), [all]);
+        assert_eq!(rendered(&Choice::default(), &events), [all]);
         let only_b = Choice { packages: [PackageName::new("b").unwrap()].into(), ..Choice::default() };
-        assert_eq!(told(&only_b, &events), ["7 warning: b fails over to n2: w7"]);
+        assert_eq!(rendered(&only_b, &events), ["7 warning: b fails over to n2: w7"]);
         let moves = Choice { events: ["moved".to_owned()].into(), ..Choice::default() };
-        assert_eq!(told(&moves, &events), ["3 info: a: w3"]);
+        assert_eq!(rendered(&moves, &events), ["3 info: a: w3"]);
     }
 
     #[test]
@@ -302,11 +302,11 @@ mod tests {
             event(4, "available", "a"),
         ];
         let critical = Choice { severity: Severity::Critical, ..Choice::default() };
-        assert_eq!(told(&critical, &events), ["2 critical: a: w2", "4 info: a: w4"]);
+        assert_eq!(rendered(&critical, &events), ["2 critical: a: w2", "4 info: a: w4"]);
         let degraded = Choice { events: ["degraded".to_owned()].into(), ..Choice::default() };
-        assert_eq!(told(&degraded, &events), ["1 warning: a: w1", "3 info: a: w3"]);
+        assert_eq!(rendered(&degraded, &events), ["1 warning: a: w1", "3 info: a: w3"]);
         let readiness = [event(1, "unready", "a"), event(2, "ready", "a")];
-        assert_eq!(told(&Choice::default(), &readiness), ["1 warning: a: w1", "2 info: a: w2"]);
+        assert_eq!(rendered(&Choice::default(), &readiness), ["1 warning: a: w1", "2 info: a: w2"]);
     }
 
     #[test]
@@ -345,30 +345,33 @@ mod tests {
             event(3, "assigned", "a"),
             event(4, "unowned", "a"),
         ];
-        assert_eq!(told(&Choice::default(), &events), ["1 critical: a: w1", "2 warning: w2", "4 critical: a: w4"]);
+        assert_eq!(rendered(&Choice::default(), &events), ["1 critical: a: w1", "2 warning: w2", "4 critical: a: w4"]);
     }
 
     #[test]
-    fn a_storm_is_told_once_by_its_worst() {
+    fn a_backlog_is_summarized_by_its_most_severe_event() {
         let mut events: Vec<Event> = (1..=40).map(|at| event(at, "taken_over", "a")).collect();
         events.insert(5, event(100, "held", "b"));
-        let told = told(&Choice::default(), &events);
-        assert_eq!(told, ["100 critical: 41 events occurred, including: b: w100. See `pkgctl history` for details"]);
+        let rendered = rendered(&Choice::default(), &events);
+        assert_eq!(
+            rendered,
+            ["100 critical: 41 events occurred, including: b: w100. See `pkgctl history` for details"]
+        );
     }
 
     #[test]
-    fn that_a_package_fails_on_a_node_is_told_once_until_it_runs_again() {
+    fn a_failure_on_a_node_is_notified_once_until_the_package_runs_again() {
         let words = ["failed", "failed", "failed_everywhere", "failed", "running", "failed"];
         let events: Vec<Event> = words.into_iter().zip(1..).map(|(what, at)| event(at, what, "a")).collect();
         assert_eq!(
-            told(&Choice::default(), &events),
+            rendered(&Choice::default(), &events),
             ["1 warning: a: w1", "3 critical: a: w3", "5 info: a runs on n2", "6 warning: a: w6"]
         );
         assert!(Choice::default().notices(events.iter(), LogIndex(5)).iter().all(|notice| notice.id == LogIndex(6)));
     }
 
     #[test]
-    fn every_event_that_can_be_chosen_is_one_of_the_ledgers() {
+    fn every_notifiable_event_is_documented() {
         let documented = include_str!("event.rs");
         for (what, _) in EVENTS {
             assert!(documented.contains(&format!("`{what}`")), "{what} is not among the ledger's words");

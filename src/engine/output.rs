@@ -7,7 +7,7 @@ use regex_lite::Regex;
 
 const OPEN: char = '‹';
 const CLOSE: char = '›';
-const INSTEAD: &str = "not shown";
+const PLACEHOLDER: &str = "not shown";
 
 /// The escape sequences of ECMA-48: control sequences such as colours, commands such as hyperlinks, and short ones.
 static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
@@ -37,7 +37,7 @@ pub fn hidden(json: &str) -> String {
     let mut shown = String::with_capacity(json.len());
     let mut rest = json;
     while let Some((before, quoted)) = rest.split_once(OPEN) {
-        shown.extend([before, "‹", INSTEAD, "›"]);
+        shown.extend([before, "‹", PLACEHOLDER, "›"]);
         let mut is_escaped = false;
         let end = quoted.char_indices().find(|(_, letter)| {
             let ends = *letter == CLOSE || (*letter == '"' && !is_escaped);
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sentence_is_shown_without_what_it_quotes_and_json_stays_json() {
+    fn hiding_quoted_output_keeps_json_valid() {
         let why = |output: &str| format!("it ended with exit code 1: {}; tried again", quoted(output));
         assert_eq!(quoted("  \n"), "");
         for output in ["pw=x", "a \"b\" \\", "a › b ‹", "\u{1b}[2Jx", "ä"] {

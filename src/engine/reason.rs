@@ -171,7 +171,7 @@ mod tests {
     use crate::engine::codec::{decode, encode};
 
     #[test]
-    fn words_are_stored_as_the_text_that_they_always_were_and_data_reads_back_the_same() {
+    fn free_text_is_stored_as_a_plain_string_and_all_reasons_round_trip() {
         let node = |name: &str| NodeName::new(name).unwrap();
         let words = Reason::from("n1 is silent");
         assert_eq!(encode(&words), encode(&"n1 is silent"));

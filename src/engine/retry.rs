@@ -12,7 +12,7 @@ const PAUSE_MIN: Millis = Millis(1000);
 /// Longest pause.
 pub const PAUSE_MAX: Millis = Millis(60_000);
 /// The backoff resets after this long without a failure.
-const ROW_ENDS_AFTER: Millis = Millis(10 * 60 * 1000);
+const RESET_AFTER: Millis = Millis(10 * 60 * 1000);
 
 /// Consecutive failures of one package on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,8 +25,8 @@ pub struct Failures {
 impl Failures {
     /// Counts a failure, restarting the count if the previous one is old.
     pub fn one_more(before: Option<Self>, now: WallMillis) -> Self {
-        let in_row = before.filter(|row| now.0.saturating_sub(row.last.0) < ROW_ENDS_AFTER.0);
-        Self { count: in_row.map_or(1, |row| row.count.saturating_add(1)), last: now }
+        let recent = before.filter(|streak| now.0.saturating_sub(streak.last.0) < RESET_AFTER.0);
+        Self { count: recent.map_or(1, |streak| streak.count.saturating_add(1)), last: now }
     }
 
     /// The backoff before the node is retried.
@@ -47,22 +47,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_a_minute_and_begin_small_after_a_good_while() {
-        let mut row = None;
+    fn pauses_double_up_to_a_minute_and_reset_after_a_quiet_period() {
+        let mut streak = None;
         let mut pauses = Vec::new();
         for at in 0..40 {
-            let failures = Failures::one_more(row, WallMillis(at * 60_000));
+            let failures = Failures::one_more(streak, WallMillis(at * 60_000));
             pauses.push(failures.pause().0 / 1000);
-            row = Some(failures);
+            streak = Some(failures);
         }
         assert_eq!(pauses[..8], [1, 2, 4, 8, 16, 32, 60, 60]);
         assert!(pauses[8..].iter().all(|pause| *pause == 60));
-        let later = Failures::one_more(row, WallMillis(39 * 60_000 + ROW_ENDS_AFTER.0));
+        let later = Failures::one_more(streak, WallMillis(39 * 60_000 + RESET_AFTER.0));
         assert_eq!(later.pause(), PAUSE_MIN);
     }
 
     #[test]
-    fn a_clock_that_is_set_back_holds_nothing_up() {
+    fn a_backward_clock_jump_ends_the_pause() {
         assert!(!is_over(Millis(1000), WallMillis(5000), WallMillis(5999)));
         assert!(is_over(Millis(1000), WallMillis(5000), WallMillis(6000)));
         assert!(!is_over(Millis(1000), WallMillis(5000), WallMillis(4500)));

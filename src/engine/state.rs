@@ -546,7 +546,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_log_refuses_who_was_removed_and_not_who_joined_after_its_end() {
+    fn a_lagging_node_refuses_removed_nodes_and_admits_newer_ones() {
         let mut state = State { applied: LogIndex(1), ..State::default() };
         assert!(state.admits(NodeId(1)) && state.admits(NodeId(29)), "before the cluster's own entry");
         state.cluster = Some(Cluster {

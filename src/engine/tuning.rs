@@ -43,7 +43,7 @@ pub fn all_but_the_slowest(mut times: Vec<Duration>) -> Duration {
 }
 
 /// How long an owner may stall before the kernel blocks its addresses (docs/internals/leases.md, Profiles).
-fn bears(profile: Profile) -> Millis {
+fn stall_limit(profile: Profile) -> Millis {
     Millis(profile.ttl().0 * 2 / 5)
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn advise_at(
 
 fn judge(profile: Profile, witness: bool, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> ProfileAdvice {
     let usable = |whole: Millis| Millis(whole.0 * USED_MAX_PERCENT / 100);
-    let (stall, heartbeat) = (usable(bears(profile)), Millis::from(profile.heartbeat_with(witness)));
+    let (stall, heartbeat) = (usable(stall_limit(profile)), Millis::from(profile.heartbeat_with(witness)));
     let election = usable(Millis::from(profile.election().0));
     let mut against = Vec::new();
     for (node, measured) in nodes {

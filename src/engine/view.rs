@@ -176,9 +176,9 @@ pub fn package_view(state: &State, name: &PackageName) -> Option<PackageView> {
         Some(owner) => owned(state, entry, owner),
         None => unowned(state, entry),
     };
-    let is_away = matches!(word, StateWord::Starting | StateWord::Stopping | StateWord::FailingOver);
+    let is_down = matches!(word, StateWord::Starting | StateWord::Stopping | StateWord::FailingOver);
     // Retries do not reset the start of the outage.
-    let since = entry.failing_since.filter(|_| is_away).or(since);
+    let since = entry.failing_since.filter(|_| is_down).or(since);
     Some(PackageView {
         name: name.clone(),
         revision: entry.revision,
@@ -209,7 +209,7 @@ fn owned(state: &State, entry: &PackageEntry, owner: &Ownership) -> Condition {
     if let Some(switch) = &owner.moving_to {
         return (StateWord::Moving, since, format!("{}{first}", switch.why));
     }
-    let worked_on = state.maintenance.of(&entry.definition.name).map(in_maintenance);
+    let maintenance_note = state.maintenance.of(&entry.definition.name).map(in_maintenance);
     let name = state.nodes.get(&owner.node).map(|n| &n.name);
     let barred = name.and_then(|name| barred(entry, name));
     match (entry.desired, barred, report.map(|r| r.phase)) {
@@ -224,13 +224,13 @@ fn owned(state: &State, entry: &PackageEntry, owner: &Ownership) -> Condition {
         }
         (Desired::Running, None, None | Some(Phase::Starting)) => {
             let news = report.is_some_and(has_begun);
-            let why = worked_on.unwrap_or_else(|| if news { note() } else { owner.why.to_string() });
+            let why = maintenance_note.unwrap_or_else(|| if news { note() } else { owner.why.to_string() });
             (StateWord::Starting, since, why)
         }
         (Desired::Running, None, Some(Phase::Stopping | Phase::Held)) => (StateWord::Stopping, since, note()),
         (Desired::Running, None, Some(Phase::Running)) => {
             let reason = match (unserved(state, entry, owner), name) {
-                (None, _) if worked_on.is_some() => worked_on.unwrap_or_default(),
+                (None, _) if maintenance_note.is_some() => maintenance_note.unwrap_or_default(),
                 (Some(why), Some(name)) => format!("{name} cannot serve clients: {why}"),
                 (Some(_) | None, _) => owner.why.to_string(),
             };
@@ -245,7 +245,7 @@ fn in_maintenance(word: &Directive) -> String {
 
 /// Whether the report shows progress: a resource is up or has a detail.
 fn has_begun(report: &PhaseReport) -> bool {
-    report.resources.iter().any(|said| said.state == ResourceState::Up || !said.detail.is_empty())
+    report.resources.iter().any(|status| status.state == ResourceState::Up || !status.detail.is_empty())
 }
 
 fn barred(entry: &PackageEntry, name: &NodeName) -> Option<String> {
@@ -263,9 +263,9 @@ fn unowned(state: &State, entry: &PackageEntry) -> Condition {
     if let Some(waits) = waits {
         return (StateWord::FailingOver, since, waits);
     }
-    let worked_on = state.maintenance.of(&entry.definition.name).map(in_maintenance);
+    let maintenance_note = state.maintenance.of(&entry.definition.name).map(in_maintenance);
     let lacks = || dependencies::lack(state, entry);
-    if let Some(why) = worked_on.or_else(lacks).filter(|_| entry.desired == Desired::Running) {
+    if let Some(why) = maintenance_note.or_else(lacks).filter(|_| entry.desired == Desired::Running) {
         let is_halted = dependencies::is_halted_with(state, entry);
         return (if is_halted { StateWord::Halted } else { StateWord::FailingOver }, since, why);
     }
@@ -281,8 +281,8 @@ fn unowned(state: &State, entry: &PackageEntry) -> Condition {
         }
         Desired::Running if !entry.eligibility.values().any(|e| *e == Eligibility::Eligible) => {
             let lost = entry.eligibility.values().filter_map(Eligibility::since).max();
-            let word = if entry.is_tried_again() { StateWord::FailingOver } else { StateWord::Halted };
-            (word, since.max(lost), nobody_left(entry))
+            let word = if entry.will_retry() { StateWord::FailingOver } else { StateWord::Halted };
+            (word, since.max(lost), no_eligible_node(entry))
         }
         Desired::Running if entry.last_token == Token(0) => {
             (StateWord::Starting, since, "waiting for an eligible node to come up".to_owned())
@@ -302,7 +302,7 @@ fn halted_reason(entry: &PackageEntry, halted: Option<&Cause>) -> String {
 }
 
 /// `failed on n1 (exit code 1), n2 and n3 (timeout)`, or that no node is eligible.
-fn nobody_left(entry: &PackageEntry) -> String {
+fn no_eligible_node(entry: &PackageEntry) -> String {
     let mut failed: Vec<(&str, Vec<&str>)> = Vec::new();
     for name in &entry.definition.nodes {
         let Some(Eligibility::Failed { reason, .. }) = entry.eligibility.get(name) else { continue };
@@ -316,13 +316,13 @@ fn nobody_left(entry: &PackageEntry) -> String {
     }
     let failed: Vec<String> =
         failed.into_iter().map(|(why, nodes)| format!("{} ({why})", nodes.join(" and "))).collect();
-    let again = if entry.is_tried_again() { "; retrying automatically, at least once a minute" } else { "" };
+    let again = if entry.will_retry() { "; retrying automatically, at least once a minute" } else { "" };
     format!("failed on {}{again}", failed.join(", "))
 }
 
 impl PackageEntry {
     /// Whether a failed node will be retried after a short backoff.
-    fn is_tried_again(&self) -> bool {
+    fn will_retry(&self) -> bool {
         let failed = self.eligibility.iter().filter(|(_, e)| matches!(e, Eligibility::Failed { .. }));
         failed.into_iter().any(|(node, _)| self.failures.contains_key(node))
     }
@@ -335,13 +335,13 @@ fn resource(state: &State, entry: &PackageEntry, resource: &Resource) -> Resourc
             entry.owner.as_ref().and_then(|owner| entry.every_node.get(&owner.node)).map(|report| &report.resources)
         }
     };
-    let said = reports.and_then(|reports| reports.iter().find(|said| said.name == resource.name));
+    let status = reports.and_then(|reports| reports.iter().find(|status| status.name == resource.name));
     let hazards = state.hazards(&entry.definition.name).filter(|(_, hazard)| hazard.resource == resource.name);
     let hazards = hazards.map(|(node, hazard)| format!("on {}, {}", state.name_of(node), hazard.message));
-    let reported = said.map(|said| said.detail.clone()).filter(|detail| !detail.is_empty());
+    let reported = status.map(|status| status.detail.clone()).filter(|detail| !detail.is_empty());
     ResourceView {
         resource: resource.clone(),
-        state: said.map_or(ResourceState::Down, |said| said.state),
+        state: status.map_or(ResourceState::Down, |status| status.state),
         detail: reported.into_iter().chain(hazards).collect::<Vec<_>>().join("; "),
         guarantee: state.guarantee(entry, resource).word().to_owned(),
     }
@@ -366,8 +366,9 @@ fn node(state: &State, entry: &PackageEntry, name: &NodeName) -> NodeView {
     let local = id.and_then(|id| entry.every_node.get(&id));
     let mut resources = local.map(|report| report.resources.clone()).unwrap_or_default();
     if let (Some((replicated, _)), Some(copy)) = (entry.definition.replicated(), id.and_then(|id| group?.view(id))) {
-        let up = resources.iter_mut().filter(|said| said.name == replicated.name && said.state == ResourceState::Up);
-        up.for_each(|said| said.detail = copy.summary());
+        let up =
+            resources.iter_mut().filter(|status| status.name == replicated.name && status.state == ResourceState::Up);
+        up.for_each(|status| status.detail = copy.summary());
     }
     NodeView { name: name.clone(), eligible, permitted, why, since, failures, resources }
 }

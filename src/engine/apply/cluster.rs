@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::keys;
-use super::step::{Line, Step};
+use super::step::{NewEvent, Step};
 use crate::engine::backup::offset_above;
 use crate::engine::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX, NewNode};
 use crate::engine::lease::majority;
@@ -27,7 +27,7 @@ pub(super) fn create(step: &mut Step, cluster: &Cluster, node: &NewNode) -> Resu
     step.state.cluster = Some(cluster.clone());
     step.state.nodes.insert(FOUNDER, member(node, Nonce(0)));
     let why = format!("cluster '{}' begins on {} at {}", cluster.name, node.name, node.address);
-    step.record(Line::new("created", why).node(Some(node.name.clone())));
+    step.record(NewEvent::new("created", why).node(Some(node.name.clone())));
     Ok(Reply::Node(FOUNDER))
 }
 
@@ -45,7 +45,7 @@ pub(super) fn issue_token(step: &mut Step, digest: &str, expires: WallMillis) ->
     }
     step.state.join_tokens.retain(|_, until| fresh(until));
     step.state.join_tokens.insert(digest.to_owned(), expires);
-    step.record(Line::new("token", wording::token_created(step.state.level)));
+    step.record(NewEvent::new("token", wording::token_created(step.state.level)));
     Ok(Reply::Done)
 }
 
@@ -62,7 +62,7 @@ pub(super) fn add_node(step: &mut Step, node: &NewNode, token: &str, request: No
     }
     addresses_differ(node)?;
     super::standalone::check_no_former(step, &node.name)?;
-    is_new(step, node)?;
+    check_unique(step, node)?;
     // Every member votes. Earlier levels admit the node, and the membership change then never completes.
     if step.state.level >= Level::THIRD && step.state.nodes.len() >= LEASE_SET_MAX {
         return Err(Rejected::Invalid(format!(
@@ -73,17 +73,17 @@ pub(super) fn add_node(step: &mut Step, node: &NewNode, token: &str, request: No
     step.state.join_tokens.remove(token);
     step.state.nodes.insert(id, member(node, request));
     if !node.witness {
-        list_in_all(step, &node.name);
+        add_to_all_nodes_packages(step, &node.name);
     }
     let role = if node.witness { ", a witness" } else { "" };
     let why = format!("{} joined at {} as node {id}{role}", node.name, node.address);
-    step.record(Line::new("joined", why).node(Some(node.name.clone())));
+    step.record(NewEvent::new("joined", why).node(Some(node.name.clone())));
     Ok(Reply::Node(id))
 }
 
 /// Adds the node to every package that lists all nodes. It becomes eligible only if `run` was issued for all the
 /// others.
-fn list_in_all(step: &mut Step, node: &NodeName) {
+fn add_to_all_nodes_packages(step: &mut Step, node: &NodeName) {
     for entry in step.state.packages.values_mut().filter(|entry| entry.definition.wishes.all_nodes) {
         let eligibility = entry.eligibility_of_new();
         entry.definition.nodes.push(node.clone());
@@ -100,7 +100,7 @@ pub(super) fn raise_level(step: &mut Step, to: Level) -> Result<Reply, Rejected>
         super::containment::exempt_existing(step.state);
     }
     step.state.level = to;
-    step.record(Line::new(
+    step.record(NewEvent::new(
         "level",
         format!("every member runs {} or later: the cluster's level is {to}", to.release()),
     ));
@@ -113,7 +113,7 @@ pub(super) fn raise_tokens(step: &mut Step, above: Token) -> Result<Reply, Rejec
         return Ok(Reply::Already);
     }
     step.state.token_offset = Some(offset_above(above).map_err(Rejected::Invalid)?);
-    step.record(Line::new("restored", format!("restoring a backup: fencing tokens continue above {above}")));
+    step.record(NewEvent::new("restored", format!("restoring a backup: fencing tokens continue above {above}")));
     Ok(Reply::Done)
 }
 
@@ -127,18 +127,18 @@ pub(super) fn remove_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rej
     if !waiting.is_empty() {
         return Err(Rejected::FenceFirst { node: name.clone(), packages: waiting.join(", ") });
     }
-    if voters_beside(step.state, id).next().is_none() {
+    if remaining_voters(step.state, id).next().is_none() {
         return Err(Rejected::LastVoter { name: name.clone() });
     }
     super::replication::check_removal(step.state, id)?;
     // A node that is down owns nothing, and removing it cannot cost quorum.
     if step.state.sessions.values().any(|session| session.node == id) {
-        others_take_what_it_owns(step.state, id, name)?;
-        others_make_a_majority(step.state, id, name, &BTreeSet::new())?;
+        check_packages_can_move(step.state, id, name)?;
+        check_remaining_quorum(step.state, id, name, &BTreeSet::new())?;
     }
     step.state.leaving.insert(id);
     let why = format!("{name} (node {id}) is being removed by {}", step.by);
-    step.record(Line::new("removing", why).node(Some(name.clone())));
+    step.record(NewEvent::new("removing", why).node(Some(name.clone())));
     Ok(Reply::Node(id))
 }
 
@@ -150,13 +150,13 @@ pub(super) fn keep_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rejec
         return Ok(Reply::Already);
     }
     let why = wording::removal_cancelled(step.state.level, name, id, step.by);
-    step.record(Line::new("kept", why).node(Some(name.clone())));
+    step.record(NewEvent::new("kept", why).node(Some(name.clone())));
     Ok(Reply::Node(id))
 }
 
 /// Checks that the node's packages can run elsewhere. Only the replicated state counts: if a target turns out to be
 /// unresponsive or fails to start a package, the removal waits.
-fn others_take_what_it_owns(state: &State, id: NodeId, name: &NodeName) -> Result<(), Rejected> {
+fn check_packages_can_move(state: &State, id: NodeId, name: &NodeName) -> Result<(), Rejected> {
     let keeps = |entry: &PackageEntry| {
         let owns = entry.owner.as_ref().is_some_and(|owner| owner.node == id);
         owns && matches!(entry.desired, Desired::Running) && eligible(entry, name).is_ok()
@@ -181,7 +181,7 @@ pub(super) fn set_profile(step: &mut Step, profile: Profile) -> Result<Reply, Re
         return Ok(Reply::Already);
     }
     let (before, now) = (before.word(), profile.word());
-    step.record(Line::new("profile", wording::profile_changed(step.state.level, before, now, by)));
+    step.record(NewEvent::new("profile", wording::profile_changed(step.state.level, before, now, by)));
     Ok(Reply::Done)
 }
 
@@ -194,21 +194,23 @@ pub fn removal_waits_for_nobody(state: &State, name: &NodeName, silent: &BTreeSe
     let named = state.nodes.iter().find(|(_, node)| node.name == *name).map(|(id, _)| *id);
     // `apply` reports all other problems.
     let waits = |id: &NodeId| {
-        !state.leaving.contains(id) && state.present(silent).contains(id) && voters_beside(state, *id).next().is_some()
+        !state.leaving.contains(id)
+            && state.present(silent).contains(id)
+            && remaining_voters(state, *id).next().is_some()
     };
     match named.filter(waits) {
-        Some(id) => others_make_a_majority(state, id, name, silent),
+        Some(id) => check_remaining_quorum(state, id, name, silent),
         None => Ok(()),
     }
 }
 
 /// The voters that remain once node `id` is removed.
-fn voters_beside(state: &State, id: NodeId) -> impl Iterator<Item = NodeId> {
+fn remaining_voters(state: &State, id: NodeId) -> impl Iterator<Item = NodeId> {
     state.raft_voters.iter().copied().filter(move |voter| *voter != id && !state.leaving.contains(voter))
 }
 
 /// Checks that a majority of the remaining voters is up; otherwise the membership change could not complete.
-fn others_make_a_majority(
+fn check_remaining_quorum(
     state: &State,
     id: NodeId,
     name: &NodeName,
@@ -216,7 +218,7 @@ fn others_make_a_majority(
 ) -> Result<(), Rejected> {
     let present = state.present(silent);
     let (there, absent): (Vec<NodeId>, Vec<NodeId>) =
-        voters_beside(state, id).partition(|voter| present.contains(voter));
+        remaining_voters(state, id).partition(|voter| present.contains(voter));
     let voters = there.len() + absent.len();
     if there.len() >= majority(voters) {
         return Ok(());
@@ -275,13 +277,13 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     step.state.fencing.remove(&node);
     step.state.fenced.remove(&node);
     step.state.rotation.confirmed.remove(&node);
-    keys::want(step, &wording::key_exposed(step.state.level, &name));
+    keys::request_rotation(step, &wording::key_exposed(step.state.level, &name));
     let why = wording::node_removed(step.state.level, &name, node);
-    step.record(Line::new("removed", why).node(Some(name)));
+    step.record(NewEvent::new("removed", why).node(Some(name)));
     Ok(Reply::Done)
 }
 
-fn is_new(step: &Step, node: &NewNode) -> Result<(), Rejected> {
+fn check_unique(step: &Step, node: &NewNode) -> Result<(), Rejected> {
     for (id, member) in &step.state.nodes {
         if member.name == node.name {
             let name = node.name.clone();

@@ -1,6 +1,6 @@
 //! Applies containment reports, and tracks which resources predate containment checks.
 
-use super::step::{Line, Step};
+use super::step::{NewEvent, Step};
 use crate::engine::containment::{ContainmentReport, HazardClass};
 use crate::engine::{Level, NodeId, Rejected, Reply, State};
 use crate::package::{Package, PackageName, Resource};
@@ -33,12 +33,12 @@ pub(super) fn report(
             HazardClass::Suspected | HazardClass::Warning => "misconfigured",
         };
         let text = step.state.describe_hazard(node, hazard);
-        step.record(Line::new(event, text).package(package).node(Some(name.clone())));
+        step.record(NewEvent::new(event, text).package(package).node(Some(name.clone())));
     }
     let has_duplicate = |report: &ContainmentReport| report.hazards.iter().any(|it| it.class == HazardClass::Duplicate);
     if step.state.level >= Level::FOURTH && has_duplicate(&previous) && !has_duplicate(&report) {
         let text = format!("the service no longer runs outside pkgctl's control on {name}");
-        step.record(Line::new("duplicate_gone", text).package(package).node(Some(name)));
+        step.record(NewEvent::new("duplicate_gone", text).package(package).node(Some(name)));
     }
     Ok(Reply::Done)
 }

@@ -15,17 +15,19 @@ pub(super) fn contradictions(state: &State, definition: &Package) -> Vec<String>
             format!("package '{}' depends on '{base}', which is not defined; define '{base}' first", definition.name)
         })
         .collect();
-    problems.extend(circle(state, definition));
+    problems.extend(cycle(state, definition));
     let together = together(state, definition);
     problems.extend(apart(&together));
-    problems.extend(homeless(state, &together));
+    problems.extend(no_suitable_node(state, &together));
     problems
 }
 
 /// The packages that list `node` and fit on none of their nodes, each with the reason.
-pub(super) fn without_room(state: &State, node: &NodeName) -> BTreeMap<PackageName, String> {
+pub(super) fn unplaceable(state: &State, node: &NodeName) -> BTreeMap<PackageName, String> {
     let listed = state.packages.values().map(|entry| &entry.definition).filter(|package| package.nodes.contains(node));
-    listed.filter_map(|package| Some((package.name.clone(), homeless(state, &together(state, package))?))).collect()
+    listed
+        .filter_map(|package| Some((package.name.clone(), no_suitable_node(state, &together(state, package))?)))
+        .collect()
 }
 
 /// Looks up a definition, preferring the new one to the stored one.
@@ -35,18 +37,18 @@ fn defined<'s>(state: &'s State, definition: &'s Package, name: &PackageName) ->
 }
 
 /// Finds a dependency cycle. The stored definitions are acyclic, so any cycle passes through the new one.
-fn circle(state: &State, definition: &Package) -> Option<String> {
-    let mut ways = vec![vec![definition]];
+fn cycle(state: &State, definition: &Package) -> Option<String> {
+    let mut paths = vec![vec![definition]];
     let mut known = BTreeSet::new();
-    while let Some(way) = ways.pop() {
-        for base in way.last()?.wishes.bases() {
+    while let Some(path) = paths.pop() {
+        for base in path.last()?.wishes.bases() {
             if *base == definition.name {
-                let needs = way.iter().skip(1).map(|package| format!("depends on '{}'", package.name));
+                let needs = path.iter().skip(1).map(|package| format!("depends on '{}'", package.name));
                 let needs: Vec<String> = needs.chain([format!("depends on '{base}'")]).collect();
                 return Some(format!("dependency cycle: package '{base}' {}", needs.join(", which ")));
             }
             if let Some(next) = defined(state, definition, base).filter(|_| known.insert(base)) {
-                ways.push(way.iter().copied().chain([next]).collect());
+                paths.push(path.iter().copied().chain([next]).collect());
             }
         }
     }
@@ -87,7 +89,7 @@ fn apart(together: &[&Package]) -> Option<String> {
 }
 
 /// Returns a message if the packages have no node in common, or if no common node has enough capacity.
-fn homeless(state: &State, together: &[&Package]) -> Option<String> {
+fn no_suitable_node(state: &State, together: &[&Package]) -> Option<String> {
     let (first, others) = together.split_first()?;
     let common = |node: &&NodeName| others.iter().all(|other| other.nodes.contains(node));
     let nodes: Vec<&NodeName> = first.nodes.iter().filter(common).collect();

@@ -1,6 +1,6 @@
 //! Applies a node's reports on every-node resources. They guide placement but never grant ownership.
 
-use super::step::{Line, Step};
+use super::step::{NewEvent, Step};
 use crate::engine::event::ResourceStep;
 use crate::engine::everywhere::{LocalHealth, LocalReport};
 use crate::engine::{NodeId, Rejected, Reply};
@@ -8,24 +8,24 @@ use crate::package::PackageName;
 
 /// Replaces a node's report; `None` means that none of the resources runs there. Only a change of condition is an
 /// event.
-pub(super) fn say(
+pub(super) fn report_condition(
     step: &mut Step,
     package: &PackageName,
     node: NodeId,
-    said: Option<&LocalReport>,
+    reported: Option<&LocalReport>,
     steps: &[ResourceStep],
 ) -> Result<Reply, Rejected> {
     let (name, wall) = (step.member(node)?, step.wall);
     let entry = step.package_mut(package)?;
     let before = entry.every_node.get(&node).cloned();
-    let Some(said) = said else {
+    let Some(reported) = reported else {
         entry.every_node.remove(&node);
         return Ok(if before.is_some() { Reply::Done } else { Reply::Already });
     };
     if !entry.definition.nodes.contains(&name) {
         return Err(Rejected::NodeNotListed { package: package.clone(), node: name });
     }
-    let report = LocalReport::after(before.as_ref(), &LocalReport { since: wall, ..said.clone() });
+    let report = LocalReport::after(before.as_ref(), &LocalReport { since: wall, ..reported.clone() });
     if before.as_ref().is_some_and(|before| before.is_like(&report)) {
         return Ok(Reply::Already);
     }
@@ -38,7 +38,7 @@ pub(super) fn say(
     let why = format!("on {name}: {}", report.note);
     entry.every_node.insert(node, report);
     if is_news {
-        step.record(Line::new(what, why).package(package).node(Some(name)).steps(steps));
+        step.record(NewEvent::new(what, why).package(package).node(Some(name)).steps(steps));
     }
     Ok(Reply::Done)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::step::{Line, Step};
+use super::step::{NewEvent, Step};
 use crate::engine::command::Takeover;
 use crate::engine::event::Timeline;
 use crate::engine::lease::majority;
@@ -36,25 +36,26 @@ pub(super) fn expire(
     for (takeover, to) in moves.iter().zip(targets) {
         step.give(&takeover.package, takeover.to, to, &takeover.why);
         let name = step.name(to);
-        let mut line = Line::new("taken_over", takeover.why.clone()).package(&takeover.package).node(name);
-        line.timeline = Some(timeline);
-        step.record(line);
+        let mut event = NewEvent::new("taken_over", takeover.why.clone()).package(&takeover.package).node(name);
+        event.timeline = Some(timeline);
+        step.record(event);
     }
     for package in &left {
-        let line = Line::new("unowned", why.clone()).package(package).node(step.name(node));
-        step.record(line);
+        let event = NewEvent::new("unowned", why.clone()).package(package).node(step.name(node));
+        step.record(event);
     }
     super::owed_stop::lease_expired(step, node, session, &unowned);
     // A package with an eligible node that is up is not halted: it starts there as soon as it can.
-    let is_alone =
-        |package: &PackageName| step.state.packages.get(package).is_some_and(|entry| !has_home(step.state, entry));
+    let is_alone = |package: &PackageName| {
+        step.state.packages.get(package).is_some_and(|entry| !has_live_eligible_node(step.state, entry))
+    };
     let alone: Vec<PackageName> = left.into_iter().filter(is_alone).collect();
-    step.halt_for_good(&alone);
+    step.halt_unless_autostart(&alone);
     Ok(Reply::Done)
 }
 
 /// Whether any of the package's eligible nodes is up.
-fn has_home(state: &State, entry: &PackageEntry) -> bool {
+fn has_live_eligible_node(state: &State, entry: &PackageEntry) -> bool {
     let up = |name: &NodeName| state.node_named(name).is_some_and(|node| state.session_of(node).is_some());
     entry.eligibility.iter().any(|(name, eligibility)| *eligibility == Eligibility::Eligible && up(name))
 }
@@ -96,7 +97,7 @@ fn record_expiry(step: &mut Step, session: SessionId, node: NodeId, voters: &BTr
     let name = step.name(node);
     let who = name.as_ref().map_or_else(|| format!("node {node}"), ToString::to_string);
     let why = wording::lease_expired(step.state.level, who, names.join(", "), session);
-    let mut line = Line::new("expired", why).node(name);
-    line.timeline = Some(timeline);
-    step.record(line);
+    let mut event = NewEvent::new("expired", why).node(name);
+    event.timeline = Some(timeline);
+    step.record(event);
 }

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use super::step::{Line, Step, clip};
+use super::step::{NewEvent, Step, clip};
 use crate::engine::LogIndex;
 use crate::engine::keys::KeyStep;
 use crate::engine::state::DatagramKey;
 use crate::engine::{NodeId, Nonce, Rejected, Reply, wording};
 
 /// Requests a rotation. One that is already in progress does not suffice, because its key may be exposed too.
-pub(super) fn want(step: &mut Step, why: &str) {
+pub(super) fn request_rotation(step: &mut Step, why: &str) {
     step.state.rotation.wanted = Some(clip(why));
 }
 
 /// Records an operator's request for a rotation.
 pub(super) fn rotate(step: &mut Step) -> Result<Reply, Rejected> {
     let why = wording::requested_by(step.state.level, step.by);
-    want(step, &why);
-    step.record(Line::new("key", wording::key_rotation_pending(step.state.level, why)));
+    request_rotation(step, &why);
+    step.record(NewEvent::new("key", wording::key_rotation_pending(step.state.level, why)));
     Ok(Reply::Done)
 }
 
@@ -33,20 +33,20 @@ pub(super) fn add(step: &mut Step, id: u32, key: &DatagramKey) -> Result<Reply, 
     step.state.rotation.coming = Some(id);
     step.state.rotation.wanted = None;
     let text = wording::key_added(step.state.level, id, why);
-    step.record(Line::new("key", text));
+    step.record(NewEvent::new("key", text));
     Ok(Reply::Done)
 }
 
 /// Makes keepers send with the new key.
-pub(super) fn take_up(step: &mut Step, id: u32) -> Result<Reply, Rejected> {
+pub(super) fn activate(step: &mut Step, id: u32) -> Result<Reply, Rejected> {
     match step.state.key_step() {
         Some(KeyStep::Use { id: next }) if next == id => {}
         due => return Err(not_due(id, due.as_ref())),
     }
-    everybody_has_it(step)?;
+    check_keys_confirmed(step)?;
     change(step, |_| {});
     step.state.rotation.coming = None;
-    step.record(Line::new("key", wording::key_activated(step.state.level, id)));
+    step.record(NewEvent::new("key", wording::key_activated(step.state.level, id)));
     Ok(Reply::Done)
 }
 
@@ -56,15 +56,15 @@ pub(super) fn drop_others(step: &mut Step, keep: u32) -> Result<Reply, Rejected>
         Some(KeyStep::Drop { keep: next }) if next == keep => {}
         due => return Err(not_due(keep, due.as_ref())),
     }
-    everybody_has_it(step)?;
+    check_keys_confirmed(step)?;
     change(step, |keys| keys.retain(|id, _| *id == keep));
     let text = wording::old_keys_dropped(step.state.level, keep);
-    step.record(Line::new("key", text));
+    step.record(NewEvent::new("key", text));
     Ok(Reply::Done)
 }
 
 /// Records that a keeper uses the keys as of index `at`. This is not an event.
-pub(super) fn have(step: &mut Step, node: NodeId, life: Nonce, at: LogIndex) -> Result<Reply, Rejected> {
+pub(super) fn confirm(step: &mut Step, node: NodeId, life: Nonce, at: LogIndex) -> Result<Reply, Rejected> {
     step.member(node)?;
     let changed = step.state.rotation.changed;
     if at != changed {
@@ -84,7 +84,7 @@ fn change(step: &mut Step, how: impl FnOnce(&mut BTreeMap<u32, DatagramKey>)) {
     step.state.rotation.confirmed.clear();
 }
 
-fn everybody_has_it(step: &Step) -> Result<(), Rejected> {
+fn check_keys_confirmed(step: &Step) -> Result<(), Rejected> {
     let waited = step.state.keys_wait_for();
     if waited.is_empty() {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::step::{Line, Step, clip};
+use super::step::{NewEvent, Step, clip};
 use crate::engine::maintenance::{Directive, NodeMaintenance, Scope};
 use crate::engine::state::PackageEntry;
 use crate::engine::{Rejected, Reply, WallMillis};
@@ -56,11 +56,11 @@ pub(super) fn end(step: &mut Step, scope: &Scope) -> Result<Reply, Rejected> {
 }
 
 fn record(step: &mut Step, scope: &Scope, what: &'static str, why: String) {
-    let mut line = Line::new(what, why);
+    let mut event = NewEvent::new(what, why);
     match scope {
         Scope::Everything => {}
-        Scope::Node(node) => line.node = Some(node.clone()),
-        Scope::Package(package) => line.package = Some(package.clone()),
+        Scope::Node(node) => event.node = Some(node.clone()),
+        Scope::Package(package) => event.package = Some(package.clone()),
     }
-    step.record(line);
+    step.record(event);
 }

@@ -15,6 +15,7 @@ mod fence;
 mod keep_running;
 mod keys;
 mod kv;
+mod lease_set;
 mod maintenance;
 mod node;
 mod notice;
@@ -26,7 +27,6 @@ mod package;
 mod replication;
 mod rollout;
 mod session;
-mod set;
 mod standalone;
 mod step;
 mod switchover;
@@ -130,10 +130,10 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ConfirmFence { node } => fence::confirm(step, node),
         Command::ConfirmUnlisted => standalone::confirm_unlisted(step),
         Command::SayWhole => standalone::end_standalone(step),
-        Command::SayWatchdog { node, watchdog } => node::say_watchdog(step, *node, watchdog.as_ref()),
-        Command::SayInterfaces { node, dead, contested } => node::say_network(step, *node, dead, contested),
+        Command::SayWatchdog { node, watchdog } => node::report_watchdog(step, *node, watchdog.as_ref()),
+        Command::SayInterfaces { node, dead, contested } => node::report_network(step, *node, dead, contested),
         Command::SayCondition { package, node, report, steps } => {
-            everywhere::say(step, package, *node, report.as_ref(), steps)
+            everywhere::report_condition(step, package, *node, report.as_ref(), steps)
         }
         Command::ReportContainment { package, node, report } => containment::report(step, package, *node, report),
         Command::ReportReadiness { package, node, problem } => {
@@ -142,7 +142,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ChangeReplication { package, revision, change } => {
             replication::change(step, package, *revision, change)
         }
-        Command::SayEnding { session, ends, stops } => session::say_ending(step, *session, ends.then_some(*stops)),
+        Command::SayEnding { session, ends, stops } => session::shutdown(step, *session, ends.then_some(*stops)),
         Command::DrainNode { node, until } => node::drain(step, node, *until),
         Command::UndrainNode { node } => node::undrain(step, node),
         Command::BeginMaintenance { scope, until } => maintenance::begin(step, scope, *until),
@@ -153,9 +153,9 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::GiveWay { package, token, why } => owner::give_way(step, package, *token, why),
         Command::RaiseLevel { to } => cluster::raise_level(step, *to),
         Command::RaiseTokens { above } => cluster::raise_tokens(step, *above),
-        Command::SayHttp { node, address } => node::say_http(step, *node, *address),
-        Command::AddLeaseSet { members, after } => set::add(step, members, *after),
-        Command::RetireLeaseSet { set } => set::retire(step, *set),
+        Command::SayHttp { node, address } => node::report_http(step, *node, *address),
+        Command::AddLeaseSet { members, after } => lease_set::add(step, members, *after),
+        Command::RetireLeaseSet { set } => lease_set::retire(step, *set),
         Command::DefinePackage { definition, replaces } => package::define(step, definition, *replaces),
         Command::RestartPackage { package } => rollout::restart(step, package),
         Command::AdvanceRollout { package, stage, failure: why } => {
@@ -170,13 +170,13 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportProbes { node, results } => switchover::report_probes(step, *node, results),
         Command::ReportService { problems } => Ok(outage::report_service(step, problems)),
         Command::ReportOutages { changes } => Ok(outage::report(step, changes)),
-        Command::SayTold { target, up_to, lost } => notice::say_told(step, target, *up_to, lost.as_deref()),
+        Command::SayTold { target, up_to, lost } => notice::report_delivery(step, target, *up_to, lost.as_deref()),
         Command::SetProfile { profile } => cluster::set_profile(step, *profile),
         Command::Retime { session, ttl, after } => session::retime(step, *session, *ttl, *after),
         Command::RotateKey => keys::rotate(step),
         Command::AddKey { id, key } => keys::add(step, *id, key),
-        Command::HaveKeys { node, nonce, at } => keys::have(step, *node, *nonce, *at),
-        Command::UseKey { id } => keys::take_up(step, *id),
+        Command::HaveKeys { node, nonce, at } => keys::confirm(step, *node, *nonce, *at),
+        Command::UseKey { id } => keys::activate(step, *id),
         Command::DropKeys { keep } => keys::drop_others(step, *keep),
         Command::Kv(txn) => kv::txn(step, txn),
         Command::ClearFailure { package, node } => package::clear_failure(step, package, node),
@@ -186,8 +186,8 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
             owner::release(step, package, *token, *session, outcome, steps)
         }
         Command::Report { package, token, phase, resources, after, note, steps } => {
-            let said = owner::Said { phase: *phase, resources, after: *after, note, steps };
-            owner::report(step, package, *token, &said)
+            let reported = owner::OwnerReport { phase: *phase, resources, after: *after, note, steps };
+            owner::report(step, package, *token, &reported)
         }
     }
 }

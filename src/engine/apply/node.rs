@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::contradiction::without_room;
-use super::step::{Line, Step, clip};
+use super::contradiction::unplaceable;
+use super::step::{NewEvent, Step, clip};
 use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::maintenance::Directive;
 use crate::engine::state::Watchdog;
@@ -13,26 +13,26 @@ use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{NodeName, Package, addresses};
 
 /// Stores the watchdog state that a node's keeper reports. A change is an event.
-pub(super) fn say_watchdog(step: &mut Step, node: NodeId, said: Option<&Watchdog>) -> Result<Reply, Rejected> {
+pub(super) fn report_watchdog(step: &mut Step, node: NodeId, reported: Option<&Watchdog>) -> Result<Reply, Rejected> {
     let name = step.member(node)?;
-    let said = said.map(bounded);
-    if step.state.watchdogs.get(&node) == said.as_ref() {
+    let reported = reported.map(bounded);
+    if step.state.watchdogs.get(&node) == reported.as_ref() {
         return Ok(Reply::Already);
     }
-    let why = match &said {
+    let why = match &reported {
         Some(watchdog) => format!("{name} {}", watchdog.sentence_at(step.state.level)),
         None => wording::watchdog_removed(step.state.level, &name),
     };
-    match said {
+    match reported {
         Some(watchdog) => drop(step.state.watchdogs.insert(node, watchdog)),
         None => drop(step.state.watchdogs.remove(&node)),
     }
-    step.record(Line::new("watchdog", why).node(Some(name)));
+    step.record(NewEvent::new("watchdog", why).node(Some(name)));
     Ok(Reply::Done)
 }
 
 /// Stores a node's plain HTTP address. This is not an event.
-pub(super) fn say_http(step: &mut Step, node: NodeId, address: Option<SocketAddr>) -> Result<Reply, Rejected> {
+pub(super) fn report_http(step: &mut Step, node: NodeId, address: Option<SocketAddr>) -> Result<Reply, Rejected> {
     step.member(node)?;
     let before = match address {
         Some(address) => step.state.http.insert(node, address),
@@ -42,7 +42,7 @@ pub(super) fn say_http(step: &mut Step, node: NodeId, address: Option<SocketAddr
 }
 
 /// Stores a node's dead interfaces and unanswered pings. A change is an event.
-fn say_interfaces(step: &mut Step, node: NodeId, dead: &DeadInterfaces) -> Result<Reply, Rejected> {
+fn report_interfaces(step: &mut Step, node: NodeId, dead: &DeadInterfaces) -> Result<Reply, Rejected> {
     let name = step.member(node)?;
     let before = step.state.interfaces.get(&node).cloned().unwrap_or_default();
     if before == *dead {
@@ -64,45 +64,45 @@ fn say_interfaces(step: &mut Step, node: NodeId, dead: &DeadInterfaces) -> Resul
         step.state.interfaces.insert(node, dead.clone());
         format!("on {name}, {}", dead.sentence())
     };
-    step.record(Line::new("interfaces", why).node(Some(name)));
+    step.record(NewEvent::new("interfaces", why).node(Some(name)));
     Ok(Reply::Done)
 }
 
 /// Stores the node's addresses that other machines also claim. Each new conflict is an event of the address's package.
-fn say_contested(step: &mut Step, node: NodeId, said: &ContestedAddresses) -> Result<Reply, Rejected> {
+fn report_conflicts(step: &mut Step, node: NodeId, reported: &ContestedAddresses) -> Result<Reply, Rejected> {
     let name = step.member(node)?;
     let before = step.state.contested.get(&node).cloned().unwrap_or_default();
-    if before == *said {
+    if before == *reported {
         return Ok(Reply::Already);
     }
     let reports_end = step.state.level >= Level::FOURTH;
-    let ended = before.iter().filter(|(address, _)| reports_end && !said.has(**address));
-    for (address, by) in ended.chain(said.iter().filter(|(address, _)| !before.has(**address))) {
+    let ended = before.iter().filter(|(address, _)| reports_end && !reported.has(**address));
+    for (address, by) in ended.chain(reported.iter().filter(|(address, _)| !before.has(**address))) {
         let has = |package: &Package| addresses(package).any(|(_, held)| held == *address);
         let package = step.state.packages.values().map(|entry| &entry.definition).find(|package| has(package));
         let package = package.map(|package| package.name.clone());
-        let mut line = match said.has(*address) {
-            true => Line::new("contested", wording::address_conflict(step.state.level, address, by, &name)),
-            false => Line::new("uncontested", format!("{name} no longer detects a conflict for {address}")),
+        let mut event = match reported.has(*address) {
+            true => NewEvent::new("contested", wording::address_conflict(step.state.level, address, by, &name)),
+            false => NewEvent::new("uncontested", format!("{name} no longer detects a conflict for {address}")),
         };
-        line.package = package;
-        step.record(line.node(Some(name.clone())));
+        event.package = package;
+        step.record(event.node(Some(name.clone())));
     }
-    match said.is_empty() {
+    match reported.is_empty() {
         true => step.state.contested.remove(&node),
-        false => step.state.contested.insert(node, said.clone()),
+        false => step.state.contested.insert(node, reported.clone()),
     };
     Ok(Reply::Done)
 }
 
-pub(super) fn say_network(
+pub(super) fn report_network(
     step: &mut Step,
     node: NodeId,
     dead: &DeadInterfaces,
     contested: &ContestedAddresses,
 ) -> Result<Reply, Rejected> {
-    let contested = say_contested(step, node, contested)?;
-    let interfaces = say_interfaces(step, node, dead)?;
+    let contested = report_conflicts(step, node, contested)?;
+    let interfaces = report_interfaces(step, node, dead)?;
     Ok(if contested == Reply::Done { contested } else { interfaces })
 }
 
@@ -116,7 +116,7 @@ pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>)
     }
     let why = wording::node_drained(step.state.level, node);
     step.state.drained.insert(id, drained);
-    step.record(Line::new("drained", why).node(Some(node.clone())));
+    step.record(NewEvent::new("drained", why).node(Some(node.clone())));
     Ok(Reply::Done)
 }
 
@@ -126,7 +126,7 @@ pub(super) fn undrain(step: &mut Step, node: &NodeName) -> Result<Reply, Rejecte
         return Ok(Reply::Already);
     }
     step.state.well_since.insert(id, step.wall);
-    step.record(Line::new("undrained", wording::node_undrained(step.state.level, node)).node(Some(node.clone())));
+    step.record(NewEvent::new("undrained", wording::node_undrained(step.state.level, node)).node(Some(node.clone())));
     Ok(Reply::Done)
 }
 
@@ -156,17 +156,19 @@ pub(super) fn set_capacities(
     }
     let shown: Vec<String> = after.iter().map(|(name, count)| format!("{name} = {count}")).collect();
     let has = if shown.is_empty() { "no limits".to_owned() } else { shown.join(", ") };
-    let homeless = without_room(step.state, node);
-    keep_capacities(step, id, after);
-    if let Some((_, why)) = without_room(step.state, node).into_iter().find(|(name, _)| !homeless.contains_key(name)) {
-        keep_capacities(step, id, before);
+    let unplaceable_before = unplaceable(step.state, node);
+    store_capacities(step, id, after);
+    if let Some((_, why)) =
+        unplaceable(step.state, node).into_iter().find(|(name, _)| !unplaceable_before.contains_key(name))
+    {
+        store_capacities(step, id, before);
         return Err(Rejected::Invalid(format!("{why}. The capacities of {node} are unchanged")));
     }
-    step.record(Line::new("capacities", format!("{node} has {has}")).node(Some(node.clone())));
+    step.record(NewEvent::new("capacities", format!("{node} has {has}")).node(Some(node.clone())));
     Ok(Reply::Done)
 }
 
-fn keep_capacities(step: &mut Step, node: NodeId, capacities: BTreeMap<String, u32>) {
+fn store_capacities(step: &mut Step, node: NodeId, capacities: BTreeMap<String, u32>) {
     if capacities.is_empty() {
         step.state.capacities.remove(&node);
     } else {
@@ -177,8 +179,8 @@ fn keep_capacities(step: &mut Step, node: NodeId, capacities: BTreeMap<String, u
 /// Maximum number of capacities per node.
 const CAPACITIES_MAX: usize = 64;
 
-fn bounded(said: &Watchdog) -> Watchdog {
-    match said {
+fn bounded(reported: &Watchdog) -> Watchdog {
+    match reported {
         Watchdog::Armed { timeout } => Watchdog::Armed { timeout: *timeout },
         Watchdog::Unusable { why } => Watchdog::Unusable { why: clip(why) },
         Watchdog::Starved { why } => Watchdog::Starved { why: clip(why) },

@@ -6,7 +6,12 @@ use crate::engine::{LogIndex, Rejected, Reply};
 
 /// Records that the events through `up_to` were delivered to `target`, or were lost for the given reason. The sender
 /// proposes this immediately, so that the next leader does not deliver them again.
-pub(super) fn say_told(step: &mut Step, target: &str, up_to: LogIndex, lost: Option<&str>) -> Result<Reply, Rejected> {
+pub(super) fn report_delivery(
+    step: &mut Step,
+    target: &str,
+    up_to: LogIndex,
+    lost: Option<&str>,
+) -> Result<Reply, Rejected> {
     let target = clip(target);
     let told = &mut step.state.told;
     if !told.contains_key(&target) && told.len() >= TARGETS_MAX {

@@ -1,6 +1,6 @@
 //! Admits and revokes remote users, who authenticate with client certificates.
 
-use super::step::{Line, Step};
+use super::step::{NewEvent, Step};
 use crate::engine::command::PACKAGES_MAX;
 use crate::engine::operator::{ClientName, Grant, OPERATORS_MAX, Operator, Role};
 use crate::engine::{Rejected, Reply, wording};
@@ -31,24 +31,24 @@ pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -
         return Err(Rejected::Invalid(why));
     }
     let (grant, by) = (grant.cloned().unwrap_or_default(), &step.by);
-    let what = if grant.is_whole() { String::new() } else { format!(" ({})", in_words(&grant)) };
-    let line = Line::new("operator", wording::operator_added(step.state.level, name, by, what));
+    let what = if grant.is_whole() { String::new() } else { format!(" ({})", describe(&grant)) };
+    let event = NewEvent::new("operator", wording::operator_added(step.state.level, name, by, what));
     step.state.operators.insert(name.clone(), Operator { since: step.wall, revoked: None, grant });
-    step.record(line);
+    step.record(event);
     Ok(Reply::Done)
 }
 
 /// Changes a user's permissions. They are checked on every request, so existing certificates are affected too.
 fn change(step: &mut Step, name: &ClientName, grant: Grant) -> Reply {
-    let line = Line::new("operator", wording::role_changed(step.state.level, name, in_words(&grant), step.by));
+    let event = NewEvent::new("operator", wording::role_changed(step.state.level, name, describe(&grant), step.by));
     if let Some(operator) = step.state.operators.get_mut(name) {
         operator.grant = grant;
     }
-    step.record(line);
+    step.record(event);
     Reply::Done
 }
 
-fn in_words(grant: &Grant) -> String {
+fn describe(grant: &Grant) -> String {
     let named: Vec<&str> = grant.packages.iter().map(PackageName::as_str).collect();
     match (grant.role, named.is_empty()) {
         (role, true) | (role @ (Role::Viewer | Role::Admin), false) => role.word().to_owned(),
@@ -65,6 +65,6 @@ pub(super) fn revoke(step: &mut Step, name: &ClientName) -> Result<Reply, Reject
         return Ok(Reply::Already);
     }
     operator.revoked = Some(wall);
-    step.record(Line::new("revoked", wording::operator_revoked(step.state.level, name, step.by)));
+    step.record(NewEvent::new("revoked", wording::operator_revoked(step.state.level, name, step.by)));
     Ok(Reply::Done)
 }

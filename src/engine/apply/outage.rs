@@ -1,6 +1,6 @@
 //! Records the beginning and end of outages.
 
-use super::step::{Line, Step};
+use super::step::{NewEvent, Step};
 use crate::engine::Reply;
 use crate::engine::outage::{CHANGES_MAX, OutageChange, ServiceProblems};
 
@@ -24,7 +24,7 @@ pub(super) fn report(step: &mut Step, changes: &[OutageChange]) -> Reply {
             (Some(_), true) => "repaired",
         };
         if is_new {
-            step.record(Line::new(event, why.clone()).package(&outage.package).node(outage.node.clone()));
+            step.record(NewEvent::new(event, why.clone()).package(&outage.package).node(outage.node.clone()));
             reply = Reply::Done;
         }
     }

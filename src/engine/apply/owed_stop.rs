@@ -1,6 +1,6 @@
 //! Records the stops that nodes owe, and their confirmation. Nothing is stored before level 4.
 
-use super::step::{Line, Step, clip};
+use super::step::{NewEvent, Step, clip};
 use crate::engine::containment::OwedStop;
 use crate::engine::{Level, NodeId, Rejected, Reply, SessionId};
 use crate::package::{On, PackageName, Resource};
@@ -69,8 +69,8 @@ fn owed_by(step: &Step, node: NodeId) -> Vec<PackageName> {
 fn owe(step: &mut Step, package: &PackageName, node: NodeId, owed: OwedStop) {
     step.state.owed_stops.entry(package.clone()).or_default().insert(node, owed);
     let why = step.state.unconfirmed_stop(package, node).unwrap_or_default();
-    let line = Line::new("stop_owed", format!("{} {why}", step.state.name_of(node)));
-    step.record(line.package(package).node(step.name(node)));
+    let event = NewEvent::new("stop_owed", format!("{} {why}", step.state.name_of(node)));
+    step.record(event.package(package).node(step.name(node)));
 }
 
 fn waive(step: &mut Step, package: &PackageName, node: NodeId, why: &str) {
@@ -80,7 +80,7 @@ fn waive(step: &mut Step, package: &PackageName, node: NodeId, why: &str) {
 
 fn settle(step: &mut Step, package: &PackageName, node: NodeId, rest: Option<OwedStop>, why: &str) {
     if step.state.unconfirmed_stop(package, node).is_some() {
-        step.record(Line::new("stop_confirmed", why).package(package).node(step.name(node)));
+        step.record(NewEvent::new("stop_confirmed", why).package(package).node(step.name(node)));
     }
     let stops = step.state.owed_stops.entry(package.clone()).or_default();
     stops.remove(&node);

@@ -1,7 +1,7 @@
 //! Applies switchovers, assignments, releases and owners' reports. An ownership ends only when its holder releases it
 //! or its session ends (rule 21).
 
-use super::step::{Line, Step, clip};
+use super::step::{NewEvent, Step, clip};
 use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
 use crate::engine::event::{ResourceStep, forced_stop};
 use crate::engine::occupancy::Load;
@@ -38,7 +38,7 @@ pub(super) fn switch(
     if let Some(owner) = &mut step.package_mut(package)?.owner {
         owner.moving_to = Some(Switchover { to, why: why.clipped() });
     }
-    step.record(Line::new("moving", why.clone()).package(package).node(Some(name)));
+    step.record(NewEvent::new("moving", why.clone()).package(package).node(Some(name)));
     Ok(Reply::Done)
 }
 
@@ -53,7 +53,7 @@ pub(super) fn give_way(step: &mut Step, package: &PackageName, token: Token, why
     if let Some(owner) = &mut step.package_mut(package)?.owner {
         owner.gives_way = Some(why.clipped());
     }
-    step.record(Line::new("gives_way", why.clone()).package(package).node(name));
+    step.record(NewEvent::new("gives_way", why.clone()).package(package).node(name));
     Ok(Reply::Done)
 }
 
@@ -73,11 +73,11 @@ pub(super) fn assign(
     if entry.last_token != last {
         return Err(Rejected::TokenMoved { package: package.clone(), current: entry.last_token, given: last });
     }
-    super::fence::check_waits_for_nobody(step, package)?;
+    super::fence::check_not_awaiting_fencing(step, package)?;
     let node = step.live(session)?;
     let name = step.may_own(package, node)?;
     step.give(package, session, node, why);
-    step.record(Line::new("assigned", why.clone()).package(package).node(Some(name)));
+    step.record(NewEvent::new("assigned", why.clone()).package(package).node(Some(name)));
     Ok(Reply::Token(step.state.token_at(step.index)))
 }
 
@@ -103,7 +103,7 @@ pub(super) fn release(
     let Some(next) = live_session_of(step, switch.to) else { return Ok(Reply::Done) };
     let Ok(name) = step.may_own(package, switch.to) else { return Ok(Reply::Done) };
     step.give(package, next, switch.to, &switch.why);
-    step.record(Line::new("moved", switch.why).package(package).node(Some(name)));
+    step.record(NewEvent::new("moved", switch.why).package(package).node(Some(name)));
     Ok(Reply::Token(step.state.token_at(step.index)))
 }
 
@@ -115,14 +115,14 @@ fn end_ownership(
     steps: &[ResourceStep],
 ) -> Result<(), Rejected> {
     let was_forced = step.package(package)?.report.as_ref().is_some_and(|last| forced_stop(&last.note).is_some());
-    let line = match outcome {
+    let event = match outcome {
         ReleaseOutcome::Stopped if was_forced && step.state.level >= Level::THIRD => {
-            Line::new("released", format!("{holder} stopped the package by force"))
+            NewEvent::new("released", format!("{holder} stopped the package by force"))
         }
-        ReleaseOutcome::Stopped => Line::new("released", wording::stopped_gracefully(step.state.level, holder)),
-        ReleaseOutcome::Failed { reason } => Line::new("failed", format!("failed on {holder}: {reason}")),
+        ReleaseOutcome::Stopped => NewEvent::new("released", wording::stopped_gracefully(step.state.level, holder)),
+        ReleaseOutcome::Failed { reason } => NewEvent::new("failed", format!("failed on {holder}: {reason}")),
     };
-    let cause = step.cause(&line.why.to_string());
+    let cause = step.cause(&event.why.to_string());
     let (since, counts) = (step.wall, step.state.level >= Level::SECOND);
     let entry = step.package_mut(package)?;
     entry.owner = None;
@@ -147,16 +147,16 @@ fn end_ownership(
     let is_last = matches!(outcome, ReleaseOutcome::Failed { .. })
         && entry.failures.get(holder).is_some_and(|failures| failures.count == 1)
         && !entry.eligibility.values().any(|eligibility| *eligibility == Eligibility::Eligible);
-    step.record(line.steps(steps).package(package).node(Some(holder.clone())));
+    step.record(event.steps(steps).package(package).node(Some(holder.clone())));
     if is_last {
         let why = wording::failed_everywhere(step.state.level);
-        step.record(Line::new("failed_everywhere", why).package(package));
+        step.record(NewEvent::new("failed_everywhere", why).package(package));
     }
     Ok(())
 }
 
 /// The fields of an owner's progress report.
-pub(super) struct Said<'a> {
+pub(super) struct OwnerReport<'a> {
     pub phase: Phase,
     pub resources: &'a [ResourceReport],
     pub after: Millis,
@@ -165,10 +165,15 @@ pub(super) struct Said<'a> {
 }
 
 /// Stores the owner's progress. A report never affects ownership.
-pub(super) fn report(step: &mut Step, package: &PackageName, token: Token, said: &Said) -> Result<Reply, Rejected> {
+pub(super) fn report(
+    step: &mut Step,
+    package: &PackageName,
+    token: Token,
+    reported: &OwnerReport,
+) -> Result<Reply, Rejected> {
     let node = current(step, package, token)?.node;
     let wall = step.wall;
-    let resources: Vec<ResourceReport> = said
+    let resources: Vec<ResourceReport> = reported
         .resources
         .iter()
         .take(RESOURCES_MAX)
@@ -177,22 +182,22 @@ pub(super) fn report(step: &mut Step, package: &PackageName, token: Token, said:
     let entry = step.package_mut(package)?;
     // A report is resent if its reply was lost.
     let again = |r: &PhaseReport| {
-        r.token == token && r.phase == said.phase && r.resources == resources && r.note == clip(said.note)
+        r.token == token && r.phase == reported.phase && r.resources == resources && r.note == clip(reported.note)
     };
     if entry.report.as_ref().is_some_and(again) {
         return Ok(Reply::Already);
     }
-    let same_phase = entry.report.as_ref().filter(|r| r.phase == said.phase);
+    let same_phase = entry.report.as_ref().filter(|r| r.phase == reported.phase);
     let since = same_phase.map_or(wall, |r| r.since);
-    let what = if same_phase.is_some() { "report" } else { said.phase.word() };
-    entry.failing_since = entry.failing_since.filter(|_| said.phase != Phase::Running);
-    entry.report = Some(PhaseReport { token, phase: said.phase, since, resources, note: clip(said.note) });
-    if said.phase == Phase::Running {
+    let what = if same_phase.is_some() { "report" } else { reported.phase.word() };
+    entry.failing_since = entry.failing_since.filter(|_| reported.phase != Phase::Running);
+    entry.report = Some(PhaseReport { token, phase: reported.phase, since, resources, note: clip(reported.note) });
+    if reported.phase == Phase::Running {
         super::switchover::running(step.state, package, node);
     }
-    let mut line = Line::new(what, said.note).steps(said.steps).package(package).node(step.name(node));
-    line.after = Some(said.after);
-    step.record(line);
+    let mut event = NewEvent::new(what, reported.note).steps(reported.steps).package(package).node(step.name(node));
+    event.after = Some(reported.after);
+    step.record(event);
     Ok(Reply::Done)
 }
 

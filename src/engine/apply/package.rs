@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::contradiction::contradictions;
-use super::step::{Line, Step, listed};
+use super::step::{NewEvent, Step, listed};
 use crate::engine::command::{PACKAGES_MAX, StopScope};
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
 use crate::engine::steering;
@@ -72,7 +72,7 @@ pub(super) fn store(step: &mut Step, definition: &Package) {
             entry.needed_by.remove(name);
         }
     }
-    step.record(Line::new("defined", why).package(name));
+    step.record(NewEvent::new("defined", why).package(name));
 }
 
 /// Records that the current ownership ran unenforced resources. A partitioned owner keeps using the old definition,
@@ -204,7 +204,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
              first"
         )));
     }
-    super::fence::check_waits_for_nobody(step, package)?;
+    super::fence::check_not_awaiting_fencing(step, package)?;
     if let Some(why) = step.state.unconfirmed_stops(package).first() {
         return Err(Rejected::Invalid(format!("cannot delete package '{package}': {why}")));
     }
@@ -222,7 +222,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     step.state.replication.remove(package);
     step.state.switchovers.remove(package);
     step.state.ownerships.remove(package);
-    step.record(Line::new("deleted", wording::package_deleted(step.state.level)).package(package));
+    step.record(NewEvent::new("deleted", wording::package_deleted(step.state.level)).package(package));
     Ok(Reply::Done)
 }
 
@@ -252,8 +252,8 @@ pub(super) fn run(step: &mut Step, package: &PackageName, node: Option<&NodeName
     }
     entry.halted = None;
     entry.failing_since = None;
-    entry.may_be_owned(cause);
-    step.record(Line::new("run", why).package(package).node(node.cloned()));
+    entry.note_assignable(cause);
+    step.record(NewEvent::new("run", why).package(package).node(node.cloned()));
     Ok(Reply::Done)
 }
 
@@ -294,7 +294,7 @@ fn halt(step: &mut Step, package: &PackageName) -> Result<Reply, Rejected> {
         owner.moving_to = None;
     }
     super::switchover::halted(step.state, package);
-    step.record(Line::new("stopped", why).package(package));
+    step.record(NewEvent::new("stopped", why).package(package));
     Ok(Reply::Done)
 }
 
@@ -310,7 +310,7 @@ fn withdraw(step: &mut Step, package: &PackageName, node: &NodeName) -> Result<R
         owner.moving_to.take_if(|m| Some(m.to) == id);
     }
     let why = wording::stopped_on_node(step.state.level, node, step.by);
-    step.record(Line::new("stopped", why).package(package).node(Some(node.clone())));
+    step.record(NewEvent::new("stopped", why).package(package).node(Some(node.clone())));
     Ok(Reply::Done)
 }
 
@@ -327,15 +327,15 @@ pub(super) fn clear_failure(step: &mut Step, package: &PackageName, node: &NodeN
         }
     }
     entry.eligibility.insert(node.clone(), Eligibility::Eligible);
-    entry.may_be_owned(cause);
-    step.record(Line::new("cleared", why).package(package).node(Some(node.clone())));
+    entry.note_assignable(cause);
+    step.record(NewEvent::new("cleared", why).package(package).node(Some(node.clone())));
     Ok(Reply::Done)
 }
 
 /// Fails if the package is in maintenance.
 pub(super) fn check_maintenance(step: &Step, package: &PackageName) -> Result<(), Rejected> {
     match step.state.maintenance.of(package) {
-        Some(word) => Err(Rejected::Maintenance { package: package.clone(), by: word.by.clone() }),
+        Some(directive) => Err(Rejected::Maintenance { package: package.clone(), by: directive.by.clone() }),
         None => Ok(()),
     }
 }
@@ -356,7 +356,7 @@ impl PackageEntry {
     }
 
     /// Records why an unowned package can now be assigned.
-    fn may_be_owned(&mut self, cause: Cause) {
+    fn note_assignable(&mut self, cause: Cause) {
         if self.owner.is_none() {
             self.unowned = Some(cause);
         }

@@ -1,6 +1,6 @@
 //! Changes the in-sync set of a replicated resource, and keeps other commands from removing its last copy.
 
-use super::step::{Line, Step, clip, listed};
+use super::step::{NewEvent, Step, clip, listed};
 use crate::engine::replication::{
     Binding, Change, Claim, Content, CopyId, CopyReport, Group, Password, Rebuild, Replica, Replication, SyncState,
 };
@@ -45,7 +45,7 @@ pub(super) fn change(
     }
     if let Some((what, node, why)) = event {
         stored.revision = step.index;
-        step.record(Line::new(what, why).package(package).node(step.name(node)));
+        step.record(NewEvent::new(what, why).package(package).node(step.name(node)));
     }
     step.state.replication.insert(package.clone(), stored);
     Ok(Reply::Done)

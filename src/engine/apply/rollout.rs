@@ -1,7 +1,7 @@
 //! Begins and advances updates and restarts, and restores the previous definition after a failure. From level 3 on.
 
 use super::package::{check_definition, check_maintenance, store};
-use super::step::{Line, Step, clip};
+use super::step::{NewEvent, Step, clip};
 use crate::engine::dependencies::bases;
 use crate::engine::everywhere::LocalHealth;
 use crate::engine::rollout::{Progress, Rollout, Target, Undo};
@@ -51,7 +51,7 @@ pub(super) fn restart(step: &mut Step, package: &PackageName) -> Result<Reply, R
     }
     let (node, origin) = (step.name(owner.node), Origin { from: entry.definition.clone(), undo: None });
     begin(step, origin, true);
-    step.record(Line::new("restart", format!("restart requested by {}", step.by)).package(package).node(node));
+    step.record(NewEvent::new("restart", format!("restart requested by {}", step.by)).package(package).node(node));
     Ok(Reply::Done)
 }
 
@@ -127,7 +127,7 @@ pub(super) fn advance(
     let failure = failure.map(|why| node.as_ref().map_or_else(|| why.to_owned(), |node| format!("on {node}, {why}")));
     if let Some(why) = &failure {
         let what = if progress.is_restart { "restart_failed" } else { "update_failed" };
-        step.record(Line::new(what, why.as_str()).package(package).node(node));
+        step.record(NewEvent::new(what, why.as_str()).package(package).node(node));
     }
     // The other targets return to the previous definition even if one of them cannot.
     let failure = failure.filter(|_| !is_restoring);
@@ -192,7 +192,7 @@ pub(super) fn settle(step: &mut Step) {
         }
         let ended = rollout.progress.take_if(|progress| progress.pending.is_empty());
         if ended.is_some() && rollout.restored {
-            step.record(Line::new("restored", "the previous definition is restored").package(&package));
+            step.record(NewEvent::new("restored", "the previous definition is restored").package(&package));
         }
         step.state.rollouts.insert(package, rollout);
     }

@@ -1,6 +1,6 @@
 //! Voter incarnations (rules 9 and 11) and sessions (rules 4 and 5).
 
-use super::step::{Line, Step};
+use super::step::{NewEvent, Step};
 use crate::engine::command::{TTL_MAX, TTL_MIN};
 use crate::engine::lease::Fact;
 use crate::engine::state::{Ending, Session, VoterLife};
@@ -17,7 +17,7 @@ pub(super) fn voter_up(step: &mut Step, voter: NodeId, nonce: Nonce) -> Result<R
         Some(life) if life.nonce == nonce => wording::expiry_votes_discarded(step.state.level, &name),
         Some(_) | None => wording::voter_up(step.state.level, &name),
     };
-    step.record(Line::new("voter_up", why).node(Some(name)));
+    step.record(NewEvent::new("voter_up", why).node(Some(name)));
     step.fact(Fact::VoterUp { voter, nonce, incarnation });
     Ok(Reply::Incarnation(incarnation))
 }
@@ -66,7 +66,7 @@ pub(super) fn register(
     }
     step.fact(Fact::Registered { session, node, nonce, ttl });
     let why = wording::keeper_registered(step.state.level, &name, session, ttl);
-    step.record(Line::new("session", why).node(Some(name)));
+    step.record(NewEvent::new("session", why).node(Some(name)));
     Ok(Reply::Session(session))
 }
 
@@ -94,7 +94,7 @@ pub(super) fn retime(step: &mut Step, session: SessionId, ttl: Millis, after: Lo
     step.fact(Fact::Registered { session, node, nonce, ttl });
     let name = step.name(node);
     let of = name.as_ref().map(ToString::to_string).unwrap_or_default();
-    step.record(Line::new("session", wording::lease_duration_changed(step.state.level, of, ttl)).node(name));
+    step.record(NewEvent::new("session", wording::lease_duration_changed(step.state.level, of, ttl)).node(name));
     Ok(Reply::Done)
 }
 
@@ -103,15 +103,15 @@ fn supersede(step: &mut Step, old: SessionId, new: SessionId, node: NodeId) {
     let name = step.name(node);
     let why = wording::lease_replaced(step.state.level, step.state.name_of(node), old, new);
     let owned = step.end_session(old, &why);
-    step.record(Line::new("expired", why.clone()).node(name.clone()));
+    step.record(NewEvent::new("expired", why.clone()).node(name.clone()));
     for package in &owned {
-        step.record(Line::new("unowned", why.clone()).package(package).node(name.clone()));
+        step.record(NewEvent::new("unowned", why.clone()).package(package).node(name.clone()));
     }
-    step.halt_for_good(&owned);
+    step.halt_unless_autostart(&owned);
 }
 
 /// Records that a node is shutting down, and whether it stops all its packages. `None` cancels the shutdown.
-pub(super) fn say_ending(step: &mut Step, session: SessionId, stops: Option<bool>) -> Result<Reply, Rejected> {
+pub(super) fn shutdown(step: &mut Step, session: SessionId, stops: Option<bool>) -> Result<Reply, Rejected> {
     let node = step.live(session)?;
     let name = step.member(node)?;
     let wall = step.wall;
@@ -135,6 +135,6 @@ pub(super) fn say_ending(step: &mut Step, session: SessionId, stops: Option<bool
             wording::shutdown_cancelled(step.state.level, &name)
         }
     };
-    step.record(Line::new("ending", why).node(Some(name)));
+    step.record(NewEvent::new("ending", why).node(Some(name)));
     Ok(Reply::Done)
 }

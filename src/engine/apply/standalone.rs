@@ -1,6 +1,6 @@
 //! After force-standalone, records the confirmations that the former members are off and that the old cluster is gone.
 
-use super::step::{Line, Step, clip};
+use super::step::{NewEvent, Step, clip};
 use crate::engine::fence::FenceAction;
 use crate::engine::standalone::{Confirmation, Standalone};
 use crate::engine::{NodeId, Rejected, Reply, wording};
@@ -13,10 +13,10 @@ pub(super) fn confirm(step: &mut Step, name: &NodeName) -> bool {
     let found: Vec<NodeId> = found.filter(|(_, former)| former.name == *name).map(|(id, _)| id).collect();
     let why = wording::former_confirmed(step.state.level, step.by, name);
     for id in &found {
-        say_off(step, *id, &why);
+        confirm_off(step, *id, &why);
     }
     if !found.is_empty() {
-        step.record(Line::new("fence_confirmed", why).node(Some(name.clone())));
+        step.record(NewEvent::new("fence_confirmed", why).node(Some(name.clone())));
     }
     !found.is_empty()
 }
@@ -24,16 +24,16 @@ pub(super) fn confirm(step: &mut Step, name: &NodeName) -> bool {
 /// Called when fencing succeeds. A reboot does not count, because the node may be running again with its old store.
 pub(super) fn fenced(step: &mut Step, node: NodeId, action: FenceAction, why: &str) {
     match action {
-        FenceAction::Off => say_off(step, node, why),
+        FenceAction::Off => confirm_off(step, node, why),
         FenceAction::Reboot => {}
     }
 }
 
-fn say_off(step: &mut Step, node: NodeId, how: &str) {
-    let word = Confirmation { at: step.wall, how: clip(how) };
+fn confirm_off(step: &mut Step, node: NodeId, how: &str) {
+    let confirmation = Confirmation { at: step.wall, how: clip(how) };
     let former = step.state.standalone.as_mut().and_then(|standalone| standalone.formers.get_mut(&node));
     if let Some(former) = former.filter(|former| former.off.is_none()) {
-        former.off = Some(word);
+        former.off = Some(confirmation);
     }
     if !step.state.to_be_fenced().contains(&node) {
         step.state.fencing.remove(&node);
@@ -43,13 +43,13 @@ fn say_off(step: &mut Step, node: NodeId, how: &str) {
 /// Records an operator's confirmation that no unlisted node is active.
 pub(super) fn confirm_unlisted(step: &mut Step) -> Result<Reply, Rejected> {
     let how = wording::unlisted_confirmed(step.state.level, step.by);
-    let word = Confirmation { at: step.wall, how: clip(&how) };
+    let confirmation = Confirmation { at: step.wall, how: clip(&how) };
     let standalone = step.state.standalone.as_mut().ok_or(Rejected::NotAlone)?;
     if standalone.unlisted.is_some() {
         return Ok(Reply::Already);
     }
-    standalone.unlisted = Some(word);
-    step.record(Line::new("fence_confirmed", how));
+    standalone.unlisted = Some(confirmation);
+    step.record(NewEvent::new("fence_confirmed", how));
     Ok(Reply::Done)
 }
 
@@ -88,6 +88,6 @@ pub(super) fn end_standalone(step: &mut Step) -> Result<Reply, Rejected> {
     step.state.added_fence_devices.retain(|node, _| nodes.contains_key(node));
     step.state.fencing.retain(|node, _| nodes.contains_key(node));
     step.state.fenced.retain(|node, _| nodes.contains_key(node));
-    step.record(Line::new("whole", why));
+    step.record(NewEvent::new("whole", why));
     Ok(Reply::Done)
 }

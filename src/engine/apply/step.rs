@@ -27,7 +27,7 @@ pub(super) struct Step<'a> {
 }
 
 /// An event without its index, time and author.
-pub(super) struct Line {
+pub(super) struct NewEvent {
     pub what: &'static str,
     pub why: Reason,
     pub package: Option<PackageName>,
@@ -37,7 +37,7 @@ pub(super) struct Line {
     pub steps: Vec<ResourceStep>,
 }
 
-impl Line {
+impl NewEvent {
     pub fn new(what: &'static str, why: impl Into<Reason>) -> Self {
         let (package, node, timeline, after, steps) = (None, None, None, None, Vec::new());
         Self { what, why: why.into(), package, node, timeline, after, steps }
@@ -80,18 +80,18 @@ impl<'a> Step<'a> {
     }
 
     /// Appends an event to the ledger.
-    pub fn record(&mut self, line: Line) {
+    pub fn record(&mut self, new: NewEvent) {
         let event = Event {
             index: self.index,
             wall: self.wall,
-            package: line.package,
-            node: line.node,
-            what: line.what.to_owned(),
-            why: line.why.clipped(),
+            package: new.package,
+            node: new.node,
+            what: new.what.to_owned(),
+            why: new.why.clipped(),
             by: clip(self.by),
-            timeline: line.timeline,
-            after: line.after,
-            steps: line.steps,
+            timeline: new.timeline,
+            after: new.after,
+            steps: new.steps,
         };
         self.state.events.push(event);
     }
@@ -170,21 +170,21 @@ impl<'a> Step<'a> {
     }
 
     /// Halts those of a lost node's packages that have `autostart` disabled. They then wait for `run`.
-    pub fn halt_for_good(&mut self, lost: &[PackageName]) {
+    pub fn halt_unless_autostart(&mut self, lost: &[PackageName]) {
         // A package with a dependency that has an owner is not halted: it is assigned once the dependency runs.
         let waits = |name: &&PackageName| {
             let entry = self.state.packages.get(*name);
             entry.is_some_and(|entry| bases(self.state, entry).iter().any(|base| base.owner.is_some()))
         };
-        let for_good: Vec<&PackageName> = lost.iter().filter(|name| !waits(name)).collect();
-        for name in for_good {
+        let to_halt: Vec<&PackageName> = lost.iter().filter(|name| !waits(name)).collect();
+        for name in to_halt {
             let cause = self.cause(&wording::autostart_disabled(self.state.level, name));
             let Some(entry) = self.state.packages.get_mut(name) else { continue };
-            let is_left_alone = self.state.maintenance.of(name).is_some();
-            if !entry.definition.wishes.autostart && entry.desired == Desired::Running && !is_left_alone {
+            let in_maintenance = self.state.maintenance.of(name).is_some();
+            if !entry.definition.wishes.autostart && entry.desired == Desired::Running && !in_maintenance {
                 entry.desired = Desired::Halted;
                 entry.halted = Some(cause.clone());
-                self.record(Line::new("stopped", cause.why).package(name));
+                self.record(NewEvent::new("stopped", cause.why).package(name));
             }
         }
     }

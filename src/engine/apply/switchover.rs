@@ -1,6 +1,6 @@
 //! Applies readiness reports, and tracks where a package returns to after a failed switchover. Nothing is stored before level 3.
 
-use super::step::{Line, Step, clip};
+use super::step::{NewEvent, Step, clip};
 use crate::engine::command::ReleaseOutcome;
 use crate::engine::dependencies::{bases, dependents, is_halted_with};
 use crate::engine::placement::readiness::{Probed, RESULTS_MAX};
@@ -23,14 +23,14 @@ pub(super) fn report_readiness(
     if problem.is_some() && !entry.definition.nodes.contains(&name) {
         return Err(Rejected::NodeNotListed { package: package.clone(), node: name });
     }
-    let line = match (step.state.unready(package, node), problem.as_deref()) {
+    let event = match (step.state.unready(package, node), problem.as_deref()) {
         (before, now) if before == now => return Ok(Reply::Already),
-        (None, Some(problem)) => Some(Line::new("unready", format!("{name} cannot start the package: {problem}"))),
-        (Some(_), None) => Some(Line::new("ready", format!("{name} no longer reports an unmet requirement"))),
+        (None, Some(problem)) => Some(NewEvent::new("unready", format!("{name} cannot start the package: {problem}"))),
+        (Some(_), None) => Some(NewEvent::new("ready", format!("{name} no longer reports an unmet requirement"))),
         (Some(_), Some(_)) | (None, None) => None,
     };
     step.state.set_readiness(package, node, problem);
-    line.into_iter().for_each(|line| step.record(line.package(package).node(Some(name.clone()))));
+    event.into_iter().for_each(|event| step.record(event.package(package).node(Some(name.clone()))));
     Ok(Reply::Done)
 }
 

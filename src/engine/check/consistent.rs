@@ -150,18 +150,18 @@ mod tests {
     use crate::engine::{Nonce, SessionId, SetId, Token, WallMillis};
     use crate::package::Millis;
 
-    fn spoiled(spoil: impl FnOnce(&mut State)) -> String {
+    fn violation_after(corrupt: impl FnOnce(&mut State)) -> String {
         let mut log = Log::three();
         log.run();
         log.assign(0);
         assert_eq!(consistent(&log.state), Ok(()));
-        spoil(&mut log.state);
+        corrupt(&mut log.state);
         consistent(&log.state).unwrap_err().what
     }
 
     #[test]
     fn a_third_lease_set_is_found() {
-        let what = spoiled(|s| {
+        let what = violation_after(|s| {
             let members = s.raft_voters.clone();
             s.lease_sets.extend([(SetId(1), members.clone()), (SetId(2), members)]);
         });
@@ -170,39 +170,39 @@ mod tests {
 
     #[test]
     fn an_owner_without_a_live_session_is_found() {
-        let what = spoiled(|s| s.sessions.retain(|_, session| session.node != NodeId(1)));
+        let what = violation_after(|s| s.sessions.retain(|_, session| session.node != NodeId(1)));
         assert!(what.contains("which is not live"), "{what}");
     }
 
     #[test]
     fn two_sessions_of_a_node_are_found() {
         let second = Session { node: NodeId(1), nonce: Nonce(0), ttl: Millis(400) };
-        let what = spoiled(|s| s.sessions.extend([(SessionId(1), second)]));
+        let what = violation_after(|s| s.sessions.extend([(SessionId(1), second)]));
         assert!(what.contains("two live sessions"), "{what}");
     }
 
     #[test]
     fn a_node_that_is_down_with_a_session_or_without_being_a_member_is_found() {
         for node in [NodeId(1), NodeId(99)] {
-            let what = spoiled(|s| s.down.extend([(node, WallMillis(0))]));
+            let what = violation_after(|s| s.down.extend([(node, WallMillis(0))]));
             assert!(what.contains("is marked down"), "{what}");
         }
     }
 
     #[test]
     fn an_owner_whose_token_is_not_the_last_is_found() {
-        let what = spoiled(|s| s.packages.get_mut(&p1()).unwrap().last_token = Token(1));
+        let what = violation_after(|s| s.packages.get_mut(&p1()).unwrap().last_token = Token(1));
         assert!(what.contains("not its last"), "{what}");
     }
 
     #[test]
-    fn a_coming_key_that_is_not_there_is_found() {
-        assert_eq!(spoiled(|s| s.rotation.coming = Some(7)), "the coming key is not the newest");
+    fn a_missing_pending_key_is_found() {
+        assert_eq!(violation_after(|s| s.rotation.coming = Some(7)), "the coming key is not the newest");
     }
 
     #[test]
     fn a_ledger_out_of_order_is_found() {
         let swapped = |s: &mut State| s.events = s.events.iter().rev().cloned().collect();
-        assert_eq!(spoiled(swapped), "the ledger is out of order");
+        assert_eq!(violation_after(swapped), "the ledger is out of order");
     }
 }

@@ -74,21 +74,21 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_act_one_after_the_other_are_one_actor() {
+    fn consecutive_periods_do_not_violate_the_invariant() {
         assert_eq!(one_actor(&[period("p", 2, 10, 20), period("p", 1, 0, 10), period("q", 3, 5, 15)]), Ok(()));
         assert_eq!(one_actor(&[period("p", 1, 0, 10), period("p", 1, 5, 15)]), Ok(()), "one node is one actor");
         assert_eq!(one_actor(&[period("p", 1, 0, 10), period("p", 2, 5, 5)]), Ok(()), "no time is no act");
     }
 
     #[test]
-    fn two_nodes_at_one_instant_are_not() {
+    fn overlapping_periods_of_two_nodes_are_found() {
         let error = one_actor(&[period("p", 2, 9, 20), period("p", 1, 0, 10)]).unwrap_err();
         assert_eq!(error.invariant, "I1");
         assert!(error.what.contains("nodes 1 (token 0) and 2 (token 9)"), "{error}");
     }
 
     #[test]
-    fn a_long_period_behind_shorter_ones_is_not_lost_sight_of() {
+    fn an_overlap_with_a_long_period_is_found_despite_shorter_ones() {
         let long = period("p", 1, 0, 100);
         assert!(one_actor(&[long.clone(), period("p", 1, 10, 20), period("p", 2, 90, 95)]).is_err());
         assert!(one_actor(&[long, period("p", 1, 10, 200), period("p", 2, 150, 160)]).is_err());

@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_used_twice_or_taken_back_is_found() {
+    fn a_reused_or_decreased_token_is_found() {
         let mut log = Log::three();
         log.run();
         log.assign(0);

@@ -74,15 +74,15 @@ pub(crate) fn attempt_limit(devices: &[LeveledDevice]) -> Millis {
 /// One result for a node from those of its devices, which are in the same order. Failures take precedence, unless a
 /// whole level is off: a management controller does not answer while its outlets are off.
 pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: Vec<FenceSaid>) -> FenceSaid {
-    let is_off = |said: &FenceSaid| verb == FenceVerb::Status && said.expect(verb.word(), CODE_OFF).is_ok();
-    if results.len() <= 1 || results.iter().all(|said| *said == FenceSaid::Absent) {
+    let is_off = |result: &FenceSaid| verb == FenceVerb::Status && result.expect(verb.word(), CODE_OFF).is_ok();
+    if results.len() <= 1 || results.iter().all(|result| *result == FenceSaid::Absent) {
         return results.pop().unwrap_or(FenceSaid::Absent);
     }
-    let failure = |(number, said): (usize, &FenceSaid)| {
-        Some(format!("device {number}: {}", said.expect(verb.word(), CODE_ON).err()?))
+    let failure = |(number, result): (usize, &FenceSaid)| {
+        Some(format!("device {number}: {}", result.expect(verb.word(), CODE_ON).err()?))
     };
-    let failures: Vec<String> = (1..).zip(&results).filter(|(_, said)| !is_off(said)).filter_map(failure).collect();
-    let all_off = |level: u8| devices.iter().zip(&results).all(|(one, said)| one.level != level || is_off(said));
+    let failures: Vec<String> = (1..).zip(&results).filter(|(_, result)| !is_off(result)).filter_map(failure).collect();
+    let all_off = |level: u8| devices.iter().zip(&results).all(|(one, result)| one.level != level || is_off(result));
     if devices.iter().any(|one| all_off(one.level)) {
         return FenceSaid::Ran { code: CODE_OFF, output: failures.join("; ") };
     }
@@ -90,7 +90,8 @@ pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: V
         return FenceSaid::Failed { why: failures.join("; ") };
     }
     // An outlet that is off while the node has power may be the wrong plug.
-    let off = (1..).zip(&results).filter(|(_, said)| is_off(said)).map(|(number, _)| format!("device {number} is off"));
+    let off =
+        (1..).zip(&results).filter(|(_, result)| is_off(result)).map(|(number, _)| format!("device {number} is off"));
     FenceSaid::Ran { code: CODE_ON, output: off.collect::<Vec<_>>().join(", ") }
 }
 

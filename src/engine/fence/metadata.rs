@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn every_wrong_option_is_told_at_once() {
+    fn all_invalid_options_are_reported_together() {
         let read = Metadata::read(SOME).unwrap();
         let problems = read.problems(&device(&["usernam", "zzz"], FenceAction::Reboot));
         assert_eq!(problems.len(), 4, "{problems:?}");
@@ -172,14 +172,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_borne(text in "(<|>|=|'|\"|/| |parameter|action|name|content|default|ä|[a-z]){0,60}") {
+        fn arbitrary_text_does_not_panic(text in "(<|>|=|'|\"|/| |parameter|action|name|content|default|ä|[a-z]){0,60}") {
             let read = Metadata::read(&text);
             prop_assert!(read.is_none_or(|read| !read.actions.is_empty()));
         }
     }
 
     #[test]
-    fn whatever_is_no_metadata_is_none() {
+    fn invalid_metadata_yields_none() {
         for text in
             ["", "<", "<<<>>>", "Traceback (most recent call last):", "<parameter>", "<action name=>", "<a b='c"]
         {

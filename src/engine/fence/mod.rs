@@ -232,7 +232,7 @@ impl State {
     pub fn fence_wait(&self, package: &PackageName) -> Option<String> {
         let awaiting = self.awaiting.get(package)?;
         let node = self.name_of(awaiting.node);
-        let stands = match self.fencing.get(&awaiting.node) {
+        let progress = match self.fencing.get(&awaiting.node) {
             _ if !self.fence_devices.contains_key(&awaiting.node) => "its fence device was deleted".to_owned(),
             Some(fencing) if fencing.under_way => "in progress".to_owned(),
             Some(Fencing { by_order: true, failure: Some(why), .. }) => {
@@ -242,7 +242,7 @@ impl State {
             Some(_) | None => "about to start".to_owned(),
         };
         Some(format!(
-            "waiting until {node} is fenced ({stands}); if you have verified that {node} is off, run `pkgctl fence \
+            "waiting until {node} is fenced ({progress}); if you have verified that {node} is off, run `pkgctl fence \
              confirm {node}`"
         ))
     }
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn no_secret_is_shown_by_any_way_of_showing() {
+    fn debug_masked_and_censor_all_hide_secrets() {
         let device = device(&[("ip", "10.0.0.9"), ("passwd", "hunter2"), ("u", "https://a:tr0ub@b"), ("apikey", "k9")]);
         let said = device.censor("login failed for admin:hunter2 (k9) and tr0ub");
         for shown in [format!("{device:?}"), format!("{:?}", device.masked()), said] {
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_agent_could_be_told_is_told_all_at_once() {
+    fn all_problems_of_a_device_are_reported_together() {
         let mut bad = device(&[("ip", "a\nb"), ("action", "on"), ("x y", "1")]);
         bad.agent = "fence_ipmilan".to_owned();
         bad.timeout = Millis(0);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_that_no_agent_can_keep_is_refused() {
+    fn a_timeout_out_of_range_is_refused() {
         for (ms, good) in [(1, false), (999, false), (1_000, true), (600_000, true), (600_001, false)] {
             let problems = FenceDevice { timeout: Millis(ms), ..device(&[]) }.problems();
             assert_eq!(problems.is_empty(), good, "{ms}: {problems:?}");
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_come_more_and_more_rarely() {
+    fn the_retry_pause_doubles_up_to_its_limit() {
         let pause = |failures| Fencing { failures, ..Fencing::default() }.pause();
         assert_eq!([1, 2, 3, 5, 6, u32::MAX].map(|n| pause(n).0 / 1000), [5, 10, 20, 80, 80, 80]);
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 /// Displayed in place of a secret.
 pub const MASK: &str = "********";
 /// Separates a URL's scheme from its authority.
-const MARK: &str = "://";
+const SCHEME_END: &str = "://";
 
 /// Whether an option's value is never shown.
 pub fn is_secret(option: &str) -> bool {
@@ -50,17 +50,17 @@ fn without_url_secrets(text: &str) -> String {
 /// The byte ranges of the URL passwords in `text`, in order.
 fn url_secrets(text: &str) -> Vec<Range<usize>> {
     let mut found: Vec<Range<usize>> = Vec::new();
-    for (mark, _) in text.match_indices(MARK) {
+    for (mark, _) in text.match_indices(SCHEME_END) {
         let from = found.last().map_or(0, |last| last.end);
         found.extend(url_secret(text, mark).filter(|at| at.start >= from));
     }
     found
 }
 
-/// The password of the URL whose [`MARK`] is at offset `mark`. `ssh://root@host` has none; in `https://token@host` it
-/// is `token`.
+/// The password of the URL whose [`SCHEME_END`] is at offset `mark`. `ssh://root@host` has none; in
+/// `https://token@host` it is `token`.
 fn url_secret(text: &str, mark: usize) -> Option<Range<usize>> {
-    let start = mark + MARK.len();
+    let start = mark + SCHEME_END.len();
     let url = text[start..].split(char::is_whitespace).next()?;
     let authority = url.split(['/', '?', '#']).next()?;
     let user = match authority.rfind('@') {
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_urls_password_is_struck_wherever_an_agent_repeats_it_as_written_or_as_meant() {
+    fn a_url_password_is_masked_in_encoded_and_decoded_form() {
         let secrets = secrets_of("url", "https://admin:hunter%2f2@bmc");
         let said = strike("no login as admin with hunter/2 (hunter%2f2)", secrets.iter().map(String::as_str));
         assert_eq!(said, "no login as admin with ******** (********)");
@@ -124,7 +124,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_borne_and_once_struck_stays_as_it_is(text in "(http|s|://|:|@|/|%|#| |ä|4|[a-z]){0,40}") {
+        fn masking_never_panics_and_is_idempotent(text in "(http|s|://|:|@|/|%|#| |ä|4|[a-z]){0,40}") {
             let once = without_url_secrets(&text);
             prop_assert_eq!(without_url_secrets(&once), once.clone());
             drop(secrets_of("x", &text));

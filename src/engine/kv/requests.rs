@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_program_without_fingerprints_remembered_goes_by_the_name_alone_and_it_reads_what_is_remembered_now() {
+    fn stored_requests_are_compatible_with_versions_without_fingerprints() {
         #[derive(Serialize, Deserialize, PartialEq, Debug)]
         struct Older {
             outcomes: OrdMap<RequestId, Outcome>,
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn long_answers_are_forgotten_sooner_and_a_copy_from_a_snapshot_forgets_the_same() {
+    fn large_outcomes_are_evicted_sooner_also_after_a_snapshot() {
         let value = vec![b'x'; VALUE_MAX_BYTES];
         let found = |n: u64| Kept { value: value.as_slice().into(), revision: LogIndex(n) };
         let unmet = |n| Unmet { at: 0, key: Key::new("k").unwrap(), found: Some(found(n)) };

@@ -91,7 +91,7 @@ fn numbers_compare_as_numbers_of_any_length_and_the_rest_as_bytes() {
 }
 
 #[test]
-fn a_condition_that_does_not_hold_is_named_with_what_was_found_and_the_other_changes_are_made() {
+fn an_unmet_condition_is_reported_and_the_else_branch_runs() {
     let mut tree = tree(&[("k", "5")]);
     let condition = |test| Condition { key: key("k"), test };
     let txn = Txn {
@@ -119,7 +119,7 @@ fn a_condition_that_does_not_hold_is_named_with_what_was_found_and_the_other_cha
 }
 
 #[test]
-fn a_value_keeps_who_made_it_and_who_wrote_it_last() {
+fn an_item_records_its_creation_and_last_write() {
     let mut tree = tree(&[("k", "1")]);
     let (outcome, _) = tree.carry_out(&then(vec![put("k", "2")]), LogIndex(9)).unwrap();
     assert_eq!(outcome.changed, [Changed::Put { replaced: Some(LogIndex(1)) }]);
@@ -159,7 +159,7 @@ fn a_repeated_request_is_answered_as_before_and_not_carried_out_again() {
 }
 
 #[test]
-fn what_is_too_large_is_refused_whole() {
+fn an_oversized_transaction_is_refused_entirely() {
     let mut tree = tree(&[("k", "1")]);
     let before = tree.clone();
     let large = "x".repeat(VALUE_MAX_BYTES + 1);
@@ -177,7 +177,7 @@ fn what_is_too_large_is_refused_whole() {
 }
 
 #[test]
-fn a_full_tree_takes_no_more_and_stays_as_it_was_but_can_be_emptied() {
+fn a_full_tree_refuses_growth_but_allows_deletion() {
     let mut tree = Tree::default();
     let value = "x".repeat(VALUE_MAX_BYTES);
     let mut index = 0;
@@ -199,7 +199,7 @@ fn a_full_tree_takes_no_more_and_stays_as_it_was_but_can_be_emptied() {
 }
 
 #[test]
-fn signs_and_requests_are_read_and_written_alike() {
+fn operators_and_request_ids_round_trip() {
     for (sign, compare) in Compare::SIGNS {
         assert_eq!((compare.to_string().as_str(), sign.parse()), (sign, Ok(compare)));
     }
@@ -224,7 +224,7 @@ fn change() -> impl Strategy<Value = Change> {
 
 proptest! {
     #[test]
-    fn the_bytes_are_counted_and_a_tree_comes_back_from_its_own(
+    fn the_size_is_accurate_and_the_tree_round_trips(
         changes in proptest::collection::vec(change(), 0..40),
     ) {
         let mut tree = Tree::default();

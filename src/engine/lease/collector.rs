@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_timeline_says_how_long_noticing_and_agreeing_took() {
+    fn the_timeline_reports_detection_and_agreement_times() {
         let timeline = collector(&[(1, 11), (2, 12), (2, 12)]).timeline();
         assert_eq!(timeline, Timeline { noticed: Millis(375), agreed: Millis(26) });
     }

@@ -104,14 +104,14 @@ impl Knowledge {
             }
             Learn::Step { index, facts } if index.0 == self.index.0 + 1 => {
                 self.index = index;
-                facts.into_iter().for_each(|fact| self.take(fact));
+                facts.into_iter().for_each(|fact| self.apply_fact(fact));
                 true
             }
             Learn::Whole(_) | Learn::Step { .. } => false,
         }
     }
 
-    fn take(&mut self, fact: Fact) {
+    fn apply_fact(&mut self, fact: Fact) {
         match fact {
             Fact::Registered { session, node, nonce, ttl } => {
                 self.sessions.insert(session, KnownSession { node, nonce, ttl, timed: self.index });
@@ -164,7 +164,7 @@ mod tests {
 
     /// A keeper that starts while its agent applies entries can receive one of them before the whole prefix.
     #[test]
-    fn an_entry_that_does_not_follow_is_not_taken_and_the_whole_that_comes_after_it_is() {
+    fn an_entry_after_a_gap_is_ignored_and_a_whole_prefix_is_accepted() {
         let mut known = Knowledge::default();
         let members: BTreeSet<NodeId> = [NodeId(1)].into();
         let added = |set| Fact::SetAdded { set: SetId(set), members: [NodeId(1)].into() };

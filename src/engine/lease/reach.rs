@@ -15,11 +15,11 @@ pub const WORD_LASTS: Duration = Duration::from_secs(3);
 /// Which keepers each host reached, and which of those reported that they are ready.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reach {
-    words: BTreeMap<NodeId, Word>,
+    reports: BTreeMap<NodeId, HostReport>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Word {
+struct HostReport {
     asked: VoterTime,
     keepers: BTreeMap<NodeId, bool>,
 }
@@ -27,26 +27,26 @@ struct Word {
 impl Reach {
     /// Stores a host's reply to the request sent at `asked`. `keepers` maps each reached keeper to its readiness.
     pub fn heard(&mut self, host: NodeId, keepers: BTreeMap<NodeId, bool>, asked: VoterTime) {
-        let newer = self.words.get(&host).is_none_or(|word| word.asked <= asked);
+        let newer = self.reports.get(&host).is_none_or(|report| report.asked <= asked);
         if newer {
-            self.words.insert(host, Word { asked, keepers });
+            self.reports.insert(host, HostReport { asked, keepers });
         }
     }
 
     /// Drops reports older than [`WORD_LASTS`].
     pub fn forget_old(&mut self, now: VoterTime) {
-        self.words.retain(|_, word| now.since(word.asked) < WORD_LASTS);
+        self.reports.retain(|_, report| now.since(report.asked) < WORD_LASTS);
     }
 
     /// Keepers that some host found ready.
     pub fn ready(&self) -> BTreeSet<NodeId> {
-        let each = self.words.values().flat_map(|word| &word.keepers);
+        let each = self.reports.values().flat_map(|report| &report.keepers);
         each.filter(|(_, ready)| **ready).map(|(id, _)| *id).collect()
     }
 
     /// The keepers that each host reached.
     pub fn reached(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
-        self.words.iter().map(|(host, word)| (*host, word.keepers.keys().copied().collect())).collect()
+        self.reports.iter().map(|(host, report)| (*host, report.keepers.keys().copied().collect())).collect()
     }
 }
 
@@ -124,22 +124,22 @@ pub fn may_add(
     reach: &BTreeMap<NodeId, BTreeSet<NodeId>>,
 ) -> Result<(), Missing> {
     let name = |id: &NodeId| state.name_of(*id);
-    let can = |id: &&NodeId| state.voter_lives.contains_key(id) && ready.contains(id);
+    let is_ready = |id: &&NodeId| state.voter_lives.contains_key(id) && ready.contains(id);
     let old = |id: &&NodeId| state.lease_sets.values().next_back().is_some_and(|set| set.contains(id));
-    if let Some(newcomer) = members.iter().find(|id| !old(id) && !can(id)) {
+    if let Some(newcomer) = members.iter().find(|id| !old(id) && !is_ready(id)) {
         return Err(Missing::Newcomer { name: name(newcomer) });
     }
     let needed = majority(members.len());
-    let able: BTreeSet<NodeId> = members.iter().filter(can).copied().collect();
-    if able.len() < needed {
-        let others = members.difference(&able).map(name).collect();
-        return Err(Missing::Majority { ready: able.len(), needed, others });
+    let ready_members: BTreeSet<NodeId> = members.iter().filter(is_ready).copied().collect();
+    if ready_members.len() < needed {
+        let others = members.difference(&ready_members).map(name).collect();
+        return Err(Missing::Majority { ready: ready_members.len(), needed, others });
     }
     for host in state.sessions.values().map(|session| session.node).collect::<BTreeSet<_>>() {
         let Some(of) = reach.get(&host) else { return Err(Missing::Word { name: name(&host) }) };
-        let reached = of.intersection(&able).count();
+        let reached = of.intersection(&ready_members).count();
         if reached < needed {
-            let others = able.difference(of).map(name).collect();
+            let others = ready_members.difference(of).map(name).collect();
             return Err(Missing::Host { name: name(&host), reached, needed, others });
         }
     }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_two_dead_nodes_can_be_given_up_without_the_other() {
+    fn one_of_two_dead_nodes_can_be_removed() {
         let state = state(&[1, 2, 3, 4, 5], &[1, 2, 3]);
         assert_eq!(ask(&state, &[1, 2, 3, 4], &[1, 2, 3]), Ok(()));
         let missing = ask(&state, &[1, 2, 3, 4], &[1, 2]).unwrap_err();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_counts_for_a_while_and_an_older_one_does_not_replace_it() {
+    fn reports_expire_and_an_older_one_does_not_replace_a_newer_one() {
         let at = VoterTime::from_millis;
         let mut reach = Reach::default();
         let says = |keepers: &[(u64, bool)]| keepers.iter().map(|(id, ready)| (NodeId(*id), *ready)).collect();

@@ -11,18 +11,17 @@ use crate::engine::{Command, NodeId, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// The minimum time that a package stays on a node before a failback.
-const RESTS: Millis = Millis(60_000);
-/// Minutes per day.
-const DAY: u64 = 24 * 60;
+const FAILBACK_UPTIME_MIN: Millis = Millis(60_000);
+const DAY_MINUTES: u64 = 24 * 60;
 const MINUTE_MS: u64 = 60_000;
 
 /// Ends maintenance and drains whose period has expired.
 pub(super) fn end_directives(state: &State, seen: &Observations, plan: &mut Plan) {
-    for (scope, word) in state.worked_on().into_iter().filter(|(_, word)| word.is_over(seen.wall)) {
-        let why = format!("the maintenance period that {} set for {scope} has expired", word.by);
+    for (scope, directive) in state.worked_on().into_iter().filter(|(_, directive)| directive.is_over(seen.wall)) {
+        let why = format!("the maintenance period that {} set for {scope} has expired", directive.by);
         plan.decisions.push(Decision { step: Step::Propose(Command::EndMaintenance { scope }), why });
     }
-    for (node, drained) in state.drained.iter().filter(|(_, word)| word.is_over(seen.wall)) {
+    for (node, drained) in state.drained.iter().filter(|(_, directive)| directive.is_over(seen.wall)) {
         let Some(member) = state.nodes.get(node) else { continue };
         let command = Command::UndrainNode { node: member.name.clone() };
         let why = format!("the drain period set by {} has expired", drained.by);
@@ -31,15 +30,15 @@ pub(super) fn end_directives(state: &State, seen: &Observations, plan: &mut Plan
 }
 
 /// Moves packages with automatic failback to a more preferred node once it has been healthy for long enough.
-pub(super) fn go_home(draft: &mut Draft<'_>, plan: &mut Plan) {
-    let minute = u16::try_from(draft.seen.wall.0 / MINUTE_MS % DAY).unwrap_or_default();
+pub(super) fn fail_back(draft: &mut Draft<'_>, plan: &mut Plan) {
+    let minute = u16::try_from(draft.seen.wall.0 / MINUTE_MS % DAY_MINUTES).unwrap_or_default();
     // A package with a `with` dependency follows that package instead.
     let is_open = |entry: &PackageEntry| {
         entry.definition.wishes.failback.is_open(minute) && entry.definition.wishes.with.is_empty()
     };
     let wishes = draft.wanted().into_iter().filter(|(_, entry)| is_open(entry));
     for (name, entry) in wishes.collect::<Vec<_>>() {
-        let Some(owner) = resting(entry, draft.seen.wall) else { continue };
+        let Some(owner) = stable_owner(entry, draft.seen.wall) else { continue };
         let rank = |name: &NodeName| entry.definition.nodes.iter().position(|node| node == name);
         let Some(from) = draft.state.nodes.get(&owner.node).map(|member| member.name.clone()) else { continue };
         let stranded = stranded(draft.state, entry, &draft.occupancy, owner.node);
@@ -52,17 +51,17 @@ pub(super) fn go_home(draft: &mut Draft<'_>, plan: &mut Plan) {
         let Some(to) = draft.place(entry).candidates.iter().find(better).cloned() else { continue };
         draft.occupancy.put(entry, to.node);
         let why = Reason::Home { owner: from, next: to.name };
-        let said = why.to_string();
+        let explanation = why.to_string();
         let command = Command::MovePackage { package: name.clone(), token: owner.token, to: to.node, why };
-        plan.decisions.push(Decision { step: Step::Propose(command), why: said });
+        plan.decisions.push(Decision { step: Step::Propose(command), why: explanation });
     }
 }
 
-/// The owner, if the package is running, has been there for [`RESTS`], and is not about to leave.
-fn resting(entry: &PackageEntry, now: WallMillis) -> Option<&Ownership> {
+/// The owner, if the package is running, has been there for [`FAILBACK_UPTIME_MIN`], and is not about to leave.
+fn stable_owner(entry: &PackageEntry, now: WallMillis) -> Option<&Ownership> {
     let runs = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
     entry.owner.as_ref().filter(|owner| {
-        runs && owner.moving_to.is_none() && owner.gives_way.is_none() && is_over(RESTS, owner.since, now)
+        runs && owner.moving_to.is_none() && owner.gives_way.is_none() && is_over(FAILBACK_UPTIME_MIN, owner.since, now)
     })
 }
 
@@ -84,7 +83,7 @@ fn is_proven(draft: &Draft<'_>, entry: &PackageEntry, to: &Candidate) -> bool {
 
 /// Preempts less important packages on a node where `entry` could otherwise run. Returns a note that names the stopping
 /// packages, or `None` if preemption would not help.
-pub(super) fn make_room<'s>(
+pub(super) fn preempt<'s>(
     draft: &mut Draft<'s>,
     entry: &'s PackageEntry,
     placement: &Placement,
@@ -96,7 +95,7 @@ pub(super) fn make_room<'s>(
     let options = full.filter(|ruled| !entry.failures.contains_key(&ruled.name)).filter_map(|ruled| {
         let node = state.node_named(&ruled.name).filter(|node| unreached(state, entry, *node).is_none())?;
         let is_ready = draft.preflight().can_start(entry, node).is_ok();
-        Some((ruled, node, in_the_way(draft, entry, node).filter(|_| is_ready)?))
+        Some((ruled, node, choose_victims(draft, entry, node).filter(|_| is_ready)?))
     });
     // Prefer the node whose victims have the lowest priority, and then the one with the fewest.
     let cost = |(_, _, victims): &(_, _, Vec<(&PackageName, _)>)| {
@@ -115,9 +114,9 @@ pub(super) fn make_room<'s>(
             continue;
         }
         let why = Reason::GivesWay { to: entry.definition.name.clone(), node: ruled.name.clone() };
-        let said = why.to_string();
+        let explanation = why.to_string();
         let command = Command::GiveWay { package: name.clone(), token: owner.token, why };
-        plan.decisions.push(Decision { step: Step::Propose(command), why: said });
+        plan.decisions.push(Decision { step: Step::Propose(command), why: explanation });
     }
     draft.occupancy.put(entry, node);
     Some(format!("{who} to free capacity on {}", ruled.name))
@@ -129,7 +128,7 @@ fn state_priority(state: &State, name: &PackageName) -> i32 {
 
 /// A minimal set of lower-priority packages that must stop for `entry` to fit on `node`, least important first. Returns
 /// `None` if stopping all of them is not enough.
-fn in_the_way<'s>(
+fn choose_victims<'s>(
     draft: &Draft<'s>,
     entry: &PackageEntry,
     node: NodeId,

@@ -41,7 +41,7 @@ fn is_due(limit: Millis, fencing: &Fencing, seen: &Observations) -> bool {
 /// The nodes that may run the fence agent: all that are up, except the target. The leader comes first, and each failure
 /// rotates the order, because the device may be unreachable from only one node.
 fn executors(state: &State, seen: &Observations, node: NodeId) -> Vec<NodeId> {
-    let mut there: Vec<NodeId> = state.present(&seen.away()).into_iter().filter(|id| *id != node).collect();
+    let mut there: Vec<NodeId> = state.present(&seen.presumed_down()).into_iter().filter(|id| *id != node).collect();
     there.sort_by_key(|id| (Some(*id) != seen.me, *id));
     if !there.is_empty() {
         let failures = state.fencing.get(&node).map_or(0, |fencing| fencing.failures as usize);

@@ -150,10 +150,10 @@ fn finish(seen: &Observations) -> Option<Decision> {
 /// Raft's voters, except those that are ready for removal. A node keeps its votes while it owns packages, so that a
 /// stalled removal costs no redundancy.
 fn staying(state: &State) -> BTreeSet<NodeId> {
-    state.raft_voters.iter().filter(|id| !given_up(state, **id)).copied().collect()
+    state.raft_voters.iter().filter(|id| !is_removable(state, **id)).copied().collect()
 }
 
-fn given_up(state: &State, node: NodeId) -> bool {
+fn is_removable(state: &State, node: NodeId) -> bool {
     state.leaving.contains(&node) && state.is_idle(node)
 }
 
@@ -162,7 +162,7 @@ fn remove(state: &State, seen: &Observations) -> Option<Decision> {
     if seen.raft_changing {
         return None;
     }
-    let node = *state.leaving.iter().find(|node| given_up(state, **node))?;
+    let node = *state.leaving.iter().find(|node| is_removable(state, **node))?;
     let name = state.name_of(node);
     if state.raft_voters.contains(&node) || seen.learners.contains(&node) {
         let why = format!("{name} is being removed and is no longer needed to grant leases");
@@ -208,7 +208,7 @@ fn next_set(state: &State, seen: &Observations) -> Option<Decision> {
 /// Promotes one caught-up learner, provided that the lease sets are current and all voters are up. With a voter down, a
 /// promotion would only raise the required majority, and no lease set could follow.
 fn grow(state: &State, seen: &Observations) -> Option<Decision> {
-    if seen.raft_changing || !staying(state).is_subset(&state.present(&seen.away())) {
+    if seen.raft_changing || !staying(state).is_subset(&state.present(&seen.presumed_down())) {
         return None;
     }
     let joined = |node: &&NodeId| {

@@ -93,13 +93,13 @@ pub struct Agreement {
 
 impl Observations {
     /// The sessions whose nodes are presumed down.
-    fn away(&self) -> BTreeSet<SessionId> {
+    fn presumed_down(&self) -> BTreeSet<SessionId> {
         if self.deaf { self.agreed.keys().copied().collect() } else { self.silent.clone() }
     }
 
     /// The sessions that must not receive packages.
     fn barred(&self) -> Barred {
-        Barred::new(self.newest, &self.arriving, &self.unleased, &self.away())
+        Barred::new(self.newest, &self.arriving, &self.unleased, &self.presumed_down())
     }
 }
 
@@ -108,14 +108,14 @@ pub fn plan(state: &State, seen: &Observations) -> Plan {
     let mut plan = Plan::default();
     if state.cluster.is_some() {
         let mut draft = Draft::of(state, seen);
-        packages::expire_silent(&mut draft, &mut plan);
-        packages::forget_old_failures(state, seen, &mut plan);
-        packages::keep_who_stays(state, seen, &mut plan);
+        packages::expire_unresponsive(&mut draft, &mut plan);
+        packages::clear_old_failures(state, seen, &mut plan);
+        packages::cancel_stale_shutdowns(state, seen, &mut plan);
         constraints::end_directives(state, seen, &mut plan);
         packages::drain(&mut draft, &mut plan);
         companions::rescue(&mut draft, &mut plan);
         packages::assign_unowned(&mut draft, &mut plan);
-        constraints::go_home(&mut draft, &mut plan);
+        constraints::fail_back(&mut draft, &mut plan);
         fencing::fence(state, seen, &mut plan);
         membership::follow(state, seen, &mut plan);
         keys::rotate(state, &mut plan);

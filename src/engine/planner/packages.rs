@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::constraints::make_room;
+use super::constraints::preempt;
 use super::{Decision, Draft, ENDING_LASTS, FAILURE_LASTS, Note, Observations, Plan, Step};
 use crate::engine::command::Takeover;
 use crate::engine::dependencies::{bases, companions, is_leaving, lack, survives};
@@ -21,7 +21,7 @@ use crate::package::{Millis, NodeName, PackageName, Preference};
 /// Longer than a node takes to change its verdict on a `ping` address.
 const PINGS_SETTLE: Millis = Millis::from_secs(4);
 /// How long the preferred node or the owner is awaited after every-node resources became healthy on another node.
-const QUICKER_BY: Millis = Millis(1000);
+const HEALTH_GRACE: Millis = Millis(1000);
 
 /// How long placement waits for a node to return after its session has ended.
 const RETURNS_WITHIN: Millis = Millis(5_000);
@@ -29,14 +29,14 @@ const RETURNS_WITHIN: Millis = Millis(5_000);
 /// A package that has had no owner for this long is waiting for a place, and no longer failing over.
 const WAITING_AFTER: Millis = Millis(5_000);
 
-/// Moves off unreachable nodes are suspended only if at least this many happened within [`BRAKE`].
-const BRAKE_MIN: usize = 4;
-const BRAKE: Millis = Millis(60_000);
-const BRAKED: &str = "more than half of all packages moved within a minute because their nodes could not serve \
+/// Moves off unreachable nodes are suspended only if at least this many happened within [`MOVE_STORM_WINDOW`].
+const MOVE_STORM_MIN: usize = 4;
+const MOVE_STORM_WINDOW: Millis = Millis(60_000);
+const STORM_NOTE: &str = "more than half of all packages moved within a minute because their nodes could not serve \
      clients, which suggests a network fault; such moves are suspended for up to a minute";
 
 /// Collects agreements for each unresponsive session, and then proposes its expiry together with the takeovers.
-pub(super) fn expire_silent(draft: &mut Draft<'_>, plan: &mut Plan) {
+pub(super) fn expire_unresponsive(draft: &mut Draft<'_>, plan: &mut Plan) {
     let (state, seen) = (draft.state, draft.seen);
     for (session, of) in state.sessions.iter().filter(|(id, _)| seen.silent.contains(*id) && !state.keeps_running(**id))
     {
@@ -98,7 +98,7 @@ fn takeovers(draft: &mut Draft<'_>, session: SessionId) -> Vec<Takeover> {
 pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
     let (state, seen) = (draft.state, draft.seen);
     let mut moved = BTreeSet::new();
-    let (is_braked, crowded) = (is_braked(draft), crowded(draft));
+    let (moves_suspended, crowded) = (moves_suspended(draft), crowded(draft));
     for (name, entry) in draft.wanted() {
         let Some(owner) = entry.owner.as_ref().filter(|owner| draft.barred.get(owner.session).is_none()) else {
             continue;
@@ -107,11 +107,11 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
         let stops =
             || lack(state, entry).is_some() || bases(state, entry).iter().any(|b| moved.contains(&b.definition.name));
         let follows = !entry.definition.wishes.with.is_empty() || stops();
-        let in_the_way = crowded.get(name).cloned().map(Away::Leaves);
-        let Some(away) = why_away(state, entry, owner).or(in_the_way).filter(|_| !follows) else { continue };
-        let only_reached = matches!(away, Away::Unreached(_));
-        if only_reached && is_braked {
-            plan.notes.push(Note { package: name.clone(), why: BRAKED.to_owned() });
+        let in_the_way = crowded.get(name).cloned().map(MoveCause::Leaves);
+        let Some(cause) = move_cause(state, entry, owner).or(in_the_way).filter(|_| !follows) else { continue };
+        let only_reached = matches!(cause, MoveCause::Unreached(_));
+        if only_reached && moves_suspended {
+            plan.notes.push(Note { package: name.clone(), why: STORM_NOTE.to_owned() });
             continue;
         }
         if only_reached && seen.links_settle && no_link(state, entry, owner.node).is_some() {
@@ -140,29 +140,29 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
             // From level 3 on, a drain preempts no other package. Before that, it does so only for a package without
             // dependents.
             let may_preempt = !is_drained || (state.level < Level::THIRD && entry.needed_by.is_empty());
-            if may_preempt && matches!(away, Away::Leaves(_)) {
-                make_room(draft, entry, &placement, plan);
+            if may_preempt && matches!(cause, MoveCause::Leaves(_)) {
+                preempt(draft, entry, &placement, plan);
             }
             continue;
         };
         let has_link = no_link(state, entry, owner.node).is_none();
         let is_coming = condition(entry, owner.node) == Some(LocalHealth::Coming);
-        if only_reached && has_link && is_coming && is_just_well(entry, to.node, seen.wall) {
+        if only_reached && has_link && is_coming && is_newly_healthy(entry, to.node, seen.wall) {
             continue;
         }
         if only_reached && has_link && stays_despite_ping(state, entry, [owner.node, to.node], seen.wall) {
             continue;
         }
         let Some(from) = state.nodes.get(&owner.node).map(|member| member.name.clone()) else { continue };
-        let why = match away {
-            Away::Leaves(obstacle) => Reason::Leaves { owner: from, obstacle, next: to.name.clone() },
-            Away::Unreached(why) => Reason::Unreached { owner: from, why, next: to.name.clone() },
+        let why = match cause {
+            MoveCause::Leaves(obstacle) => Reason::Leaves { owner: from, obstacle, next: to.name.clone() },
+            MoveCause::Unreached(why) => Reason::Unreached { owner: from, why, next: to.name.clone() },
         };
-        let said = why.to_string();
+        let explanation = why.to_string();
         draft.occupancy.put(entry, to.node);
         moved.insert(name);
         let command = Command::MovePackage { package: name.clone(), token: owner.token, to: to.node, why };
-        plan.decisions.push(Decision { step: Step::Propose(command), why: said });
+        plan.decisions.push(Decision { step: Step::Propose(command), why: explanation });
     }
 }
 
@@ -188,13 +188,15 @@ fn crowded<'s>(draft: &Draft<'s>) -> BTreeMap<&'s PackageName, Obstacle> {
 
 /// Whether so many packages have recently left unreachable nodes that a network fault is likely. On a flapping network,
 /// further moves only prolong the outage.
-fn is_braked(draft: &Draft<'_>) -> bool {
+fn moves_suspended(draft: &Draft<'_>) -> bool {
     let has_fled = |entry: &PackageEntry| {
         let owner = entry.owner.as_ref();
-        owner.is_some_and(|o| matches!(o.why, Reason::Unreached { .. }) && !is_over(BRAKE, o.since, draft.seen.wall))
+        owner.is_some_and(|o| {
+            matches!(o.why, Reason::Unreached { .. }) && !is_over(MOVE_STORM_WINDOW, o.since, draft.seen.wall)
+        })
     };
     let fled = draft.wanted.iter().filter(|(_, entry)| has_fled(entry)).count();
-    fled >= BRAKE_MIN && fled * 2 > draft.wanted.len()
+    fled >= MOVE_STORM_MIN && fled * 2 > draft.wanted.len()
 }
 
 /// Whether an owner that has lost its gateway keeps the package for now. When the gateway itself fails or returns, the nodes
@@ -207,21 +209,21 @@ fn stays_despite_ping(state: &State, entry: &PackageEntry, [owner, next]: [NodeI
 }
 
 /// Why a package is to leave its owner.
-enum Away {
+enum MoveCause {
     /// The owner is being vacated, or the package no longer fits there.
     Leaves(Obstacle),
     /// The owner cannot serve clients. The package moves only to a node that can.
     Unreached(String),
 }
 
-fn why_away(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<Away> {
-    let leaves = stays(state, owner.node).err().map(Away::Leaves);
+fn move_cause(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<MoveCause> {
+    let leaves = stays(state, owner.node).err().map(MoveCause::Leaves);
     let together = std::iter::once(entry).chain(companions(state, entry));
-    leaves.or_else(|| together.into_iter().find_map(|one| unreached(state, one, owner.node)).map(Away::Unreached))
+    leaves.or_else(|| together.into_iter().find_map(|one| unreached(state, one, owner.node)).map(MoveCause::Unreached))
 }
 
 /// Cancels the shutdown announcements of nodes that are still up after [`ENDING_LASTS`].
-pub(super) fn keep_who_stays(state: &State, seen: &Observations, plan: &mut Plan) {
+pub(super) fn cancel_stale_shutdowns(state: &State, seen: &Observations, plan: &mut Plan) {
     for (session, ending) in &state.ending {
         if is_over(ENDING_LASTS, ending.since, seen.wall) {
             let command = Command::SayEnding { session: *session, ends: false, stops: false };
@@ -263,9 +265,9 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
             plan.notes.push(Note { package: name.clone(), why });
             continue;
         }
-        if let Some(coming) = coming(entry, &placement, seen.wall) {
+        if let Some(node) = still_starting(entry, &placement, seen.wall) {
             let why = format!(
-                "the every-node resources are starting on {coming}; the package starts on a node where they are up"
+                "the every-node resources are starting on {node}; the package starts on a node where they are up"
             );
             plan.notes.push(Note { package: name.clone(), why });
             continue;
@@ -290,7 +292,7 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
                 }
             }
             None => {
-                let why = make_room(draft, entry, &placement, plan).unwrap_or_else(|| placement.nobody(entry));
+                let why = preempt(draft, entry, &placement, plan).unwrap_or_else(|| placement.nobody(entry));
                 plan.notes.push(Note { package: name.clone(), why });
             }
         }
@@ -324,19 +326,19 @@ fn awaited<'p>(draft: &Draft<'_>, entry: &PackageEntry, placement: &'p Placement
 
 /// A node that is worth waiting for because its every-node resources are starting for the first time. The wait lasts
 /// for their start timeout if no node is healthy, and is brief if a less preferred node already is.
-fn coming<'p>(entry: &PackageEntry, placement: &'p Placement, now: WallMillis) -> Option<&'p NodeName> {
-    let coming = placement.candidates.iter().find(|candidate| candidate.is_coming)?;
+fn still_starting<'p>(entry: &PackageEntry, placement: &'p Placement, now: WallMillis) -> Option<&'p NodeName> {
+    let still_starting = placement.candidates.iter().find(|candidate| candidate.is_coming)?;
     let rank = |candidate: &Candidate| entry.definition.nodes.iter().position(|name| *name == candidate.name);
     let is_waited_for = match placement.candidates.first().filter(|first| first.unreached.is_none()) {
         None => !is_over(first_start(entry), entry.unowned.as_ref().map_or(now, |cause| cause.since), now),
-        Some(well) => rank(coming) < rank(well) && is_just_well(entry, well.node, now),
+        Some(well) => rank(still_starting) < rank(well) && is_newly_healthy(entry, well.node, now),
     };
-    is_waited_for.then_some(&coming.name)
+    is_waited_for.then_some(&still_starting.name)
 }
 
 /// Whether the every-node resources on `node` became healthy so recently that other nodes may be about to follow.
-fn is_just_well(entry: &PackageEntry, node: NodeId, now: WallMillis) -> bool {
-    entry.every_node.get(&node).is_some_and(|report| !is_over(QUICKER_BY, report.since, now))
+fn is_newly_healthy(entry: &PackageEntry, node: NodeId, now: WallMillis) -> bool {
+    entry.every_node.get(&node).is_some_and(|report| !is_over(HEALTH_GRACE, report.since, now))
 }
 
 fn assign(name: &PackageName, entry: &PackageEntry, to: &Candidate) -> Decision {
@@ -350,14 +352,14 @@ fn assign(name: &PackageName, entry: &PackageEntry, to: &Candidate) -> Decision 
         Preference::Listed if preferred => Reason::Preferred { node },
         Preference::Listed => Reason::FirstEligible { node },
     };
-    let said = why.to_string();
+    let explanation = why.to_string();
     let command = Command::Assign { package: name.clone(), last: entry.last_token, session: to.session, why };
-    Decision { step: Step::Propose(command), why: said }
+    Decision { step: Step::Propose(command), why: explanation }
 }
 
 /// Makes failed nodes eligible again after their backoff, or after ten minutes at level 1. A failure that predates
 /// level 2 has no count, and is cleared immediately after the upgrade.
-pub(super) fn forget_old_failures(state: &State, seen: &Observations, plan: &mut Plan) {
+pub(super) fn clear_old_failures(state: &State, seen: &Observations, plan: &mut Plan) {
     let uncounted = if state.level >= Level::SECOND { Millis(0) } else { FAILURE_LASTS };
     for (package, entry) in &state.packages {
         for (node, eligibility) in &entry.eligibility {

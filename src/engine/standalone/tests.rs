@@ -14,7 +14,7 @@ fn put(log: &mut Log) {
 }
 
 #[test]
-fn definitions_keys_and_tokens_stay_and_whatever_entitles_anybody_goes() {
+fn definitions_and_data_are_kept_but_leases_and_credentials_are_dropped() {
     let mut log = Log::three();
     log.run();
     let token = log.assign(1);
@@ -54,7 +54,7 @@ fn definitions_keys_and_tokens_stay_and_whatever_entitles_anybody_goes() {
 }
 
 #[test]
-fn a_package_is_awaiting_with_what_to_do_and_who_owned_it_is_kept_in_words() {
+fn the_status_shows_the_missing_confirmations_and_then_the_last_owner() {
     let mut log = Log::three();
     log.run();
     log.assign(1);
@@ -74,7 +74,7 @@ fn a_package_is_awaiting_with_what_to_do_and_who_owned_it_is_kept_in_words() {
 }
 
 #[test]
-fn only_a_voter_among_several_goes_on_alone() {
+fn only_one_of_several_voters_can_be_forced_standalone() {
     let log = Log::three();
     let me = log.nodes[0];
     assert_eq!(go_standalone(&State::default(), me, alone()), Err(NotAlone::NoCluster));
@@ -85,7 +85,7 @@ fn only_a_voter_among_several_goes_on_alone() {
 }
 
 #[test]
-fn who_was_not_known_to_be_off_before_a_second_time_is_not_after_it() {
+fn unconfirmed_nodes_stay_unconfirmed_after_a_second_force_standalone() {
     let log = Log::three();
     let once = go_standalone(&log.state, log.nodes[0], alone()).unwrap();
     let (joined, first) = (NodeId(once.applied.0 + 5), once.nodes.values().next().unwrap().clone());
@@ -100,7 +100,7 @@ fn who_was_not_known_to_be_off_before_a_second_time_is_not_after_it() {
 }
 
 #[test]
-fn former_members_with_a_device_are_ordered_off_where_the_operator_wants_it() {
+fn former_members_with_a_device_are_powered_off_on_request() {
     let mut log = Log::three();
     let device = super::super::fence::FenceDevice {
         agent: "/usr/sbin/fence_x".into(),
@@ -117,7 +117,7 @@ fn former_members_with_a_device_are_ordered_off_where_the_operator_wants_it() {
 }
 
 #[test]
-fn a_cluster_id_of_the_family_folds_alike_and_is_another() {
+fn a_derived_cluster_id_differs_but_has_the_same_fold() {
     for (old, chance) in [(7, 0), (0x0102_0304_0506_0708, u64::MAX), (5, 5), (0xff00, 0x00ff)] {
         let (old, new) = (ClusterId(old), ClusterId(old).of_the_family(ClusterId(chance)));
         assert_ne!(old, new);

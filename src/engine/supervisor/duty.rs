@@ -55,7 +55,7 @@ impl Grounds {
     pub fn of(state: &State, node: NodeId, session: SessionId, entry: &PackageEntry) -> Option<Self> {
         let owner = entry.owner.as_ref().filter(|o| o.session == session)?;
         let yields = reason_to_yield(state, node, entry).is_some();
-        let hands_off = is_worked_on(state, entry);
+        let hands_off = in_maintenance(state, entry);
         let stage = rollout::stage(state, entry, Target::Owner);
         let can_return = state.origin(entry).is_some_and(|(origin, _)| {
             origin != node && !state.is_going_away(origin) && unreached(state, entry, origin).is_none()
@@ -69,7 +69,7 @@ impl Grounds {
         entry.definition.on(On::EveryNode).next()?;
         entry.eligibility.get(name)?;
         let yields = why_not_here(state, node, entry, name).is_some();
-        let hands_off = is_worked_on(state, entry);
+        let hands_off = in_maintenance(state, entry);
         let stage = rollout::stage(state, entry, Target::Node(node));
         Some(Self {
             token: Token::NONE,
@@ -103,7 +103,7 @@ pub fn duty(state: &State, node: NodeId, session: SessionId, entry: &PackageEntr
     let Some(owner) = entry.owner.as_ref().filter(|o| o.session == session) else { return Duty::None };
     let definition = Arc::new(rollout::definition(state, entry, Target::Owner).part(On::Owner));
     match reason_to_yield(state, node, entry) {
-        None => Duty::Own { token: owner.token, session, definition, hands_off: is_worked_on(state, entry) },
+        None => Duty::Own { token: owner.token, session, definition, hands_off: in_maintenance(state, entry) },
         Some(why) => Duty::Yield { token: owner.token, session, definition, why },
     }
 }
@@ -116,7 +116,7 @@ pub fn duty_everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Dut
     let (token, session) = (Token::NONE, SessionId::NONE);
     let definition = Arc::new(rollout::definition(state, entry, Target::Node(node)).part(On::EveryNode));
     match why_not_here(state, node, entry, &member.name) {
-        None => Duty::Own { token, session, definition, hands_off: is_worked_on(state, entry) },
+        None => Duty::Own { token, session, definition, hands_off: in_maintenance(state, entry) },
         Some(why) => Duty::Yield { token, session, definition, why },
     }
 }
@@ -144,7 +144,7 @@ fn why_not_here(state: &State, node: NodeId, entry: &PackageEntry, name: &NodeNa
     }
 }
 
-fn is_worked_on(state: &State, entry: &PackageEntry) -> bool {
+fn in_maintenance(state: &State, entry: &PackageEntry) -> bool {
     state.maintenance.of(&entry.definition.name).is_some()
 }
 
@@ -157,7 +157,7 @@ fn reason_to_yield(state: &State, node: NodeId, entry: &PackageEntry) -> Option<
 pub fn reason_to_stop(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
     let parted =
         || parted(state, entry, node).map(|base| format!("it must run with '{base}', which is not on this node"));
-    let lacks = || lack(state, entry).or_else(parted).filter(|_| !is_worked_on(state, entry));
+    let lacks = || lack(state, entry).or_else(parted).filter(|_| !in_maintenance(state, entry));
     reason_to_leave(state, node, entry).or_else(lacks)
 }
 
@@ -176,7 +176,7 @@ pub fn reason_to_leave(state: &State, node: NodeId, entry: &PackageEntry) -> Opt
     let name = &state.nodes.get(&node)?.name;
     let stops = entry.owner.as_ref().and_then(|owner| state.ending.get(&owner.session)).is_some_and(|end| end.stops);
     // Maintenance forbids a move, and the shutdown waits until the package has stopped.
-    if stops && is_worked_on(state, entry) {
+    if stops && in_maintenance(state, entry) {
         return Some(format!("{name} is shutting down during maintenance"));
     }
     if stops && place(state, entry, &Barred::default()).candidates.is_empty() {

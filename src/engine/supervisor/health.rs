@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::progress::HANDS_OFF;
+use super::progress::MAINTENANCE_NOTE;
 use super::{Action, Duty, Phase, ResourceState, Slot, Supervisor, Work};
 use crate::engine::steering::UNCONFIRMED;
 use crate::engine::{Token, VoterTime};
@@ -15,7 +15,7 @@ use crate::package::{Millis, ResourceName};
 /// The initial retry interval until the first check passes. It doubles, up to the check's own interval.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// The retry interval after an inconclusive check.
-const AGAIN_SOON: Duration = Duration::from_millis(500);
+const INCONCLUSIVE_RETRY: Duration = Duration::from_millis(500);
 
 /// The result of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum Finding {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Health {
     /// A check is in progress.
-    is_asked: bool,
+    in_flight: bool,
     /// When the next check is due.
     next_at: Option<VoterTime>,
     /// The number of consecutive failed checks.
@@ -42,37 +42,37 @@ pub(super) struct Health {
     /// The time of the first of those failures.
     failing_since: Option<VoterTime>,
     /// The error of the last failed check; cleared when one passes.
-    seen: Option<String>,
+    last_error: Option<String>,
     /// The last check found the resource not running. For a provider: the traffic was not redirected to this node.
     pub(super) is_gone: bool,
     /// The time by which the first check must pass.
-    trial_ends: Option<VoterTime>,
+    first_check_deadline: Option<VoterTime>,
     /// The failure threshold was reached, and the resource must be restarted.
-    pub(super) is_ill: bool,
+    pub(super) is_unhealthy: bool,
     /// Set if failed checks require a stop: the time of the first failure.
-    pub(super) ill_since: Option<VoterTime>,
+    pub(super) unhealthy_since: Option<VoterTime>,
     /// Checks that must still pass before a changed check is known to work.
     unverified: u8,
 }
 
 impl Health {
     /// Starts waiting for the first successful check, which completes the start.
-    pub(super) fn begin_trial(&mut self, until: VoterTime) {
-        *self = Self { trial_ends: Some(until), ..Self::default() };
+    pub(super) fn await_first_check(&mut self, until: VoterTime) {
+        *self = Self { first_check_deadline: Some(until), ..Self::default() };
     }
 
     /// Stops waiting for the first check, because the resource is being stopped.
-    pub(super) fn end_trial(&mut self) {
-        self.trial_ends = None;
+    pub(super) fn cancel_first_check(&mut self) {
+        self.first_check_deadline = None;
     }
 
     /// Called when a new definition changes or removes the check.
     pub(super) fn replace_check(&mut self, has_check: bool, now: VoterTime) {
         if has_check {
             // A pending result belongs to the previous check.
-            (self.unverified, self.failed, self.next_at) = (1 + u8::from(self.is_asked), 0, Some(now));
+            (self.unverified, self.failed, self.next_at) = (1 + u8::from(self.in_flight), 0, Some(now));
         } else {
-            *self = Self { is_ill: self.is_ill, ..Self::default() };
+            *self = Self { is_unhealthy: self.is_unhealthy, ..Self::default() };
         }
     }
 
@@ -81,17 +81,17 @@ impl Health {
     }
 
     /// Whether the first check has yet to pass.
-    pub(super) fn is_on_trial(&self) -> bool {
-        self.trial_ends.is_some()
+    pub(super) fn awaits_first_check(&self) -> bool {
+        self.first_check_deadline.is_some()
     }
 
     /// The times of the next check and of the first check's deadline.
     pub(super) fn wakes(&self) -> impl Iterator<Item = VoterTime> {
-        self.next_at.filter(|_| !self.is_asked && !self.is_ill).into_iter().chain(self.trial_ends)
+        self.next_at.filter(|_| !self.in_flight && !self.is_unhealthy).into_iter().chain(self.first_check_deadline)
     }
 
     fn is_due(&self, now: VoterTime) -> bool {
-        !self.is_asked && !self.is_ill && self.next_at.is_none_or(|at| at <= now)
+        !self.in_flight && !self.is_unhealthy && self.next_at.is_none_or(|at| at <= now)
     }
 }
 
@@ -101,34 +101,36 @@ impl Slot {
         self.health.failed > 0 && !self.resource.uses_provider()
     }
 
-    fn is_to_be_asked(&self, now: VoterTime) -> bool {
-        self.resource.check.is_some() && (self.is_up() || self.health.is_on_trial()) && self.health.is_due(now)
+    fn is_check_due(&self, now: VoterTime) -> bool {
+        self.resource.check.is_some() && (self.is_up() || self.health.awaits_first_check()) && self.health.is_due(now)
     }
 
     /// Why its start has failed, if its first check has not passed in time.
-    pub(super) fn failed_trial(&self, now: VoterTime) -> Option<String> {
-        self.health.trial_ends.filter(|until| *until <= now)?;
-        let seen = self.health.seen.as_deref().unwrap_or("no health check has completed");
-        Some(format!("it was not healthy within {}: {seen}", self.resource.start_timeout))
+    pub(super) fn first_check_failure(&self, now: VoterTime) -> Option<String> {
+        self.health.first_check_deadline.filter(|until| *until <= now)?;
+        let last_error = self.health.last_error.as_deref().unwrap_or("no health check has completed");
+        Some(format!("it was not healthy within {}: {last_error}", self.resource.start_timeout))
     }
 
     /// Ends the wait for a provider, which another node could not reach either. Returns the note to report.
     pub(super) fn run_unconfirmed(&mut self) -> Option<String> {
         self.resource.uses_provider().then(|| {
-            (self.state, self.health.trial_ends) = (ResourceState::Up, None);
+            (self.state, self.health.first_check_deadline) = (ResourceState::Up, None);
             format!(
                 "{}: {}",
                 self.resource.name,
-                self.health.seen.get_or_insert_with(|| format!("{UNCONFIRMED}: the command has not finished"))
+                self.health.last_error.get_or_insert_with(|| format!("{UNCONFIRMED}: the command has not finished"))
             )
         })
     }
 
     /// The detail to report, including any pending health problem.
     pub(super) fn shown(&self) -> String {
-        match &self.health.seen {
-            Some(seen) if self.resource.uses_provider() => seen.clone(),
-            Some(seen) if self.health.is_on_trial() => format!("{}; not healthy yet: {seen}", self.detail),
+        match &self.health.last_error {
+            Some(last_error) if self.resource.uses_provider() => last_error.clone(),
+            Some(last_error) if self.health.awaits_first_check() => {
+                format!("{}; not healthy yet: {last_error}", self.detail)
+            }
             Some(_) | None => self.detail.clone(),
         }
     }
@@ -136,20 +138,20 @@ impl Slot {
 
 impl Work {
     /// The times at which checks are due or must have passed.
-    pub(super) fn asks(&self) -> impl Iterator<Item = VoterTime> {
+    pub(super) fn check_times(&self) -> impl Iterator<Item = VoterTime> {
         self.slots.iter().filter(|slot| slot.resource.check.is_some()).flat_map(|slot| slot.health.wakes())
     }
 
     /// Begins the next check that is due.
-    fn ask(&mut self, now: VoterTime) -> Option<Action> {
-        let slot = self.slots.iter_mut().find(|slot| slot.is_to_be_asked(now))?;
-        slot.health.is_asked = true;
+    fn next_check(&mut self, now: VoterTime) -> Option<Action> {
+        let slot = self.slots.iter_mut().find(|slot| slot.is_check_due(now))?;
+        slot.health.in_flight = true;
         Some(Action::Check { resource: slot.resource.clone(), token: self.token, session: self.session })
     }
 
     /// Stops an unhealthy resource so that it can be restarted.
-    pub(super) fn stop_ill(&mut self) -> Option<Action> {
-        let slot = self.slots.iter_mut().find(|slot| slot.health.is_ill)?;
+    pub(super) fn stop_unhealthy(&mut self) -> Option<Action> {
+        let slot = self.slots.iter_mut().find(|slot| slot.health.is_unhealthy)?;
         slot.state = ResourceState::Stopping;
         Some(Action::Stop { resource: slot.resource.clone(), token: self.token, session: self.session })
     }
@@ -159,52 +161,55 @@ impl Supervisor {
     /// Whether a start or an update is waiting for the resource's check to pass.
     pub(crate) fn awaits_check(&self, name: &ResourceName) -> bool {
         let mut slots = self.work.iter().flat_map(|work| &work.slots);
-        slots.any(|slot| slot.resource.name == *name && (slot.health.is_on_trial() || !slot.health.is_verified()))
+        slots
+            .any(|slot| slot.resource.name == *name && (slot.health.awaits_first_check() || !slot.health.is_verified()))
     }
 
     /// The work whose resources are checked: that of the current ownership, unless it is stopping or has failed.
-    pub(super) fn asked(&self) -> Option<&Work> {
+    pub(super) fn monitored_work(&self) -> Option<&Work> {
         let Duty::Own { token, .. } = &self.duty else { return None };
-        let stays = |work: &&Work| work.giving_up.is_none() && matches!(work.phase, Phase::Starting | Phase::Running);
+        let stays =
+            |work: &&Work| work.release_outcome.is_none() && matches!(work.phase, Phase::Starting | Phase::Running);
         self.work.as_ref().filter(|work| work.token == *token && work.update.failure.is_none()).filter(stays)
     }
 
     /// The next check that is due.
-    pub(super) fn ask(&mut self, now: VoterTime) -> Option<Action> {
-        self.asked()?;
-        self.work.as_mut()?.ask(now)
+    pub(super) fn next_check(&mut self, now: VoterTime) -> Option<Action> {
+        self.monitored_work()?;
+        self.work.as_mut()?.next_check(now)
     }
 
     /// Processes the result of a check.
     pub(super) fn checked(&mut self, name: &ResourceName, token: Token, finding: Finding, now: VoterTime) {
         let Some(work) = self.work.as_mut().filter(|work| work.token == token) else { return };
         let Some(slot) = work.slots.iter_mut().find(|slot| slot.resource.name == *name) else { return };
-        let Some(check) = slot.resource.check.clone().filter(|_| slot.health.is_asked) else { return };
+        let Some(check) = slot.resource.check.clone().filter(|_| slot.health.in_flight) else { return };
         // An adopted resource has no previous result, so its first one is reported.
-        let previous = slot.health.next_at.map(|_| slot.health.seen.clone());
-        slot.health.is_asked = false;
+        let previous = slot.health.next_at.map(|_| slot.health.last_error.clone());
+        slot.health.in_flight = false;
         slot.health.next_at = Some(now + check.every.duration());
-        slot.health.seen = match &finding {
+        slot.health.last_error = match &finding {
             Finding::Well => None,
             Finding::Ill { why } | Finding::Gone { why } => Some(why.clone()),
-            Finding::Unknown => slot.health.seen.take(),
+            Finding::Unknown => slot.health.last_error.take(),
         };
         slot.health.unverified = slot.health.unverified.saturating_sub(u8::from(finding == Finding::Well));
         slot.health.is_gone = matches!(finding, Finding::Gone { .. });
-        match (finding, slot.health.is_on_trial()) {
-            (Finding::Unknown, _) => slot.health.next_at = Some(now + AGAIN_SOON.min(check.every.duration())),
+        match (finding, slot.health.awaits_first_check()) {
+            (Finding::Unknown, _) => slot.health.next_at = Some(now + INCONCLUSIVE_RETRY.min(check.every.duration())),
             (_, false) if slot.resource.uses_provider() => {
-                if previous.as_ref() != Some(&slot.health.seen) {
-                    let seen = slot.health.seen.as_deref().unwrap_or("the provider sends traffic to this node");
-                    let note = format!("{name}: {seen}");
+                if previous.as_ref() != Some(&slot.health.last_error) {
+                    let last_error =
+                        slot.health.last_error.as_deref().unwrap_or("the provider sends traffic to this node");
+                    let note = format!("{name}: {last_error}");
                     self.reports.push(work.report(note));
                 }
             }
             (Finding::Well, true) => {
-                slot.health.trial_ends = None;
+                slot.health.first_check_deadline = None;
                 slot.health.failed = 0;
                 slot.state = ResourceState::Up;
-                work.tell_if_again(name, &mut self.reports);
+                work.report_recovery(name, &mut self.reports);
             }
             (Finding::Well, false) => slot.health.failed = 0,
             (Finding::Ill { why } | Finding::Gone { why }, true) => {
@@ -212,7 +217,7 @@ impl Supervisor {
                 slot.health.next_at = Some(now + pause.min(check.every.duration()));
                 slot.health.failed += 1;
                 // Most services need a moment to become healthy, so only a longer wait is reported, once.
-                if slot.health.failed == SAID_AFTER && !slot.is_manual {
+                if slot.health.failed == SLOW_START_CHECKS && !slot.is_manual {
                     let note = format!("{name} has started but is not healthy yet: {why}");
                     self.reports.push(work.report(note));
                 }
@@ -221,48 +226,48 @@ impl Supervisor {
                 slot.health.failing_since = slot.health.failing_since.filter(|_| slot.health.failed > 0).or(Some(now));
                 slot.health.failed += 1;
                 if slot.health.is_gone || slot.health.failed >= check.failures {
-                    self.fell_ill(name, &why, now);
+                    self.became_unhealthy(name, &why, now);
                 }
             }
         }
     }
 
-    fn fell_ill(&mut self, name: &ResourceName, why: &str, now: VoterTime) {
-        let Some(work) = self.work.as_mut().filter(|work| work.giving_up.is_none()) else { return };
+    fn became_unhealthy(&mut self, name: &ResourceName, why: &str, now: VoterTime) {
+        let Some(work) = self.work.as_mut().filter(|work| work.release_outcome.is_none()) else { return };
         let Some(slot) = work.slots.iter_mut().find(|slot| slot.resource.name == *name) else { return };
         let failed = slot.health.failed;
         if work.hands_off {
             let is_news = slot.resource.check.as_ref().is_some_and(|check| failed == 1 || failed == check.failures);
             if is_news {
-                self.reports.push(work.report(format!("{name} is unhealthy: {why}; {HANDS_OFF}")));
+                self.reports.push(work.report(format!("{name} is unhealthy: {why}; {MAINTENANCE_NOTE}")));
             }
             return;
         }
-        slot.health.ill_since = slot.health.failing_since;
-        let said = match failed {
+        slot.health.unhealthy_since = slot.health.failing_since;
+        let problem = match failed {
             1 => format!("{name} is unhealthy: {why}"),
             _ => format!("{name} is unhealthy: {failed} consecutive checks failed: {why}"),
         };
         if work.update.is_starting() || work.update.failure.is_some() {
-            return work.give_up(said, &mut self.reports);
+            return work.give_up(problem, &mut self.reports);
         }
         // Storage and addresses cannot be restarted while other resources use them.
         let may_restart =
             matches!(slot.resource.kind.hold(), Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_));
         match slot.may_restart(now).filter(|_| may_restart) {
             Some(pause) => {
-                slot.health.is_ill = true;
+                slot.health.is_unhealthy = true;
                 slot.detail = format!("unhealthy, restarting: {why}");
                 let count = slot.restarts.count();
                 let when = if pause.is_zero() { String::new() } else { format!(" in {}", Millis::from(pause)) };
-                let note = format!("{said}; restarting it in place{when} (restart {count} in the restart window)");
-                work.is_unsettled();
+                let note = format!("{problem}; restarting it in place{when} (restart {count} in the restart window)");
+                work.mark_unstable();
                 self.reports.push(work.report(note));
             }
-            None => work.give_up(said, &mut self.reports),
+            None => work.give_up(problem, &mut self.reports),
         }
     }
 }
 
 /// The number of failed checks after which a slow start is reported.
-const SAID_AFTER: u32 = 4;
+const SLOW_START_CHECKS: u32 = 4;

@@ -19,20 +19,20 @@
 //! A release first stops every resource (rule 20), because a previous agent's start may still be in progress. A start
 //! that a lease rule refuses is not a failure.
 
-mod course;
 mod duty;
-mod ended;
+mod exit;
 mod health;
 mod manual;
 mod progress;
 mod restarts;
 mod steering;
+mod transitions;
 mod update;
 
-pub use course::{Course, Turn};
 pub use duty::{Duty, Grounds, duty, duty_everywhere, reason_to_leave, reason_to_stop};
-pub use ended::Ended;
+pub use exit::Ended;
 pub use health::Finding;
+pub use transitions::{Course, Turn};
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -167,7 +167,7 @@ pub struct Supervisor {
     busy: Option<Busy>,
     /// An exit or lapse of the starting resource that arrived before the start's result, which uses a different
     /// channel. It is processed once the start completes.
-    early: Option<Early>,
+    early_exit: Option<EarlyExit>,
     /// A start is due but the caller has not allowed it yet.
     held_back: bool,
     /// The backoff for failed starts of every-node resources, which are retried here because no other node can take
@@ -188,7 +188,7 @@ enum Busy {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Early {
+enum EarlyExit {
     Exited(Ended),
     Lapsed(String),
 }
@@ -202,9 +202,9 @@ struct Work {
     slots: Vec<Slot>,
     phase: Phase,
     /// "All resources are up" has been reported, although the minimum uptime may not have passed.
-    is_up_told: bool,
+    is_up_reported: bool,
     /// Set once the ownership must end: the outcome that the release will report.
-    giving_up: Option<ReleaseOutcome>,
+    release_outcome: Option<ReleaseOutcome>,
     retry_at: Option<VoterTime>,
     /// Since when starts have been refused.
     refused_since: Option<VoterTime>,
@@ -234,15 +234,15 @@ struct Slot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lost {
     /// Not reported yet, because the cause may be the end of the session.
-    Untold,
-    Told,
+    Unreported,
+    Reported,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Opening {
     Due,
     /// The opening fails at `until`.
-    UnderWay {
+    InProgress {
         until: VoterTime,
     },
 }
@@ -251,7 +251,7 @@ impl Supervisor {
     /// Processes an input.
     pub fn handle(&mut self, input: Input, now: VoterTime) {
         match input {
-            Input::Duty(duty) => self.take(duty),
+            Input::Duty(duty) => self.set_duty(duty),
             Input::Adopt { token, up, said } => self.adopt(token, &up, said, now),
             Input::Settled(Settled::Done { detail }) => self.done(detail, now),
             Input::Settled(Settled::Failed { why }) => self.failed(why, now),
@@ -290,14 +290,14 @@ impl Supervisor {
         self.held_back = false;
         self.end_overdue(now);
         self.end_pauses(now);
-        if let Some(check) = self.ask(now) {
+        if let Some(check) = self.next_check(now) {
             return Some(check);
         }
         if self.busy.is_some() {
             return None;
         }
         let action = self.due(now, may_start)?;
-        self.early = None;
+        self.early_exit = None;
         self.busy = match &action {
             Action::Start { resource, .. } => {
                 Some(Busy::Starting { name: resource.name.clone(), until: now + resource.start_timeout.duration() })
@@ -311,7 +311,7 @@ impl Supervisor {
 
     fn due(&mut self, now: VoterTime, may_start: bool) -> Option<Action> {
         loop {
-            self.take_up_duty(now);
+            self.begin_duty(now);
             let work = self.work.as_mut()?;
             work.withholds_advertisements = self.is_local_service_down && !work.hands_off;
             work.enter(self.stage, &mut self.reports);
@@ -338,7 +338,8 @@ impl Supervisor {
             Some(Busy::Starting { until, .. }) => Some(*until),
             Some(Busy::Stopping(_) | Busy::Releasing) | None => None,
         };
-        let work = self.work.iter().flat_map(Work::wakes).chain(self.asked().into_iter().flat_map(Work::asks));
+        let work =
+            self.work.iter().flat_map(Work::wakes).chain(self.monitored_work().into_iter().flat_map(Work::check_times));
         start.into_iter().chain(work).min()
     }
 
@@ -350,7 +351,7 @@ impl Supervisor {
     /// Each resource's reported state and, if failed checks require its stop, the time of the first failure.
     pub fn states(&self) -> impl Iterator<Item = (&ResourceName, ResourceState, Option<VoterTime>)> {
         let slots = self.work.iter().flat_map(|work| &work.slots);
-        slots.map(|slot| (&slot.resource.name, slot.reported_state(), slot.health.ill_since))
+        slots.map(|slot| (&slot.resource.name, slot.reported_state(), slot.health.unhealthy_since))
     }
 
     /// Whether no resources are supervised and no action is in progress.
@@ -358,18 +359,18 @@ impl Supervisor {
         self.work.is_none() && self.busy.is_none()
     }
 
-    fn take(&mut self, duty: Duty) {
+    fn set_duty(&mut self, duty: Duty) {
         let hands_off = matches!(duty, Duty::Own { hands_off: true, .. });
         self.work.iter_mut().for_each(|work| work.hands_off = hands_off);
         self.duty = duty;
     }
 
-    fn take_up_duty(&mut self, now: VoterTime) {
+    fn begin_duty(&mut self, now: VoterTime) {
         let over = self.work.take_if(|work| work.is_over(&self.duty));
         if self.work.is_some() {
             return;
         }
-        let has_failed = over.as_ref().is_some_and(|work| work.giving_up.is_some());
+        let has_failed = over.as_ref().is_some_and(|work| work.release_outcome.is_some());
         if over.is_some_and(|work| work.is_everywhere()) && matches!(self.duty, Duty::Yield { .. }) {
             self.duty = Duty::None;
         }
@@ -382,7 +383,7 @@ impl Supervisor {
                 } else {
                     self.reports.push(work.report("starting".to_owned()));
                 }
-                self.attempts.is_up(work.retry_at.unwrap_or(now));
+                self.attempts.record_start(work.retry_at.unwrap_or(now));
                 Some(work)
             }
             // No resource is known to be up, but the keeper may still be executing a previous agent's start.
@@ -405,8 +406,8 @@ impl Work {
             definition,
             slots,
             phase,
-            is_up_told: false,
-            giving_up: None,
+            is_up_reported: false,
+            release_outcome: None,
             retry_at: None,
             refused_since: None,
             released: false,
@@ -432,9 +433,9 @@ impl Work {
 
     /// Called when a resource is about to restart. Every-node resources leave `Running` until they are stable again,
     /// because placement relies on that phase.
-    fn is_unsettled(&mut self) {
+    fn mark_unstable(&mut self) {
         if self.is_everywhere() && self.phase == Phase::Running {
-            (self.phase, self.is_up_told) = (Phase::Starting, true);
+            (self.phase, self.is_up_reported) = (Phase::Starting, true);
         }
     }
 
@@ -467,7 +468,7 @@ impl Slot {
         if self.is_manual && self.state == ResourceState::Starting {
             return ResourceState::Down;
         }
-        if self.health.is_ill { ResourceState::Starting } else { self.state }
+        if self.health.is_unhealthy { ResourceState::Starting } else { self.state }
     }
 
     fn is_up(&self) -> bool {
@@ -483,7 +484,7 @@ impl Slot {
 
     /// Whether the resource needs a start that is not yet in progress.
     fn is_to_be_started(&self) -> bool {
-        !self.is_up() && self.opening.is_none() && !self.health.is_on_trial()
+        !self.is_up() && self.opening.is_none() && !self.health.awaits_first_check()
     }
 
     /// Whether any part of the resource may be active, so that it requires a stop.
@@ -516,7 +517,7 @@ impl Slot {
 
     fn opening_until(&self) -> Option<VoterTime> {
         match self.opening {
-            Some(Opening::UnderWay { until }) => Some(until),
+            Some(Opening::InProgress { until }) => Some(until),
             Some(Opening::Due) | None => None,
         }
     }

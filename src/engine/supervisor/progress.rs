@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::health::Health;
-use super::restarts::GOOD_RUN;
+use super::restarts::STABLE_UPTIME;
 use super::{
-    Action, Busy, Duty, Early, Ended, Lost, Opening, REFUSED_MAX, REFUSED_RETRY, Report, STOP_RETRY, Settled, Slot,
+    Action, Busy, Duty, EarlyExit, Ended, Lost, Opening, REFUSED_MAX, REFUSED_RETRY, Report, STOP_RETRY, Settled, Slot,
     Supervisor, Work,
 };
 use crate::engine::command::ReleaseOutcome;
@@ -17,7 +17,7 @@ use crate::package::text::same_resources;
 use crate::package::{Millis, Package, ResourceName};
 
 /// Appended to reports of problems during maintenance.
-pub(super) const HANDS_OFF: &str = "no action is taken because the package is in maintenance";
+pub(super) const MAINTENANCE_NOTE: &str = "no action is taken because the package is in maintenance";
 
 impl Supervisor {
     pub(super) fn adopt(&mut self, token: Token, up: &BTreeSet<ResourceName>, said: Option<Phase>, now: VoterTime) {
@@ -39,10 +39,10 @@ impl Supervisor {
                 // During maintenance, a unit's leash is open even if the operator has stopped the unit.
                 Some(_) if work.hands_off && slot.resource.kind.hold().unit().is_some() => {
                     (slot.state, slot.is_manual) = (ResourceState::Starting, true);
-                    slot.health.begin_trial(now + slot.open_timeout());
+                    slot.health.await_first_check(now + slot.open_timeout());
                 }
                 Some(_) if stays && said != Some(Phase::Running) => {
-                    slot.health.begin_trial(now + slot.resource.start_timeout.duration());
+                    slot.health.await_first_check(now + slot.resource.start_timeout.duration());
                     slot.state = ResourceState::Starting;
                 }
                 Some(_) | None => slot.state = ResourceState::Up,
@@ -65,10 +65,10 @@ impl Supervisor {
             Busy::Starting { name, until } => {
                 work.started(&name, detail, until, now);
                 let token = work.token;
-                match self.early.take() {
-                    None => work.tell_if_again(&name, &mut self.reports),
-                    Some(Early::Exited(ended)) => self.exited(&name, token, ended, now),
-                    Some(Early::Lapsed(why)) => self.lapsed(&name, token, why, now),
+                match self.early_exit.take() {
+                    None => work.report_recovery(&name, &mut self.reports),
+                    Some(EarlyExit::Exited(ended)) => self.exited(&name, token, ended, now),
+                    Some(EarlyExit::Lapsed(why)) => self.lapsed(&name, token, why, now),
                 }
             }
             Busy::Stopping(name) => {
@@ -119,12 +119,12 @@ impl Supervisor {
         }
         match settled {
             Settled::Done { detail } => {
-                work.is_open(name, detail);
-                work.tell_if_again(name, &mut self.reports);
+                work.mark_open(name, detail);
+                work.report_recovery(name, &mut self.reports);
             }
             Settled::Failed { why } => {
                 work.set(name, ResourceState::Failed, why.clone());
-                if work.giving_up.is_none() {
+                if work.release_outcome.is_none() {
                     work.give_up(format!("{name} did not start: {why}"), &mut self.reports);
                 }
             }
@@ -155,9 +155,10 @@ impl Supervisor {
             }
             Some(Busy::Starting { .. } | Busy::Stopping(_) | Busy::Releasing) | None => None,
         };
-        let on_trial = work.slots.iter().filter_map(|slot| Some((slot.resource.name.clone(), slot.failed_trial(now)?)));
-        for (name, why) in on_trial.collect::<Vec<_>>() {
-            self.failed_trial(&name, why);
+        let overdue =
+            work.slots.iter().filter_map(|slot| Some((slot.resource.name.clone(), slot.first_check_failure(now)?)));
+        for (name, why) in overdue.collect::<Vec<_>>() {
+            self.fail_start(&name, why);
         }
         for (name, why) in opening {
             self.opened(&name, token, Settled::Failed { why }, now);
@@ -170,13 +171,13 @@ impl Supervisor {
     /// Fails a completed start whose processes turned out not to be contained. Returns false if the resource keeps running.
     pub(crate) fn reject_start(&mut self, name: &ResourceName, token: Token, why: String) -> bool {
         let applies = self.work.as_ref().is_some_and(|work| work.token == token && !work.hands_off);
-        if applies && self.asked().is_some() {
-            self.failed_trial(name, why);
+        if applies && self.monitored_work().is_some() {
+            self.fail_start(name, why);
         }
         applies
     }
 
-    fn failed_trial(&mut self, name: &ResourceName, why: String) {
+    fn fail_start(&mut self, name: &ResourceName, why: String) {
         let Some(work) = &mut self.work else { return };
         // A switchover is rolled back if the provider still sends the traffic to the previous owner.
         let slot = work
@@ -188,7 +189,7 @@ impl Supervisor {
             return self.reports.push(work.report(note));
         }
         work.set(name, ResourceState::Failed, why.clone());
-        if work.giving_up.is_none() {
+        if work.release_outcome.is_none() {
             work.give_up(format!("{name} did not start: {why}"), &mut self.reports);
         }
     }
@@ -212,26 +213,26 @@ impl Supervisor {
         let starting = self.is_starting(name);
         let Some(work) = self.work.as_mut().filter(|w| w.token == token) else { return };
         if starting {
-            self.early = Some(Early::Exited(ended));
+            self.early_exit = Some(EarlyExit::Exited(ended));
             return;
         }
         let keep = work.phase == Phase::Running || work.phase == Phase::Starting;
         let Some(slot) = work.slots.iter_mut().find(|s| s.resource.name == *name) else { return };
-        let soon = slot.restarts.is_good_at().is_some_and(|at| now < at);
+        let soon = slot.restarts.stable_at().is_some_and(|at| now < at);
         let is_program = matches!(slot.resource.kind.hold(), Hold::Program(_));
         let remedy = ended.remedy(soon).filter(|_| is_program).map(|remedy| format!("; {remedy}")).unwrap_or_default();
         slot.state = ResourceState::Down;
         slot.health = Health::default();
         slot.detail = format!("terminated unexpectedly with {ended}");
-        if !keep || work.giving_up.is_some() {
+        if !keep || work.release_outcome.is_some() {
             return;
         }
         if work.hands_off {
-            return self.reports.push(work.report(format!("{name} terminated with {ended}; {HANDS_OFF}")));
+            return self.reports.push(work.report(format!("{name} terminated with {ended}; {MAINTENANCE_NOTE}")));
         }
         // The copy was demoted for a planned restart, which is not a failure.
         if slot.resource.is_replicated() && slot.resource.on.is_owner() && ended.is_well {
-            (work.phase, work.is_up_told) = (Phase::Starting, false);
+            (work.phase, work.is_up_reported) = (Phase::Starting, false);
             slot.detail = "waiting for the copy to restart".to_owned();
             return self.reports.push(work.report(RESTARTING.to_owned()));
         }
@@ -248,7 +249,7 @@ impl Supervisor {
                 slot.detail = format!("terminated unexpectedly with {ended}; restarting after {pause}");
                 format!("it keeps exiting soon after starting and will be restarted in place in {pause}")
             };
-            work.is_unsettled();
+            work.mark_unstable();
             // Give the advice only once.
             let remedy = if count == 1 { remedy } else { String::new() };
             let note =
@@ -281,13 +282,13 @@ impl Supervisor {
         let starting = self.is_starting(name);
         let Some(work) = self.work.as_mut().filter(|w| w.token == token) else { return };
         if starting {
-            self.early = Some(Early::Lapsed(why));
+            self.early_exit = Some(EarlyExit::Lapsed(why));
             return;
         }
         work.set(name, ResourceState::Down, why);
-        work.is_unsettled();
+        work.mark_unstable();
         let storage = |slot: &&mut Slot| slot.resource.name == *name && slot.is_storage();
-        work.slots.iter_mut().filter(storage).for_each(|slot| slot.lost = Some(Lost::Untold));
+        work.slots.iter_mut().filter(storage).for_each(|slot| slot.lost = Some(Lost::Unreported));
         work.retry_at = Some(now + REFUSED_RETRY);
     }
 
@@ -313,12 +314,12 @@ impl Work {
     }
 
     /// Marks an opened resource as up, or as awaiting its first check.
-    fn is_open(&mut self, name: &ResourceName, detail: String) {
+    fn mark_open(&mut self, name: &ResourceName, detail: String) {
         let Some(slot) = self.slots.iter_mut().find(|s| s.resource.name == *name) else { return };
         let until = slot.opening_until().filter(|_| slot.resource.check.is_some());
         self.set(name, if until.is_some() { ResourceState::Starting } else { ResourceState::Up }, detail);
         let slot = self.slots.iter_mut().find(|s| s.resource.name == *name);
-        slot.into_iter().zip(until).for_each(|(slot, until)| slot.health.begin_trial(until));
+        slot.into_iter().zip(until).for_each(|(slot, until)| slot.health.await_first_check(until));
     }
 
     fn started(&mut self, name: &ResourceName, detail: String, until: VoterTime, now: VoterTime) {
@@ -330,9 +331,9 @@ impl Work {
                 slot.opening = Some(Opening::Due);
             } else {
                 slot.lost = None;
-                slot.restarts.is_up(now);
+                slot.restarts.record_start(now);
                 match slot.resource.check {
-                    Some(_) => slot.health.begin_trial(until),
+                    Some(_) => slot.health.await_first_check(until),
                     None => slot.state = ResourceState::Up,
                 }
             }
@@ -352,7 +353,7 @@ impl Work {
             return;
         }
         let since = *self.refused_since.get_or_insert(now);
-        if now.since(since) >= REFUSED_MAX && self.giving_up.is_none() {
+        if now.since(since) >= REFUSED_MAX && self.release_outcome.is_none() {
             let time = Millis::from(REFUSED_MAX);
             self.give_up(format!("{name} was not allowed to start for {time}: {why}"), reports);
         }
@@ -360,12 +361,12 @@ impl Work {
 
     /// Reports and counts a loss of storage, once the session is known to be live. Returns false if the restart limit
     /// is reached.
-    fn take_up_loss(&mut self, index: usize, now: VoterTime, reports: &mut Vec<Report>) -> bool {
+    fn report_loss(&mut self, index: usize, now: VoterTime, reports: &mut Vec<Report>) -> bool {
         let slot = &mut self.slots[index];
-        if slot.lost != Some(Lost::Untold) {
+        if slot.lost != Some(Lost::Unreported) {
             return true;
         }
-        slot.lost = Some(Lost::Told);
+        slot.lost = Some(Lost::Reported);
         let said = format!("{} is lost: {}", slot.resource.name, slot.detail);
         match slot.may_restart(now) {
             Some(_) => {
@@ -381,7 +382,7 @@ impl Work {
     }
 
     /// Reports a resource that has come up while the package is already running.
-    pub(super) fn tell_if_again(&self, name: &ResourceName, reports: &mut Vec<Report>) {
+    pub(super) fn report_recovery(&self, name: &ResourceName, reports: &mut Vec<Report>) {
         let up = self.slots.iter().any(|s| s.resource.name == *name && s.is_up());
         if up && self.phase == Phase::Running {
             let what = if self.update.is_starting() { "has started" } else { "is running again" };
@@ -393,20 +394,20 @@ impl Work {
     pub(super) fn wakes(&self) -> impl Iterator<Item = VoterTime> {
         let slots = self.slots.iter().flat_map(|s| s.opening_until().into_iter().chain(s.restarts.pause_ends()));
         let waits =
-            self.is_up_told && self.phase == Phase::Starting && self.slots.iter().all(|slot| self.is_settled(slot));
-        let stays = self.stays_at().filter(|_| waits);
+            self.is_up_reported && self.phase == Phase::Starting && self.slots.iter().all(|slot| self.is_settled(slot));
+        let stays = self.stable_at().filter(|_| waits);
         self.retry_at.into_iter().chain(stays).chain(self.update.wake).chain(slots)
     }
 
     pub(super) fn give_up(&mut self, reason: String, reports: &mut Vec<Report>) {
         if self.hands_off {
-            return reports.push(self.report(format!("{reason}; {HANDS_OFF}")));
+            return reports.push(self.report(format!("{reason}; {MAINTENANCE_NOTE}")));
         }
         if self.fail_update(&reason) {
             return reports.push(self.report(reason));
         }
         self.phase = Phase::Stopping;
-        self.giving_up = Some(ReleaseOutcome::Failed { reason: reason.clone() });
+        self.release_outcome = Some(ReleaseOutcome::Failed { reason: reason.clone() });
         reports.push(self.report(reason));
     }
 
@@ -430,7 +431,7 @@ impl Work {
         }
         self.retry_at = None;
         match duty {
-            Duty::Own { token, definition, .. } if *token == self.token && self.giving_up.is_none() => {
+            Duty::Own { token, definition, .. } if *token == self.token && self.release_outcome.is_none() => {
                 self.go_up(definition, now, reports)
             }
             Duty::Own { .. } | Duty::Yield { .. } | Duty::None => self.go_down(duty, reports),
@@ -440,10 +441,10 @@ impl Work {
     /// Whether the next action is a start that may be deferred, with no more urgent action due.
     pub(super) fn starts_next(&self, duty: &Duty, now: VoterTime) -> bool {
         let Duty::Own { token, definition, .. } = duty else { return false };
-        let goes_up = *token == self.token && self.giving_up.is_none() && !self.released && !self.hands_off;
+        let goes_up = *token == self.token && self.release_outcome.is_none() && !self.released && !self.hands_off;
         let due =
             |slot: &Slot| slot.is_to_be_started() && !self.is_withheld(slot) && slot.restarts.pause_ends().is_none();
-        let opens = self.slots.iter().any(|slot| slot.opening == Some(Opening::Due) || slot.health.is_ill);
+        let opens = self.slots.iter().any(|slot| slot.opening == Some(Opening::Due) || slot.health.is_unhealthy);
         let is_due = self.retry_at.is_none_or(|at| at <= now) && self.slots.iter().any(due);
         let is_updated =
             || self.update.is_active() || !same_resources(&self.definition.resources, &definition.resources);
@@ -460,25 +461,25 @@ impl Work {
         let limit = self.update.limit().filter(|_| !self.hands_off);
         self.update_manual_control();
         if let Some(slot) = self.slots.iter_mut().find(|s| s.opening == Some(Opening::Due)) {
-            slot.opening = Some(Opening::UnderWay { until: now + slot.open_timeout() });
+            slot.opening = Some(Opening::InProgress { until: now + slot.open_timeout() });
             let resource = slot.resource.clone();
             return Some(Action::Open { resource, token: self.token, session: self.session });
         }
         if self.hands_off && !self.slots.iter().all(Slot::is_up) {
             return None;
         }
-        if let Some(stop) = self.stop_advertising().or_else(|| self.stop_ill()) {
+        if let Some(stop) = self.stop_advertising().or_else(|| self.stop_unhealthy()) {
             return Some(stop);
         }
         let is_due = |slot: &Slot| slot.is_to_be_started() && !self.is_withheld(slot);
         if let Some(index) = self.slots.iter().take(limit.unwrap_or(usize::MAX)).position(is_due) {
             // A resource may rely on all earlier ones.
             let waits_for_service = self.slots[index].resource.is_advertisement() && !self.is_serving();
-            if waits_for_service || self.slots[..index].iter().any(|slot| slot.health.is_on_trial()) {
+            if waits_for_service || self.slots[..index].iter().any(|slot| slot.health.awaits_first_check()) {
                 return None;
             }
-            if !self.take_up_loss(index, now, reports) {
-                self.giving_up.as_ref()?;
+            if !self.report_loss(index, now, reports) {
+                self.release_outcome.as_ref()?;
                 return self.go_down(&Duty::None, reports);
             }
             let slot = &mut self.slots[index];
@@ -487,17 +488,17 @@ impl Work {
             }
             slot.state = ResourceState::Starting;
             let resource = slot.resource.clone();
-            self.turn_back(reports);
+            self.cancel_stop(reports);
             return Some(Action::Start { resource, token: self.token, session: self.session });
         }
         self.verify_update(now, reports);
         if self.phase != Phase::Running && limit.is_none() && self.slots.iter().all(|slot| self.is_settled(slot)) {
-            if self.stays_at().is_none_or(|at| at <= now) {
+            if self.stable_at().is_none_or(|at| at <= now) {
                 self.phase = Phase::Running;
                 reports.push(self.report("running".to_owned()));
-            } else if !self.is_up_told {
-                self.is_up_told = true;
-                let time = Millis::from(GOOD_RUN);
+            } else if !self.is_up_reported {
+                self.is_up_reported = true;
+                let time = Millis::from(STABLE_UPTIME);
                 reports.push(self.report(format!(
                     "all resources are up; the package counts as running once they have stayed up for {time}"
                 )));
@@ -507,20 +508,20 @@ impl Work {
     }
 
     /// Returns to `Starting` if a stop was cancelled.
-    fn turn_back(&mut self, reports: &mut Vec<Report>) {
+    fn cancel_stop(&mut self, reports: &mut Vec<Report>) {
         match self.phase {
             Phase::Starting | Phase::Running => {}
             Phase::Stopping | Phase::Held => {
                 self.phase = Phase::Starting;
-                self.is_up_told = false;
+                self.is_up_reported = false;
                 reports.push(self.report("the stop was cancelled; starting again on this node".to_owned()));
             }
         }
     }
 
     /// When all programs will have reached their minimum uptime; `None` if there is none to wait for.
-    pub(super) fn stays_at(&self) -> Option<VoterTime> {
-        self.slots.iter().filter_map(|slot| slot.restarts.is_good_at()).max()
+    pub(super) fn stable_at(&self) -> Option<VoterTime> {
+        self.slots.iter().filter_map(|slot| slot.restarts.stable_at()).max()
     }
 
     fn go_down(&mut self, duty: &Duty, reports: &mut Vec<Report>) -> Option<Action> {
@@ -540,7 +541,7 @@ impl Work {
             return None;
         }
         // From here on the keeper refuses this token, so the ownership must end even if the duty changes.
-        let outcome = self.giving_up.get_or_insert(ReleaseOutcome::Stopped).clone();
+        let outcome = self.release_outcome.get_or_insert(ReleaseOutcome::Stopped).clone();
         Some(Action::Release { token: self.token, session: self.session, outcome })
     }
 
@@ -552,7 +553,7 @@ impl Work {
 
     pub(super) fn stop_at(&mut self, index: usize) -> Action {
         let slot = &mut self.slots[index];
-        slot.health.end_trial();
+        slot.health.cancel_first_check();
         slot.state = ResourceState::Stopping;
         slot.opening = None;
         Action::Stop { resource: slot.resource.clone(), token: self.token, session: self.session }

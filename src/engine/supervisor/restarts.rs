@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::engine::VoterTime;
 
 /// The minimum uptime of a stable run. To reset the backoff, a run must also last as long as the previous pause.
-pub(super) const GOOD_RUN: Duration = Duration::from_secs(1);
+pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(1);
 /// The pause before the second restart without a stable run. It doubles with each further one.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// The longest pause.
@@ -26,13 +26,13 @@ pub(super) struct Restarts {
 }
 
 impl Restarts {
-    pub(super) fn is_up(&mut self, now: VoterTime) {
+    pub(super) fn record_start(&mut self, now: VoterTime) {
         self.up_since = Some(now);
     }
 
-    /// When the resource will have been up for [`GOOD_RUN`], if its start time is known.
-    pub(super) fn is_good_at(&self) -> Option<VoterTime> {
-        self.up_since.map(|since| since + GOOD_RUN)
+    /// When the resource will have been up for [`STABLE_UPTIME`], if its start time is known.
+    pub(super) fn stable_at(&self) -> Option<VoterTime> {
+        self.up_since.map(|since| since + STABLE_UPTIME)
     }
 
     /// Counts a restart and returns the pause before it, which is usually zero. Returns `None` if the limit is reached.
@@ -44,10 +44,10 @@ impl Restarts {
             return None;
         }
         self.at.push_back(now);
-        let long_enough = GOOD_RUN.max(self.pause.unwrap_or_default());
-        let ran_well = self.up_since.take().is_none_or(|since| now.since(since) >= long_enough);
+        let long_enough = STABLE_UPTIME.max(self.pause.unwrap_or_default());
+        let was_stable = self.up_since.take().is_none_or(|since| now.since(since) >= long_enough);
         let pause = match self.pause {
-            Some(last) if !ran_well => (last * 2).clamp(PAUSE_FIRST, PAUSE_MAX),
+            Some(last) if !was_stable => (last * 2).clamp(PAUSE_FIRST, PAUSE_MAX),
             Some(_) | None => Duration::ZERO,
         };
         self.pause = Some(pause);

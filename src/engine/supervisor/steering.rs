@@ -7,7 +7,10 @@ impl Supervisor {
     /// Whether a resource is down. None while started or adopted resources have yet to prove healthy.
     pub(crate) fn is_service_down(&self) -> Option<bool> {
         let work = self.work.as_ref()?;
-        let is_down = work.slots.iter().any(|slot| slot.health.is_ill || !(slot.is_up() || slot.health.is_on_trial()));
+        let is_down = work
+            .slots
+            .iter()
+            .any(|slot| slot.health.is_unhealthy || !(slot.is_up() || slot.health.awaits_first_check()));
         (is_down || work.phase == Phase::Running).then_some(is_down)
     }
 
@@ -33,7 +36,7 @@ impl Work {
 
     /// Whether all resources are up, apart from those that only direct clients.
     pub(super) fn is_serving(&self) -> bool {
-        let serves = |slot: &Slot| slot.is_up() && !slot.health.is_ill;
+        let serves = |slot: &Slot| slot.is_up() && !slot.health.is_unhealthy;
         self.slots.iter().all(|slot| serves(slot) || slot.resource.kind.spec().steering().is_some())
     }
 

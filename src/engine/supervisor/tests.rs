@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::restarts::GOOD_RUN;
+use super::restarts::STABLE_UPTIME;
 use super::{Action, Duty, Ended, Input, Settled, Supervisor};
 use crate::engine::command::ReleaseOutcome;
 use crate::engine::state::{Phase, ResourceState};
@@ -137,7 +137,7 @@ impl Bench {
 
     /// Advances the clock by the minimum uptime.
     fn stays(&mut self) {
-        self.runs_for(GOOD_RUN);
+        self.runs_for(STABLE_UPTIME);
         assert_eq!(self.due(), "nothing");
     }
 
@@ -170,11 +170,11 @@ impl Bench {
 mod everywhere;
 mod health;
 mod maintenance;
-mod turns;
+mod random_inputs;
 mod updates;
 
 #[test]
-fn resources_start_in_order_and_then_it_runs() {
+fn resources_start_in_order_and_then_the_package_runs() {
     let mut bench = Bench::new(own(&package(3)));
     assert_eq!(bench.settle(), ["start ip", "start web"]);
     bench.stays();
@@ -182,18 +182,18 @@ fn resources_start_in_order_and_then_it_runs() {
 }
 
 #[test]
-fn it_runs_once_its_programs_have_stayed_and_everything_that_is_up_is_said_before() {
+fn running_is_reported_only_after_the_minimum_uptime() {
     let mut bench = Bench::new(own(&package(3)));
     bench.settle();
     let said = bench.supervisor.reports();
     let up = said.last().unwrap();
     assert!(up.phase == Phase::Starting && up.note.starts_with("all resources are up"), "{up:?}");
     assert!(up.resources.iter().all(|resource| resource.state == ResourceState::Up));
-    assert_eq!(bench.supervisor.wake(), Some(bench.now + GOOD_RUN));
-    bench.runs_for(GOOD_RUN / 2);
+    assert_eq!(bench.supervisor.wake(), Some(bench.now + STABLE_UPTIME));
+    bench.runs_for(STABLE_UPTIME / 2);
     bench.exit();
     assert_eq!(bench.settle(), ["start web"]);
-    bench.runs_for(GOOD_RUN - Duration::from_millis(1));
+    bench.runs_for(STABLE_UPTIME - Duration::from_millis(1));
     assert_eq!(bench.due(), "nothing");
     assert!(bench.supervisor.reports().iter().all(|report| report.phase == Phase::Starting), "it began anew");
     bench.runs_for(Duration::from_millis(1));
@@ -211,7 +211,7 @@ fn an_address_alone_runs_at_once() {
 }
 
 #[test]
-fn a_program_that_goes_into_the_background_at_its_start_is_not_restarted_and_told_to_stay_in_the_foreground() {
+fn a_program_that_daemonizes_at_start_fails_with_foreground_advice() {
     let background = || Ended { how: "exit code 0".into(), is_well: true, left_others: true };
     let mut bench = Bench::new(own(&package(1000)));
     bench.settle();
@@ -229,7 +229,7 @@ fn a_program_that_goes_into_the_background_at_its_start_is_not_restarted_and_tol
 }
 
 #[test]
-fn a_program_that_ends_well_is_told_to_stay_in_the_foreground_if_that_was_soon_after_its_start() {
+fn a_clean_exit_gets_foreground_advice_only_soon_after_the_start() {
     let well = || Ended { how: "exit code 0".into(), is_well: true, left_others: false };
     let mut bench = Bench::new(own(&package(1)));
     bench.settle();
@@ -262,7 +262,7 @@ fn resources_stop_in_reverse_and_then_the_ownership_is_released_once() {
 }
 
 #[test]
-fn a_duty_that_turns_while_starting_takes_down_only_what_may_be_up() {
+fn yielding_during_a_start_stops_only_started_resources() {
     let definition = package(3);
     let mut bench = Bench::new(own(&definition));
     assert_eq!(bench.due(), "start ip");
@@ -273,7 +273,7 @@ fn a_duty_that_turns_while_starting_takes_down_only_what_may_be_up() {
 }
 
 #[test]
-fn a_failed_start_stops_what_is_up_and_hands_the_package_back_with_the_reason() {
+fn a_failed_start_stops_the_resources_and_releases_with_the_reason() {
     let mut bench = Bench::new(own(&package(3)));
     bench.set_address();
     assert_eq!(bench.due(), "start web");
@@ -282,7 +282,7 @@ fn a_failed_start_stops_what_is_up_and_hands_the_package_back_with_the_reason() 
 }
 
 #[test]
-fn what_comes_after_an_address_starts_while_it_is_asked_for_and_it_runs_when_both_are_up() {
+fn later_resources_start_while_an_address_is_being_probed() {
     for address_first in [true, false] {
         let mut bench = Bench::new(own(&package(3)));
         bench.set_address();
@@ -306,7 +306,7 @@ fn what_comes_after_an_address_starts_while_it_is_asked_for_and_it_runs_when_bot
 }
 
 #[test]
-fn an_address_that_is_claimed_meanwhile_takes_everything_down_again() {
+fn an_address_conflict_during_the_start_stops_all_resources() {
     let mut bench = Bench::new(own(&package(3)));
     bench.set_address();
     assert_eq!(bench.due(), "start web");
@@ -336,7 +336,7 @@ fn an_opening_that_was_overtaken_by_a_stop_or_a_lapse_changes_nothing() {
 }
 
 #[test]
-fn a_refused_opening_is_started_anew_and_marks_nobody() {
+fn a_refused_opening_is_retried_without_a_failure() {
     let mut bench = Bench::new(own(&package(3)));
     bench.set_address();
     bench.open_ends(Settled::Refused { why: "the link to the keeper broke".into() });
@@ -366,7 +366,7 @@ fn a_start_that_takes_longer_than_its_timeout_has_failed_and_is_stopped() {
 }
 
 #[test]
-fn a_refused_start_is_tried_again_and_marks_nobody() {
+fn a_refused_start_is_retried_without_a_failure() {
     let mut bench = Bench::new(own(&package(3)));
     assert_eq!(bench.due(), "start ip");
     bench.give(Input::Settled(Settled::Refused { why: "no lease".into() }));
@@ -376,7 +376,7 @@ fn a_refused_start_is_tried_again_and_marks_nobody() {
 }
 
 #[test]
-fn a_program_that_ends_is_restarted_alone_until_its_window_is_used_up() {
+fn an_exited_program_is_restarted_in_place_up_to_its_limit() {
     let mut bench = Bench::new(own(&package(2)));
     bench.settle();
     for _ in 0..2 {
@@ -391,7 +391,7 @@ fn a_program_that_ends_is_restarted_alone_until_its_window_is_used_up() {
 }
 
 #[test]
-fn a_program_that_keeps_ending_is_restarted_after_pauses_that_grow_and_at_once_after_a_good_run() {
+fn restart_backoff_grows_and_resets_after_a_stable_run() {
     let ms = Duration::from_millis;
     let mut bench = Bench::new(own(&package(1000)));
     bench.settle();
@@ -414,7 +414,7 @@ fn a_program_that_keeps_ending_is_restarted_after_pauses_that_grow_and_at_once_a
 }
 
 #[test]
-fn a_pause_is_said_with_its_length_and_nothing_is_reported_while_it_lasts() {
+fn a_pause_is_reported_once_with_its_length() {
     let mut bench = Bench::new(own(&package(1000)));
     bench.settle();
     bench.exit();
@@ -430,7 +430,7 @@ fn a_pause_is_said_with_its_length_and_nothing_is_reported_while_it_lasts() {
 }
 
 #[test]
-fn whatever_ends_the_ownership_does_not_wait_for_a_pause() {
+fn the_end_of_an_ownership_does_not_wait_for_a_pause() {
     let definition = package(1000);
     let paused = || {
         let mut bench = Bench::new(own(&definition));
@@ -457,7 +457,7 @@ fn whatever_ends_the_ownership_does_not_wait_for_a_pause() {
 }
 
 #[test]
-fn a_pause_that_ends_while_something_else_is_under_way_asks_for_no_wake_any_more() {
+fn a_pause_that_ends_during_another_action_requests_no_wakeup() {
     let definition = package(1000);
     let mut bench = Bench::new(own(&definition));
     bench.settle();
@@ -474,7 +474,7 @@ fn a_pause_that_ends_while_something_else_is_under_way_asks_for_no_wake_any_more
 }
 
 #[test]
-fn an_end_heard_before_the_start_is_known_counts_once_it_is() {
+fn an_exit_before_the_start_result_is_processed_after_it() {
     let mut bench = Bench::new(own(&package(1)));
     bench.set_address();
     bench.opened();
@@ -489,7 +489,7 @@ fn an_end_heard_before_the_start_is_known_counts_once_it_is() {
 }
 
 #[test]
-fn an_end_of_a_start_that_failed_is_forgotten() {
+fn a_lapse_during_a_refused_start_is_discarded() {
     let mut bench = Bench::new(own(&package(3)));
     assert_eq!(bench.due(), "start ip");
     bench.give(Input::Lapsed { resource: name("ip"), token: TOKEN, why: "its lease came to its end".into() });
@@ -537,7 +537,7 @@ fn a_failed_stop_holds_the_package_and_is_tried_again_before_any_release() {
 }
 
 #[test]
-fn what_a_restarted_agent_finds_running_is_not_started_again() {
+fn adopted_resources_are_not_restarted() {
     let definition = package(3);
     let mut bench = Bench::new(own(&definition));
     bench.give(Input::Adopt {
@@ -551,7 +551,7 @@ fn what_a_restarted_agent_finds_running_is_not_started_again() {
 }
 
 #[test]
-fn what_an_earlier_agent_did_not_live_to_say_is_said_by_the_next_one() {
+fn a_restarted_agent_sends_the_missing_running_report() {
     for said in [None, Some(Phase::Starting), Some(Phase::Stopping)] {
         let mut bench = Bench::new(own(&package(3)));
         bench.give(Input::Adopt { token: TOKEN, up: BTreeSet::from([name("ip"), name("web")]), said });
@@ -560,14 +560,14 @@ fn what_an_earlier_agent_did_not_live_to_say_is_said_by_the_next_one() {
 }
 
 #[test]
-fn what_a_restarted_agent_finds_half_up_is_completed() {
+fn a_restarted_agent_completes_a_partial_start() {
     let mut bench = Bench::new(own(&package(3)));
     bench.give(Input::Adopt { token: TOKEN, up: BTreeSet::from([name("ip")]), said: None });
     assert_eq!(bench.settle(), ["start web"]);
 }
 
 #[test]
-fn what_a_restarted_agent_finds_and_should_yield_is_stopped_first() {
+fn adopted_resources_are_stopped_before_a_release() {
     let mut bench = Bench::new(yielding(&package(3)));
     bench.give(Input::Adopt {
         token: TOKEN,
@@ -578,7 +578,7 @@ fn what_a_restarted_agent_finds_and_should_yield_is_stopped_first() {
 }
 
 #[test]
-fn what_a_restarted_agent_cannot_see_may_be_on_its_way_and_is_stopped_before_a_release() {
+fn a_restarted_agent_also_stops_resources_that_may_still_be_starting() {
     let definition = package(0);
     let mut bench = Bench::new(yielding(&definition));
     bench.give(Input::Adopt { token: TOKEN, up: BTreeSet::from([name("ip")]), said: None });
@@ -640,7 +640,7 @@ fn lose(bench: &mut Bench) {
 }
 
 #[test]
-fn a_filesystem_that_is_lost_is_mounted_again_and_said_with_what_holds_it_up() {
+fn a_lost_filesystem_is_remounted_and_obstacles_are_reported() {
     let mut bench = Bench::new(own(&mounted()));
     bench.settle();
     bench.stays();
@@ -661,7 +661,7 @@ fn a_filesystem_that_is_lost_is_mounted_again_and_said_with_what_holds_it_up() {
 }
 
 #[test]
-fn what_is_left_of_a_lost_filesystem_is_owed_a_stop_before_a_release() {
+fn a_lost_filesystem_is_still_stopped_before_a_release() {
     let mut bench = Bench::new(own(&mounted()));
     bench.settle();
     lose(&mut bench);
@@ -670,7 +670,7 @@ fn what_is_left_of_a_lost_filesystem_is_owed_a_stop_before_a_release() {
 }
 
 #[test]
-fn a_filesystem_that_is_lost_again_and_again_is_tried_elsewhere() {
+fn repeated_loss_of_a_filesystem_releases_the_package() {
     let mut bench = Bench::new(own(&mounted()));
     bench.settle();
     for _ in 0..3 {
@@ -719,7 +719,7 @@ fn a_changed_limit_counts_from_then_on_and_restarts_nothing() {
 }
 
 #[test]
-fn a_changed_node_list_disturbs_nothing() {
+fn a_changed_description_restarts_nothing() {
     let mut bench = Bench::new(own(&package(3)));
     bench.settle();
     let mut other = package(3).as_ref().clone();
@@ -729,7 +729,7 @@ fn a_changed_node_list_disturbs_nothing() {
 }
 
 #[test]
-fn what_a_start_waits_for_is_reported_and_the_start_goes_on() {
+fn a_waiting_start_is_reported_and_continues() {
     let package = package(0);
     let mut bench = Bench::new(own(&package));
     assert_eq!(bench.due(), "start ip");

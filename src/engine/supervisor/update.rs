@@ -96,7 +96,7 @@ impl Work {
         let applies = self.update.is_starting() || self.update.failure.is_some();
         if applies {
             self.update.failure.get_or_insert_with(|| why.to_owned());
-            self.is_up_told = false;
+            self.is_up_reported = false;
         }
         applies
     }
@@ -116,14 +116,14 @@ impl Work {
             self.slots.truncate(keep);
             self.slots.extend(definition.resources[keep..].iter().cloned().map(Slot::down));
             if !self.update.is_starting() {
-                (self.phase, self.is_up_told) = (Phase::Starting, false);
+                (self.phase, self.is_up_reported) = (Phase::Starting, false);
                 reports.push(self.report("its definition changed".to_owned()));
             }
         }
         // Timeouts, signals, limits and checks apply to running resources.
         for (slot, resource) in self.slots.iter_mut().zip(&definition.resources) {
             if slot.resource.check != resource.check {
-                if resource.check.is_none() && slot.health.is_on_trial() {
+                if resource.check.is_none() && slot.health.awaits_first_check() {
                     slot.state = ResourceState::Up;
                 }
                 slot.health.replace_check(resource.check.is_some(), now);
@@ -137,7 +137,7 @@ impl Work {
     /// The next stop of the stop stage.
     pub(super) fn stop_for_update(&mut self, now: VoterTime, reports: &mut Vec<Report>) -> Option<Action> {
         let Stage::Stop { keep, interrupts, wait, .. } = self.update.stage else { return None };
-        self.is_up_told = false;
+        self.is_up_reported = false;
         // This report makes dependent packages stop, and moves the package away from an every-node resource.
         if interrupts && (self.update.since.is_none() || self.phase == Phase::Running) {
             self.phase = Phase::Starting;
@@ -168,7 +168,7 @@ impl Work {
             return;
         }
         let watched_at = *self.update.since.get_or_insert(now) + self.update.watch;
-        self.update.wake = self.stays_at().max(Some(watched_at)).filter(|at| now < *at);
+        self.update.wake = self.stable_at().max(Some(watched_at)).filter(|at| now < *at);
         // A check that has begun to fail decides the outcome, even after the watch.
         let is_in_doubt = !self.update.watch.is_zero() && self.slots.iter().any(Slot::is_failing);
         self.update.is_done = self.update.wake.is_none() && !is_in_doubt;

@@ -11,7 +11,7 @@ fn join(at: usize, token: String, request: u64) -> Command {
 }
 
 #[test]
-fn a_log_holds_one_cluster_and_nothing_comes_before_it() {
+fn create_cluster_must_come_first_and_only_once() {
     let mut log = Log::empty();
     assert_eq!(log.refused(Command::VoterUp { voter: FOUNDER, nonce: Nonce(1) }), Rejected::NoCluster);
     log.say(Command::CreateCluster { cluster: cluster(), node: new_node(0) });
@@ -31,7 +31,7 @@ fn an_entry_at_or_below_the_applied_index_changes_nothing() {
 }
 
 #[test]
-fn a_token_lets_one_node_in_and_a_repeated_request_finds_its_id() {
+fn a_join_token_admits_one_node_and_a_repeated_request_returns_the_same_id() {
     let mut log = Log::three();
     log.say(Command::IssueToken { digest: digest(2), expires: WallMillis(10_000_000) });
     let first = log.say(join(3, digest(2), 9));
@@ -55,14 +55,14 @@ fn a_member_beyond_the_voter_limit_is_refused() {
 }
 
 #[test]
-fn a_token_past_its_time_is_refused() {
+fn an_expired_join_token_is_refused() {
     let mut log = Log::three();
     log.say(Command::IssueToken { digest: digest(2), expires: WallMillis(log.next().0 * 1000 + 1) });
     assert_eq!(log.refused(join(3, digest(2), 9)), Rejected::TokenExpired);
 }
 
 #[test]
-fn nobody_joins_as_the_founder_by_guessing_its_request() {
+fn a_join_request_cannot_impersonate_the_founder() {
     let mut log = Log::three();
     assert_eq!(log.refused(join(0, digest(2), 0)), Rejected::TokenUnknown);
 }
@@ -83,7 +83,7 @@ fn names_and_addresses_are_unique() {
 }
 
 #[test]
-fn a_witness_is_in_no_packages_list_and_is_given_nothing() {
+fn a_witness_cannot_be_listed_or_receive_packages() {
     let mut log = Log::three();
     log.say(Command::IssueToken { digest: digest(2), expires: WallMillis(10_000_000) });
     let node = NewNode { witness: true, ..new_node(3) };
@@ -134,7 +134,7 @@ fn the_ledger_and_its_texts_are_bounded() {
 }
 
 #[test]
-fn what_one_package_keeps_saying_costs_nobody_else_its_history() {
+fn a_noisy_package_does_not_evict_other_events() {
     let mut log = Log::three();
     log.say(Command::DefinePackage { definition: package("p2", "10.0.0.200", &[0, 1]), replaces: None });
     log.run();
@@ -153,7 +153,7 @@ fn what_one_package_keeps_saying_costs_nobody_else_its_history() {
 }
 
 #[test]
-fn of_subjects_with_as_many_events_the_one_with_the_oldest_loses_it() {
+fn eviction_ties_are_broken_by_the_oldest_event() {
     let mut log = Log::three();
     log.run();
     let event = log.state.events.back().unwrap().clone();
@@ -176,12 +176,12 @@ fn raft_voters_are_copied_and_noted_once() {
         apply_membership(&mut log.state, index, BTreeSet::from([FOUNDER]));
     }
     assert_eq!(log.state.raft_voters, BTreeSet::from([FOUNDER]));
-    assert_eq!(log.whats(before), ["voters"]);
+    assert_eq!(log.event_kinds(before), ["voters"]);
     assert_eq!(log.state.events.back().unwrap().why, "Raft's voters are now n1".into());
 }
 
 #[test]
-fn a_node_that_is_down_can_be_given_up_and_its_name_comes_back_as_a_new_node() {
+fn a_dead_node_can_be_removed_and_rejoins_with_a_new_id() {
     let mut log = Log::three();
     let remove = |at: usize| Command::RemoveNode { node: node_name(at) };
     assert_eq!(log.refused(remove(7)), Rejected::NoSuchNode { node: "n8".to_owned() });
@@ -206,7 +206,7 @@ fn a_node_that_is_down_can_be_given_up_and_its_name_comes_back_as_a_new_node() {
 }
 
 #[test]
-fn a_node_that_is_up_is_given_nothing_once_it_is_being_removed_and_is_forgotten_when_it_owns_nothing() {
+fn a_leaving_node_receives_no_packages_and_is_deleted_once_it_owns_none() {
     let mut log = Log::three();
     log.run();
     let remove = |at: usize| Command::RemoveNode { node: node_name(at) };
@@ -241,7 +241,7 @@ fn a_node_that_is_up_is_given_nothing_once_it_is_being_removed_and_is_forgotten_
 }
 
 #[test]
-fn a_node_that_is_up_stays_while_the_others_make_no_majority_without_it() {
+fn removing_a_live_node_is_refused_if_quorum_would_be_lost() {
     let mut log = Log::three();
     log.state.raft_voters = log.nodes.iter().copied().collect();
     log.state.sessions.retain(|_, session| session.node != log.nodes[2]);
@@ -252,7 +252,7 @@ fn a_node_that_is_up_stays_while_the_others_make_no_majority_without_it() {
 }
 
 #[test]
-fn a_removal_that_would_wait_for_a_silent_voter_is_known_before_its_session_has_ended() {
+fn the_removal_check_counts_unresponsive_voters_as_down() {
     let mut log = Log::three();
     log.state.raft_voters = log.nodes.iter().copied().collect();
     let (second, third) = (log.sessions[1], log.sessions[2]);
@@ -272,7 +272,7 @@ fn a_removal_that_would_wait_for_a_silent_voter_is_known_before_its_session_has_
 }
 
 #[test]
-fn the_last_voter_cannot_be_given_up() {
+fn the_last_voter_cannot_be_removed() {
     let mut log = Log::three();
     log.state.sessions.clear();
     log.state.raft_voters = [log.nodes[0]].into();
@@ -281,7 +281,7 @@ fn the_last_voter_cannot_be_given_up() {
 }
 
 #[test]
-fn what_an_operator_may_do_stays_until_another_grant_is_named() {
+fn a_remote_user_keeps_its_grant_until_a_new_one_is_given() {
     let mut log = Log::three();
     let name = ClientName::new("noc").unwrap();
     let mut admit = |grant: Option<Grant>| log.say(Command::AdmitOperator { name: name.clone(), grant });

@@ -22,7 +22,7 @@ fn is(log: &Log, at: usize) -> Option<LocalHealth> {
 }
 
 #[test]
-fn a_word_is_kept_until_it_changes_and_a_new_start_after_it_was_well_is_no_first_one() {
+fn only_condition_changes_are_events_and_a_restart_counts_as_unhealthy() {
     let mut log = log();
     let before = LogIndex(log.next().0 - 1);
     assert_eq!(is(&log, 0), Some(LocalHealth::Coming), "nothing is known yet");
@@ -32,14 +32,14 @@ fn a_word_is_kept_until_it_changes_and_a_new_start_after_it_was_well_is_no_first
     assert_eq!(say(&mut log, 0, LocalHealth::Coming, "it ended; starting"), Reply::Done);
     assert_eq!(is(&log, 0), Some(LocalHealth::Ill));
     assert_eq!(say(&mut log, 0, LocalHealth::Coming, "it ended again"), Reply::Done);
-    assert_eq!(log.whats(before), ["coming", "well", "ill"], "another reason is no news");
+    assert_eq!(log.event_kinds(before), ["coming", "well", "ill"], "another reason is no news");
     let node = log.nodes[0];
     assert_eq!(log.say(Command::SayCondition { package: p1(), node, report: None, steps: Vec::new() }), Reply::Done);
     assert_eq!(is(&log, 0), Some(LocalHealth::Coming));
 }
 
 #[test]
-fn only_listed_nodes_have_a_word_and_it_ends_with_their_session_and_with_the_resource() {
+fn reports_require_a_listed_node_and_are_dropped_with_the_session_or_resource() {
     let mut log = log();
     let report =
         LocalReport { condition: LocalHealth::Well, since: WallMillis(0), resources: vec![], note: String::new() };

@@ -82,7 +82,7 @@ fn a_reported_escape_lowers_the_guarantee_and_the_takeover_waits_even_if_it_is_w
 }
 
 #[test]
-fn the_entry_that_ends_the_session_begins_the_wait_and_moves_nothing_that_must_wait() {
+fn expiry_starts_the_fencing_wait_and_refuses_an_early_takeover() {
     let (mut log, token) = unenforced();
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
     assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
@@ -94,7 +94,7 @@ fn the_entry_that_ends_the_session_begins_the_wait_and_moves_nothing_that_must_w
 }
 
 #[test]
-fn without_a_device_and_for_what_is_enforced_nobody_waits() {
+fn takeover_does_not_wait_without_a_device_or_an_unenforced_resource() {
     let (mut log, token) = unenforced();
     log.say(Command::DeleteFence { node: node_name(0) });
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
@@ -108,7 +108,7 @@ fn without_a_device_and_for_what_is_enforced_nobody_waits() {
 }
 
 #[test]
-fn a_definition_that_becomes_enforced_does_not_free_what_runs_under_the_older_one() {
+fn an_owner_of_an_older_unenforced_definition_must_still_be_fenced() {
     let (mut log, token) = unenforced();
     redefine(&mut log, false);
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
@@ -121,7 +121,7 @@ fn a_definition_that_becomes_enforced_does_not_free_what_runs_under_the_older_on
 }
 
 #[test]
-fn what_an_order_has_ended_needs_no_second_fencing() {
+fn manual_fencing_makes_automatic_fencing_unnecessary() {
     let (mut log, token) = unenforced();
     log.say(Command::OrderFence { node: node_name(0), action: FenceAction::Off, force: true });
     log.say(begin(&log));
@@ -132,7 +132,7 @@ fn what_an_order_has_ended_needs_no_second_fencing() {
 }
 
 #[test]
-fn a_keeper_that_comes_back_under_a_live_session_leaves_nobody_waiting() {
+fn superseding_a_session_requires_no_fencing() {
     let (mut log, _) = unenforced();
     let old = log.sessions[0];
     log.register(0, Some(old));
@@ -161,7 +161,7 @@ fn assign(log: &Log) -> Command {
 }
 
 #[test]
-fn a_package_that_waits_is_given_to_nobody_until_its_old_node_is_fenced() {
+fn a_waiting_package_is_not_assigned_until_its_old_owner_is_fenced() {
     let (mut log, _) = waiting();
     let before = log.next();
     assert!(matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. }));
@@ -175,11 +175,11 @@ fn a_package_that_waits_is_given_to_nobody_until_its_old_node_is_fenced() {
     let done = end(&log, fenced(&log));
     assert_eq!(log.say(done), Reply::Done);
     assert!(matches!(log.say(assign(&log)), Reply::Token(_)));
-    assert_eq!(log.whats(before), ["fencing", "fence_failed", "fencing", "fenced", "unowned", "assigned"]);
+    assert_eq!(log.event_kinds(before), ["fencing", "fence_failed", "fencing", "fenced", "unowned", "assigned"]);
 }
 
 #[test]
-fn an_attempt_that_was_overtaken_says_nothing() {
+fn the_result_of_a_superseded_attempt_is_refused() {
     let (mut log, _) = waiting();
     log.say(begin(&log));
     let (first, old) = (end(&log, fenced(&log)), begin(&log));
@@ -190,7 +190,7 @@ fn an_attempt_that_was_overtaken_says_nothing() {
 }
 
 #[test]
-fn a_confirmation_ends_the_wait_and_is_refused_where_nobody_waits() {
+fn a_confirmation_ends_the_wait_and_is_refused_if_no_package_waits() {
     let (mut log, _) = waiting();
     let confirm = || Command::ConfirmFence { node: node_name(0) };
     assert_eq!(log.say(confirm()), Reply::Done);
@@ -236,7 +236,7 @@ fn a_package_that_waits_is_not_deleted_and_its_node_not_removed() {
 }
 
 #[test]
-fn an_order_for_a_node_that_lives_needs_force_and_a_device() {
+fn fencing_a_live_node_requires_force_and_a_device() {
     let mut log = Log::three();
     let order = |force| Command::OrderFence { node: node_name(0), action: FenceAction::Reboot, force };
     assert!(matches!(log.refused(order(true)), Rejected::NoFenceDevice { .. }));
@@ -252,7 +252,7 @@ fn an_order_for_a_node_that_lives_needs_force_and_a_device() {
 }
 
 #[test]
-fn an_order_that_fails_is_no_attempt_of_those_made_by_themselves() {
+fn a_failed_manual_attempt_does_not_count_as_an_automatic_one() {
     let (mut log, _) = waiting();
     let node = log.nodes[0];
     let order = || Command::OrderFence { node: node_name(0), action: FenceAction::Off, force: true };
@@ -304,7 +304,7 @@ fn no_secret_of_a_device_is_in_the_ledger() {
 }
 
 #[test]
-fn bad_devices_are_refused_with_everything_that_is_wrong() {
+fn an_invalid_device_is_refused_with_all_its_problems() {
     let mut log = Log::three();
     let bad = FenceDevice { agent: "x".to_owned(), timeout: Millis(0), ..device() };
     let Rejected::Invalid(why) = log.refused(Command::SetFence { node: node_name(0), device: bad }) else { panic!() };

@@ -8,7 +8,7 @@ fn add(id: u32) -> Command {
     Command::AddKey { id, key: DatagramKey([9; 32]) }
 }
 
-fn have(log: &mut Log, at: usize) -> Reply {
+fn confirm(log: &mut Log, at: usize) -> Reply {
     let (node, changed) = (log.nodes[at], log.state.rotation.changed);
     log.say(Command::HaveKeys { node, nonce: Nonce(at as u64), at: changed })
 }
@@ -18,7 +18,7 @@ fn ids(log: &Log) -> Vec<u32> {
 }
 
 /// Three nodes with a key that is added but not yet in use.
-fn coming() -> Log {
+fn with_pending_key() -> Log {
     let mut log = Log::three();
     assert_eq!(log.say(Command::RotateKey), Reply::Done);
     assert_eq!(log.say(add(2)), Reply::Done);
@@ -26,7 +26,7 @@ fn coming() -> Log {
 }
 
 #[test]
-fn a_key_is_replaced_in_three_steps_each_once_every_host_goes_by_the_one_before() {
+fn each_rotation_step_waits_until_all_keepers_confirm_the_previous_one() {
     let mut log = Log::three();
     assert_eq!(log.state.key_step(), None);
     assert!(log.refused(add(2)).to_string().contains("no rotation is pending"), "nobody wants one");
@@ -43,56 +43,56 @@ fn a_key_is_replaced_in_three_steps_each_once_every_host_goes_by_the_one_before(
     for (step, sealing, left) in
         [(Command::UseKey { id: 2 }, Some(2), vec![1, 2]), (Command::DropKeys { keep: 2 }, Some(2), vec![2])]
     {
-        assert_eq!(have(&mut log, 0), Reply::Done);
-        assert_eq!(have(&mut log, 0), Reply::Already);
-        have(&mut log, 1);
+        assert_eq!(confirm(&mut log, 0), Reply::Done);
+        assert_eq!(confirm(&mut log, 0), Reply::Already);
+        confirm(&mut log, 1);
         let why = log.refused(step.clone()).to_string();
         assert!(why.contains("the keepers of n3 have not confirmed"), "a majority is there, but n3 is up: {why}");
-        have(&mut log, 2);
+        confirm(&mut log, 2);
         assert_eq!(log.say(step), Reply::Done);
         assert_eq!((ids(&log), log.state.sealing_key()), (left, sealing));
     }
     assert_eq!(log.state.key_step(), None);
-    assert_eq!(log.whats(before), ["key", "key", "key"]);
+    assert_eq!(log.event_kinds(before), ["key", "key", "key"]);
 }
 
 #[test]
-fn a_keeper_counts_only_in_the_life_and_with_the_keys_that_it_spoke_of() {
-    let mut log = coming();
+fn a_confirmation_applies_only_to_its_keeper_process_and_key_version() {
+    let mut log = with_pending_key();
     let (node, changed) = (log.nodes[2], log.state.rotation.changed);
-    [0, 1].into_iter().for_each(|at| assert!(matches!(have(&mut log, at), Reply::Done)));
+    [0, 1].into_iter().for_each(|at| assert!(matches!(confirm(&mut log, at), Reply::Done)));
     let stale = Command::HaveKeys { node, nonce: Nonce(2), at: LogIndex(changed.0 - 1) };
     assert!(log.refused(stale).to_string().contains("outdated confirmation"));
     let stranger = Command::HaveKeys { node: NodeId(999), nonce: Nonce(2), at: changed };
     assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
     log.say(Command::HaveKeys { node, nonce: Nonce(77), at: changed });
     assert_eq!(log.state.keys_wait_for(), [node].into(), "another life than that of its session");
-    have(&mut log, 2);
+    confirm(&mut log, 2);
     assert_eq!(log.say(Command::UseKey { id: 2 }), Reply::Done);
     assert_eq!(log.state.keys_wait_for().len(), 3, "what was said of the keys before says nothing of these");
 }
 
 #[test]
-fn who_is_down_is_not_waited_for_unless_no_majority_of_a_lease_set_is_left_without_it() {
-    let mut log = coming();
+fn rotation_waits_for_dead_nodes_only_if_a_majority_needs_them() {
+    let mut log = with_pending_key();
     let all: BTreeSet<NodeId> = log.nodes.iter().copied().collect();
     assert_eq!(log.state.keys_wait_for(), all);
-    have(&mut log, 0);
+    confirm(&mut log, 0);
     let (expire_two, expire_three) = (log.expire(1, &[0, 1, 2], vec![]), log.expire(2, &[0, 1, 2], vec![]));
     assert_eq!(log.say(expire_two), Reply::Done);
     assert_eq!(log.say(expire_three), Reply::Done);
     let down: BTreeSet<NodeId> = log.nodes[1..].iter().copied().collect();
     assert_eq!(log.state.keys_wait_for(), down, "one of three is no majority, so either is needed");
     assert!(log.refused(Command::UseKey { id: 2 }).to_string().contains("n2, n3"));
-    have(&mut log, 1);
+    confirm(&mut log, 1);
     assert_eq!(log.say(Command::UseKey { id: 2 }), Reply::Done);
 }
 
 #[test]
-fn a_removal_wants_a_key_even_while_another_is_on_its_way() {
-    let mut log = coming();
+fn a_removal_during_a_rotation_triggers_another_rotation() {
+    let mut log = with_pending_key();
     let gone = log.nodes[2];
-    have(&mut log, 2);
+    confirm(&mut log, 2);
     log.state.sessions.retain(|_, session| session.node != gone);
     log.state.down.insert(gone, WallMillis(0));
     log.say(Command::RemoveNode { node: node_name(2) });
@@ -107,7 +107,7 @@ fn a_removal_wants_a_key_even_while_another_is_on_its_way() {
             log.say(add(id));
         }
         for step in [Command::UseKey { id }, Command::DropKeys { keep: id }] {
-            [0, 1].into_iter().for_each(|at| assert!(matches!(have(&mut log, at), Reply::Done)));
+            [0, 1].into_iter().for_each(|at| assert!(matches!(confirm(&mut log, at), Reply::Done)));
             assert_eq!(log.say(step), Reply::Done);
         }
     }
@@ -115,7 +115,7 @@ fn a_removal_wants_a_key_even_while_another_is_on_its_way() {
 }
 
 #[test]
-fn ids_end_without_an_overflow_and_reasons_are_cut() {
+fn key_ids_do_not_overflow_and_reasons_are_bounded() {
     let mut log = Log::three();
     log.state.cluster.as_mut().unwrap().datagram_keys = [(u32::MAX, DatagramKey([1; 32]))].into();
     log.say(Command::RotateKey);
@@ -125,9 +125,9 @@ fn ids_end_without_an_overflow_and_reasons_are_cut() {
 }
 
 #[test]
-fn who_joins_or_restarts_while_a_key_is_replaced_is_waited_for_once_it_has_a_session() {
-    let mut log = coming();
-    [0, 1, 2].into_iter().for_each(|at| assert_eq!(have(&mut log, at), Reply::Done));
+fn rotation_waits_for_new_and_restarted_keepers_once_they_have_a_session() {
+    let mut log = with_pending_key();
+    [0, 1, 2].into_iter().for_each(|at| assert_eq!(confirm(&mut log, at), Reply::Done));
     log.say(Command::IssueToken { digest: digest(2), expires: WallMillis(1_000_000) });
     let joins = Command::AddNode { node: new_node(3), token: digest(2), request: Nonce(103) };
     let Reply::Node(fourth) = log.say(joins) else { panic!("it joins") };
@@ -135,11 +135,11 @@ fn who_joins_or_restarts_while_a_key_is_replaced_is_waited_for_once_it_has_a_ses
     assert_eq!(log.state.keys_wait_for(), BTreeSet::new(), "it hosts nothing yet, and learns the keys from the log");
     log.register(3, None);
     assert!(log.refused(Command::UseKey { id: 2 }).to_string().contains("the keepers of n4 have not confirmed"));
-    have(&mut log, 3);
+    confirm(&mut log, 3);
     assert_eq!(log.say(Command::UseKey { id: 2 }), Reply::Done);
 
     // All keepers confirm the active key. Then n2's keeper restarts and must confirm it again.
-    (0..4).for_each(|at| assert_eq!(have(&mut log, at), Reply::Done));
+    (0..4).for_each(|at| assert_eq!(confirm(&mut log, at), Reply::Done));
     let (node, nonce, supersedes) = (log.nodes[1], Nonce(50), Some(log.sessions[1]));
     assert!(matches!(log.say(Command::VoterUp { voter: node, nonce }), Reply::Incarnation(_)));
     log.say(Command::Register { node, nonce, ttl: Millis(1500), supersedes });
@@ -150,7 +150,7 @@ fn who_joins_or_restarts_while_a_key_is_replaced_is_waited_for_once_it_has_a_ses
 }
 
 #[test]
-fn a_state_from_before_keys_were_replaced_goes_on_with_the_key_it_has() {
+fn a_state_that_predates_rotation_keeps_its_key() {
     let log = Log::three();
     let mut written = serde_json::to_value(&log.state).unwrap();
     assert!(written.as_object_mut().unwrap().remove("rotation").is_some());

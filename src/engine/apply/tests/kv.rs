@@ -16,7 +16,7 @@ fn value(log: &Log) -> Option<&str> {
 }
 
 #[test]
-fn a_transaction_touches_its_keys_and_tells_keepers_and_ledger_nothing() {
+fn a_transaction_reports_changed_keys_but_no_facts_or_events() {
     let mut log = Log::three();
     let events = log.state.events.len();
     let applied = log.apply(Command::Kv(put("1")));
@@ -39,7 +39,7 @@ fn a_repeated_request_changes_nothing_and_is_answered_as_before() {
 }
 
 #[test]
-fn a_request_under_the_name_of_another_one_is_refused_and_changes_nothing() {
+fn a_reused_request_id_is_refused_and_changes_nothing() {
     let mut log = Log::three();
     let named = |change| Txn { request: Some(RequestId(1)), ..change };
     let first = log.apply(Command::Kv(named(put("1")))).reply;

@@ -20,7 +20,7 @@ fn a_repeated_register_finds_the_session_of_its_nonce() {
 }
 
 #[test]
-fn a_new_keeper_gets_no_session_beside_the_old_one_unless_it_supersedes_it() {
+fn a_new_keeper_must_supersede_the_old_session() {
     let mut log = Log::three();
     log.run();
     let (old, token) = (log.sessions[0], log.assign(0));
@@ -33,11 +33,11 @@ fn a_new_keeper_gets_no_session_beside_the_old_one_unless_it_supersedes_it() {
     let registered = Fact::Registered { session: new, node: FOUNDER, nonce: Nonce(77), ttl: Millis(1500) };
     assert_eq!(applied.facts, [Fact::Expired { session: old }, registered]);
     assert_eq!((log.owner(), log.state.packages[&p1()].last_token), (None, token));
-    assert_eq!(log.whats(LogIndex(new.0 - 1)), ["expired", "unowned", "session"]);
+    assert_eq!(log.event_kinds(LogIndex(new.0 - 1)), ["expired", "unowned", "session"]);
 }
 
 #[test]
-fn a_lapsed_session_is_superseded_by_one_of_the_same_keeper_life() {
+fn a_keeper_can_supersede_its_own_lapsed_session() {
     let mut log = Log::three();
     let new = log.register(0, Some(log.sessions[0]));
     assert!(new > log.sessions[0]);
@@ -65,11 +65,11 @@ fn a_majority_of_current_incarnations_ends_a_session_and_its_packages_move() {
     let (owner, new) = log.owner().unwrap();
     assert_eq!(owner, log.nodes[1]);
     assert!(new > token);
-    assert_eq!(log.whats(before), ["expired", "taken_over"]);
+    assert_eq!(log.event_kinds(before), ["expired", "taken_over"]);
 }
 
 #[test]
-fn agreements_of_an_older_incarnation_or_of_too_few_voters_end_nothing() {
+fn expiry_is_refused_with_stale_or_too_few_agreements() {
     let mut log = Log::three();
     let command = log.expire(0, &[1, 2], vec![]);
     log.up(2);
@@ -90,7 +90,7 @@ fn every_unretired_lease_set_must_have_a_majority() {
 }
 
 #[test]
-fn a_takeover_that_does_not_fit_refuses_the_whole_entry() {
+fn an_invalid_takeover_rejects_the_whole_entry() {
     let mut log = Log::three();
     log.run();
     let token = log.assign(0);
@@ -109,14 +109,14 @@ fn a_takeover_that_does_not_fit_refuses_the_whole_entry() {
 }
 
 #[test]
-fn what_no_takeover_names_becomes_unowned() {
+fn a_package_without_a_takeover_becomes_unowned() {
     let mut log = Log::three();
     log.run();
     let token = log.assign(0);
     let before = log.state.applied;
     assert_eq!(log.say(log.expire(0, &[1, 2], vec![])), Reply::Done);
     assert_eq!((log.owner(), log.state.packages[&p1()].last_token), (None, token));
-    assert_eq!(log.whats(before), ["expired", "unowned"]);
+    assert_eq!(log.event_kinds(before), ["expired", "unowned"]);
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn a_lease_set_follows_raft_and_its_members_have_been_up() {
 }
 
 #[test]
-fn a_keeper_that_learns_every_fact_knows_what_the_whole_state_amounts_to() {
+fn incremental_facts_yield_the_same_knowledge_as_the_full_state() {
     let mut log = Log::empty();
     let mut known = Knowledge::default();
     let nodes: BTreeSet<NodeId> = BTreeSet::from([FOUNDER]);
@@ -190,7 +190,7 @@ fn a_keeper_that_learns_every_fact_knows_what_the_whole_state_amounts_to() {
 }
 
 #[test]
-fn a_lease_time_changes_by_the_first_entry_after_the_one_that_gave_it() {
+fn only_the_first_of_two_concurrent_retimes_applies() {
     let mut log = Log::three();
     let session = log.sessions[0];
     let retime = |ttl, after| Command::Retime { session, ttl: Millis(ttl), after };

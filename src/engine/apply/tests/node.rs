@@ -11,7 +11,7 @@ fn say(log: &mut Log, watchdog: Option<Watchdog>) -> Reply {
 }
 
 #[test]
-fn a_watchdog_is_kept_as_its_keeper_says_and_only_news_is_in_the_ledger() {
+fn watchdog_reports_are_stored_and_only_changes_are_events() {
     let mut log = Log::three();
     let before = log.next();
     assert_eq!(say(&mut log, None), Reply::Already);
@@ -25,13 +25,13 @@ fn a_watchdog_is_kept_as_its_keeper_says_and_only_news_is_in_the_ledger() {
     assert_eq!(why.len(), TEXT_MAX_BYTES);
     assert_eq!(say(&mut log, None), Reply::Done);
     assert!(log.state.watchdogs.is_empty());
-    assert_eq!(log.whats(before), ["watchdog", "watchdog", "watchdog"]);
+    assert_eq!(log.event_kinds(before), ["watchdog", "watchdog", "watchdog"]);
     let stranger = Command::SayWatchdog { node: NodeId(999), watchdog: None };
     assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
 }
 
 #[test]
-fn a_node_says_where_it_answers_plain_http_and_takes_it_back() {
+fn a_node_can_report_and_withdraw_its_http_address() {
     let mut log = Log::three();
     let (node, before) = (log.nodes[1], log.next());
     let address = Some("10.0.0.2:8091".parse().unwrap());
@@ -40,13 +40,13 @@ fn a_node_says_where_it_answers_plain_http_and_takes_it_back() {
     assert_eq!(log.state.http.get(&node).copied(), address);
     assert_eq!(log.say(Command::SayHttp { node, address: None }), Reply::Done);
     assert!(log.state.http.is_empty());
-    assert_eq!(log.whats(before), [""; 0]);
+    assert_eq!(log.event_kinds(before), [""; 0]);
     let stranger = Command::SayHttp { node: NodeId(999), address };
     assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
 }
 
 #[test]
-fn interfaces_that_carry_nothing_are_kept_until_they_work_again() {
+fn dead_interfaces_are_stored_until_they_recover() {
     let mut log = Log::three();
     let dead = |found: &[(&str, &str)]| {
         let found = found.iter().map(|(name, why)| ((*name).to_owned(), (*why).to_owned())).collect();

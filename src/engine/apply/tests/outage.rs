@@ -18,7 +18,7 @@ fn pass(log: &mut Log, detector: &mut OutageDetector, seconds: u32) -> Vec<Strin
             assert_eq!(log.say(Command::ReportOutages { changes }), Reply::Already);
         }
     }
-    log.whats(before).into_iter().map(str::to_owned).collect()
+    log.event_kinds(before).into_iter().map(str::to_owned).collect()
 }
 
 fn running(mut log: Log) -> (Log, Token, OutageDetector) {
@@ -90,7 +90,7 @@ fn a_dead_every_node_copy_is_reported_on_a_standby_and_on_the_owner() {
 }
 
 #[test]
-fn an_owner_that_stays_silent_without_losing_its_session_is_an_outage() {
+fn an_unresponsive_owner_that_keeps_its_session_is_an_outage() {
     let (mut log, _, mut outages) = running(Log::three());
     let silent = [log.state.packages[&p1()].owner.as_ref().unwrap().session].into();
     let mut detector = ServiceDetector::default();

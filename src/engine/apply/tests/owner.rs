@@ -54,7 +54,7 @@ fn a_planned_move_is_completed_by_the_release() {
     let new = Token(log.next().0);
     assert_eq!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Token(new));
     assert_eq!(log.owner(), Some((log.nodes[1], new)));
-    assert_eq!(log.whats(before), ["released", "moved"]);
+    assert_eq!(log.event_kinds(before), ["released", "moved"]);
     assert_eq!(log.state.packages[&p1()].owner.as_ref().unwrap().why, "asked by root".into());
 }
 
@@ -81,7 +81,7 @@ fn a_move_whose_target_is_gone_by_the_release_leaves_the_package_unowned() {
 }
 
 #[test]
-fn stopping_the_target_or_everywhere_calls_a_move_off() {
+fn stopping_the_target_or_halting_cancels_a_move() {
     for scope in [StopScope::Node(node_name(1)), StopScope::Everywhere] {
         let mut log = Log::three();
         log.run();
@@ -128,7 +128,7 @@ fn only_the_current_owner_reports_and_a_phase_is_dated_from_its_first_report() {
     log.report(token, Phase::Running);
     let since = log.state.packages[&p1()].report.as_ref().unwrap().since;
     let again = log.report(token, Phase::Running);
-    assert_eq!((again, log.whats(before)), (Reply::Already, vec!["running"]), "it was delivered twice");
+    assert_eq!((again, log.event_kinds(before)), (Reply::Already, vec!["running"]), "it was delivered twice");
     let (package, phase, note) = (p1(), Phase::Running, "program runs again".to_owned());
     log.say(Command::Report {
         package,
@@ -140,6 +140,6 @@ fn only_the_current_owner_reports_and_a_phase_is_dated_from_its_first_report() {
         steps: Vec::new(),
     });
     assert_eq!(log.state.packages[&p1()].report.as_ref().unwrap().since, since);
-    assert_eq!(log.whats(before), ["running", "report"]);
+    assert_eq!(log.event_kinds(before), ["running", "report"]);
     assert_eq!(log.state.events.back().unwrap().after, Some(Millis(5)));
 }

@@ -27,7 +27,7 @@ fn a_definition_is_new_or_replaces_the_revision_it_names() {
 }
 
 #[test]
-fn unknown_nodes_are_refused_with_those_that_are_known() {
+fn the_error_for_unknown_nodes_lists_the_known_ones() {
     let mut log = Log::three();
     let why = log.refused(define(package("p2", "10.0.0.102", &[0, 7, 8]), None)).to_string();
     assert_eq!(why, "package 'p2' lists unknown nodes: n8, n9; the cluster's nodes are n1, n2, n3");
@@ -44,7 +44,7 @@ fn an_address_belongs_to_one_package() {
 }
 
 #[test]
-fn every_problem_of_a_definition_is_told_at_once() {
+fn all_problems_of_a_definition_are_reported_together() {
     let mut log = Log::three();
     let mut bad = package("p2", "10.0.0.100", &[0, 7]);
     bad.nodes.push(node_name(0));
@@ -69,7 +69,7 @@ fn definitions_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn a_node_is_given_no_less_than_a_package_needs_that_fits_nowhere_else() {
+fn a_capacity_change_that_leaves_a_package_without_a_node_is_refused() {
     let mut log = Log::three();
     let mut big = package("big", "10.0.0.102", &[0, 1]);
     big.wishes.needs = [("memory".to_owned(), 8)].into();
@@ -127,7 +127,7 @@ fn run_makes_every_listed_node_eligible_or_only_the_one_named() {
 }
 
 #[test]
-fn stop_withdraws_the_owner_and_leaves_the_wish() {
+fn stop_withdraws_the_owner_and_keeps_the_desired_state() {
     let mut log = Log::three();
     assert_eq!(log.stop(StopScope::Owner), Reply::Already, "a halted package is stopped");
     log.run();

@@ -71,7 +71,7 @@ fn why_not(log: &mut Log) -> String {
 }
 
 #[test]
-fn nothing_is_granted_before_every_former_member_and_all_others_are_known_to_be_off() {
+fn no_package_is_assigned_until_all_other_nodes_are_confirmed_off() {
     let mut log = one_of_three();
     let old_token = log.state.packages[&p1()].last_token;
     assert!(why_not(&mut log).contains("n2, n3"));
@@ -89,7 +89,7 @@ fn nothing_is_granted_before_every_former_member_and_all_others_are_known_to_be_
 }
 
 #[test]
-fn no_other_way_to_a_grant_is_open_before_that() {
+fn run_and_move_cannot_bypass_the_confirmations() {
     let mut log = one_of_three();
     log.say(Command::RunPackage { package: p1(), node: None });
     assert!(why_not(&mut log).contains("n2, n3"));
@@ -107,7 +107,7 @@ fn no_other_way_to_a_grant_is_open_before_that() {
 }
 
 #[test]
-fn a_node_of_the_old_cluster_is_not_taken_in_by_its_name_before_it_is_known_to_have_left_it() {
+fn a_former_member_cannot_rejoin_until_it_is_confirmed_off() {
     let mut log = one_of_three();
     log.say(Command::IssueToken { digest: digest(3), expires: WallMillis(u64::MAX) });
     let join = || Command::AddNode { node: new_node(1), token: digest(3), request: Nonce(9) };
@@ -140,7 +140,7 @@ fn a_fence_agent_proves_that_a_former_member_is_off_and_a_restart_proves_nothing
 }
 
 #[test]
-fn it_is_whole_by_an_operators_word_and_then_nothing_of_the_old_cluster_is_left() {
+fn ending_standalone_mode_deletes_the_former_members() {
     let mut log = one_of_three();
     [1, 2].into_iter().for_each(|at| drop(log.say(confirm(at))));
     log.say(Command::ConfirmUnlisted);

@@ -18,7 +18,7 @@ fn a_package_is_halted_until_run_and_says_what_to_do() {
 }
 
 #[test]
-fn the_words_follow_the_owner() {
+fn the_status_follows_the_reports_of_the_owner() {
     let mut log = Log::three();
     log.run();
     assert_eq!(view(&log).headline(), "starting: waiting for an eligible node to come up");
@@ -57,7 +57,7 @@ fn a_planned_move_shows_as_moving() {
 }
 
 #[test]
-fn with_nobody_left_it_is_halted_and_says_why() {
+fn a_package_without_an_eligible_node_shows_as_halted_with_the_reason() {
     let mut log = Log::three();
     log.run();
     for at in 0..2 {
@@ -77,25 +77,25 @@ fn with_nobody_left_it_is_halted_and_says_why() {
 fn a_node_that_is_down_removed_or_kept_out_is_not_eligible_and_says_why() {
     let mut log = Log::three();
     log.run();
-    let told = |log: &Log, at: usize| {
+    let summary = |log: &Log, at: usize| {
         let node = view(log).nodes.swap_remove(at);
         (node.eligible, node.why, node.since)
     };
-    assert_eq!(told(&log, 0), (true, "eligible".into(), None));
+    assert_eq!(summary(&log, 0), (true, "eligible".into(), None));
     log.say(log.expire(0, &[1, 2], vec![]));
     let since = Some(WallMillis(log.state.applied.0 * 1000));
-    assert_eq!(told(&log, 0), (false, "is down: its keeper holds no lease".into(), since));
-    assert!(told(&log, 1).0, "the other is there");
+    assert_eq!(summary(&log, 0), (false, "is down: its keeper holds no lease".into(), since));
+    assert!(summary(&log, 1).0, "the other is there");
     log.say(Command::RemoveNode { node: node_name(0) });
-    assert_eq!(told(&log, 0), (false, "is being removed from the cluster".into(), since));
+    assert_eq!(summary(&log, 0), (false, "is being removed from the cluster".into(), since));
     log.stop(StopScope::Node(node_name(0)));
     let since = Some(WallMillis(log.state.applied.0 * 1000));
     let why = "was disabled by root@n1; is being removed from the cluster".to_owned();
-    assert_eq!(told(&log, 0), (false, why, since));
+    assert_eq!(summary(&log, 0), (false, why, since));
     log.run();
     log.state.nodes.retain(|_, node| node.name != node_name(0));
     let why = "is not a member of the cluster: it was removed or has never joined".to_owned();
-    assert_eq!(told(&log, 0), (false, why, None));
+    assert_eq!(summary(&log, 0), (false, why, None));
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_lost_owner_shows_as_failing_over_with_the_reason() {
 }
 
 /// Returns the headline and its start time, and checks that an empty ledger gives the same view.
-fn told(log: &Log) -> (String, Option<u64>) {
+fn summary(log: &Log) -> (String, Option<u64>) {
     let mut forgetful = log.state.clone();
     forgetful.events = Ledger::default();
     let view = package_view(&forgetful, &p1()).unwrap();
@@ -130,38 +130,38 @@ fn told(log: &Log) -> (String, Option<u64>) {
 }
 
 #[test]
-fn why_and_since_when_a_package_is_where_it_is_does_not_depend_on_the_ledger() {
+fn the_status_does_not_depend_on_the_ledger() {
     let mut log = Log::three();
     let now = |log: &Log| Some(log.state.applied.0);
-    assert_eq!(told(&log), ("halted: not run yet; `pkgctl run p1` starts it".into(), now(&log)));
+    assert_eq!(summary(&log), ("halted: not run yet; `pkgctl run p1` starts it".into(), now(&log)));
     log.run();
-    assert_eq!(told(&log), ("starting: waiting for an eligible node to come up".into(), now(&log)));
+    assert_eq!(summary(&log), ("starting: waiting for an eligible node to come up".into(), now(&log)));
     let token = log.assign(0);
     log.stop(StopScope::Everywhere);
     log.release(0, token, ReleaseOutcome::Stopped);
     let stopped = ("halted: stopped everywhere by root@n1".to_owned(), now(&log));
     log.up(0);
-    assert_eq!(told(&log), stopped);
+    assert_eq!(summary(&log), stopped);
     log.run();
     let headline = "failing over: should run; every node of its list may own it: n1, n2".to_owned();
-    assert_eq!(told(&log), (headline, now(&log)));
+    assert_eq!(summary(&log), (headline, now(&log)));
 
     log.assign(0);
     log.say(log.expire(0, &[1, 2], vec![]));
-    let (headline, since) = told(&log);
+    let (headline, since) = summary(&log);
     assert!(headline.starts_with("failing over: session") && since == now(&log), "{headline}");
     for at in 0..2 {
         log.stop(StopScope::Node(node_name(at)));
     }
     let nobody = ("halted: no eligible node".to_owned(), now(&log));
     log.up(0);
-    assert_eq!(told(&log), nobody);
+    assert_eq!(summary(&log), nobody);
     log.stop(StopScope::Everywhere);
-    assert_eq!(told(&log), ("halted: stopped everywhere by root@n1".into(), now(&log)));
+    assert_eq!(summary(&log), ("halted: stopped everywhere by root@n1".into(), now(&log)));
 }
 
 #[test]
-fn a_package_of_a_snapshot_without_causes_opens_and_says_nothing_false() {
+fn an_old_snapshot_without_causes_gives_a_correct_status() {
     let mut log = Log::three();
     let reopened = |log: &Log| {
         let mut value = serde_json::to_value(&log.state.packages[&p1()]).unwrap();

@@ -39,17 +39,17 @@ pub struct Holder {
     last_seq: u64,
     sends: VecDeque<Send>,
     /// Every voter that was sent a message. Replies from other nodes are ignored, which also bounds the maps below.
-    asked: BTreeSet<NodeId>,
+    contacted: BTreeSet<NodeId>,
     /// Per voter: the t0 of the send that it refused, and the keeper nonce that it returned (rule 6a).
-    lives: BTreeMap<NodeId, (HolderTime, Nonce)>,
+    voter_nonces: BTreeMap<NodeId, (HolderTime, Nonce)>,
     /// n* and members(n*): the newest lease set in any ack (rule 8).
-    newest: Option<(SetId, BTreeSet<NodeId>)>,
+    newest_set: Option<(SetId, BTreeSet<NodeId>)>,
     /// Per voter: the latest t0 + L among its acked renewals, where L derives from the ttl requested at that t0.
     promised: BTreeMap<NodeId, HolderTime>,
     /// Per voter: the t0 of the latest renewal or query that it acked.
-    answered: BTreeMap<NodeId, HolderTime>,
+    last_acked: BTreeMap<NodeId, HolderTime>,
     /// The latest t0 up to which a majority has acked renewals or queries; initially the creation time (rule 8a).
-    heard: HolderTime,
+    majority_acked: HolderTime,
     /// The end of the lease that the voters granted.
     deadline: Option<HolderTime>,
     extension: Extension,
@@ -77,12 +77,12 @@ impl Holder {
             next_send: now,
             last_seq: 0,
             sends: VecDeque::new(),
-            asked: BTreeSet::new(),
-            lives: BTreeMap::new(),
-            newest: None,
+            contacted: BTreeSet::new(),
+            voter_nonces: BTreeMap::new(),
+            newest_set: None,
             promised: BTreeMap::new(),
-            answered: BTreeMap::new(),
-            heard: now,
+            last_acked: BTreeMap::new(),
+            majority_acked: now,
             deadline: None,
             extension: Extension::default(),
             ending: None,
@@ -193,21 +193,21 @@ impl Holder {
         }
         self.next_send = now + self.renew_every;
         let renew = !self.querying(now);
-        let seq = self.remember(now, renew);
+        let seq = self.record_send(now, renew);
         let (session, ttl) = (self.session, self.ttl);
         let targets = self.targets(knowledge);
-        self.asked.extend(&targets);
+        self.contacted.extend(&targets);
         let message = |life| match renew {
             true => Message::Renew { session, seq, ttl, life },
             false => Message::Query { session, seq, life },
         };
-        targets.into_iter().map(|to| (to, message(self.life_of(to, knowledge)))).collect()
+        targets.into_iter().map(|to| (to, message(self.nonce_of(to, knowledge)))).collect()
     }
 
     /// The keeper nonce to address (rule 6a): the one that the voter last returned, or else the one in the log. A wrong
     /// nonce only costs a refusal, which carries the right one.
-    fn life_of(&self, voter: NodeId, knowledge: &Knowledge) -> Nonce {
-        let named = self.lives.get(&voter).map(|(_, life)| *life);
+    fn nonce_of(&self, voter: NodeId, knowledge: &Knowledge) -> Nonce {
+        let named = self.voter_nonces.get(&voter).map(|(_, life)| *life);
         named.or_else(|| knowledge.voters.get(&voter).map(|(life, _)| *life)).unwrap_or_default()
     }
 
@@ -215,7 +215,7 @@ impl Holder {
     pub fn receive(&mut self, now: HolderTime, from: NodeId, message: &Message) -> bool {
         let before = (self.deadline, self.ending);
         self.lapse(now);
-        if self.ending.is_none() && self.asked.contains(&from) {
+        if self.ending.is_none() && self.contacted.contains(&from) {
             match message {
                 Message::Ack { session, seq, promised, set, members } if *session == self.session => {
                     self.ack(now, from, Answer { seq: *seq, promised: *promised, set: *set, members });
@@ -255,11 +255,11 @@ impl Holder {
 
     /// Rule 8a: whether no majority has acked a send from the last ttl/4.
     fn querying(&self, now: HolderTime) -> bool {
-        self.rules.hold(Rule::QueryMode) && now.since(self.heard) > self.ttl.duration() / 4
+        self.rules.hold(Rule::QueryMode) && now.since(self.majority_acked) > self.ttl.duration() / 4
     }
 
     /// Records a send and returns its seq. The seq derives from t0, so it is unique across a keeper process's sessions.
-    fn remember(&mut self, now: HolderTime, renew: bool) -> u64 {
+    fn record_send(&mut self, now: HolderTime, renew: bool) -> u64 {
         let seq = now.0.max(self.last_seq + 1);
         self.last_seq = seq;
         self.sends.retain(|send| send.t0 + send.length > now);
@@ -272,24 +272,24 @@ impl Holder {
 
     /// The members of all known lease sets, including the newest one reported in an ack.
     fn targets(&self, knowledge: &Knowledge) -> BTreeSet<NodeId> {
-        let named = self.newest.iter().flat_map(|(_, members)| members);
+        let named = self.newest_set.iter().flat_map(|(_, members)| members);
         knowledge.sets.values().flatten().chain(named).copied().collect()
     }
 
     fn ack(&mut self, now: HolderTime, from: NodeId, answer: Answer) {
         let Some(send) = self.sends.iter().find(|send| send.seq == answer.seq).copied() else { return };
         let t0 = if self.rules.hold(Rule::SendTime) { send.t0 } else { now };
-        self.adopt(answer.set, answer.members);
-        latest(&mut self.answered, from, send.t0);
+        self.adopt_set(answer.set, answer.members);
+        keep_latest(&mut self.last_acked, from, send.t0);
         if send.renew && answer.promised {
-            latest(&mut self.promised, from, t0 + send.length);
+            keep_latest(&mut self.promised, from, t0 + send.length);
         }
-        let Some((_, members)) = &self.newest else { return };
+        let Some((_, members)) = &self.newest_set else { return };
         // Rule 8: T is the latest time up to which a majority of members(n*) has promised.
         self.deadline = self.deadline.max(reached_by_majority(&self.promised, members));
-        if let Some(heard) = reached_by_majority(&self.answered, members) {
+        if let Some(majority_acked) = reached_by_majority(&self.last_acked, members) {
             let queried = self.querying(now);
-            self.heard = self.heard.max(heard);
+            self.majority_acked = self.majority_acked.max(majority_acked);
             if queried && !self.querying(now) {
                 self.next_send = now;
             }
@@ -297,19 +297,19 @@ impl Holder {
     }
 
     /// n* is the largest n in any ack for this session (rule 8), and comes from acks only (rule 6).
-    fn adopt(&mut self, set: SetId, members: &[NodeId]) {
-        let adopts = match &self.newest {
+    fn adopt_set(&mut self, set: SetId, members: &[NodeId]) {
+        let adopts = match &self.newest_set {
             None => true,
-            Some((newest, _)) => set > *newest && self.rules.hold(Rule::NewestSet),
+            Some((newest_set, _)) => set > *newest_set && self.rules.hold(Rule::NewestSet),
         };
         if adopts && !members.is_empty() {
-            self.newest = Some((set, members.iter().copied().collect()));
+            self.newest_set = Some((set, members.iter().copied().collect()));
         }
     }
 
     fn refused(&mut self, now: HolderTime, from: NodeId, seq: u64, why: Refusal) {
         match why {
-            Refusal::OtherLife { life } => self.meet(now, from, seq, life),
+            Refusal::OtherLife { life } => self.learn_nonce(now, from, seq, life),
             Refusal::Expired => self.ending = Some(Ending::Expired),
             // These refusals concern one voter only; the others may still form a majority.
             Refusal::Fenced | Refusal::NotReady => {}
@@ -318,16 +318,16 @@ impl Holder {
 
     /// Stores the nonce that a voter returned, and renews immediately if it is new (rule 6a). A refusal of an older
     /// send does not override that of a newer one.
-    fn meet(&mut self, now: HolderTime, voter: NodeId, seq: u64, life: Nonce) {
+    fn learn_nonce(&mut self, now: HolderTime, voter: NodeId, seq: u64, life: Nonce) {
         let Some(send) = self.sends.iter().find(|send| send.seq == seq).copied() else { return };
-        let known = self.lives.get(&voter);
+        let known = self.voter_nonces.get(&voter);
         if known.is_some_and(|(t0, _)| send.t0 < *t0) {
             return;
         }
         if known.is_none_or(|(_, known)| *known != life) {
             self.next_send = now;
         }
-        self.lives.insert(voter, (send.t0, life));
+        self.voter_nonces.insert(voter, (send.t0, life));
     }
 
     /// The lease length L (rule 1).
@@ -343,7 +343,7 @@ struct Answer<'a> {
     members: &'a [NodeId],
 }
 
-fn latest(times: &mut BTreeMap<NodeId, HolderTime>, voter: NodeId, at: HolderTime) {
+fn keep_latest(times: &mut BTreeMap<NodeId, HolderTime>, voter: NodeId, at: HolderTime) {
     let known = times.entry(voter).or_insert(at);
     *known = at.max(*known);
 }

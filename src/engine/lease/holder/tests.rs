@@ -45,7 +45,7 @@ fn ack(seq: u64, promised: bool, set: u64, members: &[u64]) -> Message {
 const THREE: &[(u64, &[u64])] = &[(2, &[1, 2, 3])];
 
 #[test]
-fn the_first_renewals_go_at_once_to_every_voter_of_every_set_known() {
+fn the_first_renewal_goes_immediately_to_all_members_of_all_known_sets() {
     let (mut h, k) = (holder(), knowing(&[(2, &[1, 2, 3]), (4, &[2, 3, 4])]));
     let sent = h.poll(at(0), &k);
     assert_eq!(sent.iter().map(|(to, _)| to.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
@@ -70,7 +70,7 @@ fn other_life(seq: u64, life: u64) -> Message {
 }
 
 #[test]
-fn renewals_name_the_lives_that_the_log_tells_until_a_voter_names_another_which_is_renewed_at_once() {
+fn a_returned_nonce_overrides_the_logged_one_and_triggers_a_renewal() {
     let (mut h, mut k) = (holder(), knowing(THREE));
     k.voters = [1, 2].map(|voter| (NodeId(voter), (Nonce(10 + voter), Incarnation(3)))).into();
     assert_eq!(lives(&mut h, 0, &k), [11, 12, 0], "the log does not know the third");
@@ -111,7 +111,7 @@ fn the_latest_time_that_a_majority_acked_counts_and_the_deadline_never_decreases
 }
 
 #[test]
-fn the_newest_set_in_any_ack_says_who_is_a_majority() {
+fn the_newest_set_in_any_ack_defines_the_majority() {
     let (mut h, k) = (holder(), knowing(&[(2, &[1, 2, 3]), (4, &[3, 4, 5])]));
     let (seq, _) = send(&mut h, 0, &k);
     h.receive(at(1), NodeId(1), &ack(seq, true, 2, &[1, 2, 3]));
@@ -124,7 +124,7 @@ fn the_newest_set_in_any_ack_says_who_is_a_majority() {
 }
 
 #[test]
-fn members_named_in_an_ack_are_asked_although_the_log_has_not_told_of_them() {
+fn members_known_only_from_an_ack_receive_renewals() {
     let (mut h, k) = (holder(), knowing(&[(2, &[1])]));
     let (seq, _) = send(&mut h, 0, &k);
     h.receive(at(1), NodeId(1), &ack(seq, true, 4, &[1, 8, 9]));
@@ -133,7 +133,7 @@ fn members_named_in_an_ack_are_asked_although_the_log_has_not_told_of_them() {
 }
 
 #[test]
-fn nobody_who_was_not_asked_counts() {
+fn replies_from_nodes_that_were_not_contacted_are_ignored() {
     let (mut h, k) = (holder(), knowing(&[(2, &[1])]));
     let (seq, _) = send(&mut h, 0, &k);
     assert!(!h.receive(at(1), NodeId(9), &ack(seq, true, 5, &[9])));
@@ -143,7 +143,7 @@ fn nobody_who_was_not_asked_counts() {
 }
 
 #[test]
-fn acks_of_other_sessions_and_of_unknown_sends_count_for_nothing() {
+fn acks_of_other_sessions_and_unknown_sends_are_ignored() {
     let (mut h, k) = (holder(), knowing(&[(2, &[1])]));
     let (seq, _) = send(&mut h, 0, &k);
     h.receive(at(1), NodeId(1), &ack(seq + 1, true, 2, &[1]));
@@ -153,7 +153,7 @@ fn acks_of_other_sessions_and_of_unknown_sends_count_for_nothing() {
 }
 
 #[test]
-fn without_a_majority_for_a_quarter_of_the_ttl_it_only_queries_and_an_answer_brings_renewals_back() {
+fn the_holder_queries_after_a_quarter_ttl_without_a_majority_until_one_answers() {
     let (mut h, k) = (holder(), knowing(THREE));
     let (seq, renews) = send(&mut h, 0, &k);
     assert!(renews);
@@ -171,7 +171,7 @@ fn without_a_majority_for_a_quarter_of_the_ttl_it_only_queries_and_an_answer_bri
 }
 
 #[test]
-fn a_promise_claimed_for_a_query_counts_for_nothing() {
+fn a_promise_in_reply_to_a_query_is_ignored() {
     let (mut h, k) = (holder(), knowing(&[(2, &[1])]));
     let (query, renews) = send(&mut h, 300, &k);
     assert!(!renews, "300 ms after its start nothing was heard");
@@ -180,7 +180,7 @@ fn a_promise_claimed_for_a_query_counts_for_nothing() {
 }
 
 #[test]
-fn once_its_time_has_passed_a_session_is_over_whatever_comes_later() {
+fn a_late_ack_does_not_revive_a_lapsed_session() {
     let (mut h, k) = (holder(), knowing(&[(2, &[1])]));
     let (seq, _) = send(&mut h, 0, &k);
     h.receive(at(1), NodeId(1), &ack(seq, true, 2, &[1]));
@@ -200,7 +200,7 @@ fn a_session_that_never_had_a_lease_does_not_lapse() {
 }
 
 #[test]
-fn a_refusal_of_the_log_ends_it_at_once_and_other_refusals_do_not() {
+fn only_an_expired_refusal_ends_the_session() {
     let (mut h, k) = (holder(), knowing(&[(2, &[1])]));
     let (seq, _) = send(&mut h, 0, &k);
     h.receive(at(1), NodeId(1), &ack(seq, true, 2, &[1]));
@@ -212,7 +212,7 @@ fn a_refusal_of_the_log_ends_it_at_once_and_other_refusals_do_not() {
 }
 
 #[test]
-fn its_own_prefix_of_the_log_ends_it_but_not_before_the_prefix_tells_of_it() {
+fn the_log_prefix_ends_the_session_only_once_it_contains_the_expiry() {
     let (mut h, mut k) = (holder(), knowing(&[(2, &[1])]));
     assert!(!h.poll(at(0), &k).is_empty(), "the log known ends before the session began");
     let registered = Fact::Registered { session: S, node: NodeId(1), nonce: Nonce(1), ttl: TTL };
@@ -224,7 +224,7 @@ fn its_own_prefix_of_the_log_ends_it_but_not_before_the_prefix_tells_of_it() {
 }
 
 #[test]
-fn what_it_remembers_of_its_sends_is_bounded() {
+fn the_send_history_is_bounded() {
     let mut h = Holder::new(S, Millis(60_000), Duration::from_millis(1), at(0));
     let k = knowing(&[(2, &[1])]);
     let (first, _) = send(&mut h, 0, &k);

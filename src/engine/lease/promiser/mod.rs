@@ -5,7 +5,7 @@
 //!
 //! The caller must read its [`VoterTime`] after it has received the message (rule 3).
 
-mod line;
+mod record;
 
 #[cfg(test)]
 mod tests;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::line::Line;
+use self::record::SessionRecord;
 use super::{Knowledge, Message, Refusal, Rule, Rules};
 use crate::engine::command::TTL_MAX;
 use crate::engine::{Incarnation, LogIndex, NodeId, Nonce, SessionId, VoterTime};
@@ -29,7 +29,7 @@ pub const PARKED_MAX: usize = 16;
 pub const VOTER_UP_EVERY: Duration = Duration::from_secs(10);
 /// A session that is not in the known log may be evicted after this long without a renewal, because every promise to it
 /// has expired by then.
-const UNKNOWN_LASTS: Duration = TTL_MAX.duration();
+const UNKNOWN_RETENTION: Duration = TTL_MAX.duration();
 
 /// An output of the voter: a message to send, or a report for the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub struct Promiser {
     incarnation: Option<Incarnation>,
     /// The last index of the log prefix that was processed.
     seen: LogIndex,
-    lines: BTreeMap<SessionId, Line>,
+    lines: BTreeMap<SessionId, SessionRecord>,
     /// When a new incarnation was last requested (rule 11).
     wished: Option<VoterTime>,
 }
@@ -96,18 +96,18 @@ impl Promiser {
 
     /// Processes a message, and returns the replies and reports.
     pub fn receive(&mut self, now: VoterTime, from: NodeId, message: &Message, knowledge: &Knowledge) -> Vec<Notice> {
-        self.absorb(now, knowledge);
+        self.follow_log(now, knowledge);
         let mut out = Vec::new();
         match message {
             Message::Renew { session, seq, ttl, life } => {
-                let word = Word { from, session: *session, seq: *seq, life: *life, renews: Some(*ttl) };
-                self.hear(now, &word, knowledge, &mut out);
+                let request = Request { from, session: *session, seq: *seq, life: *life, renews: Some(*ttl) };
+                self.answer_request(now, &request, knowledge, &mut out);
             }
             Message::Query { session, seq, life } => {
-                let word = Word { from, session: *session, seq: *seq, life: *life, renews: None };
-                self.hear(now, &word, knowledge, &mut out);
+                let request = Request { from, session: *session, seq: *seq, life: *life, renews: None };
+                self.answer_request(now, &request, knowledge, &mut out);
             }
-            Message::Ask { session, .. } => self.park(now, from, *session, &mut out),
+            Message::Ask { session, .. } => self.queue_ask(now, from, *session, &mut out),
             Message::Ack { .. }
             | Message::Refuse { .. }
             | Message::Agreed { .. }
@@ -122,17 +122,17 @@ impl Promiser {
     /// Returns the agreements and the reports of unresponsive sessions that are now due. Also call it whenever the
     /// known log prefix has grown.
     pub fn poll(&mut self, now: VoterTime, knowledge: &Knowledge) -> Vec<Notice> {
-        self.absorb(now, knowledge);
+        self.follow_log(now, knowledge);
         let mut out = Vec::new();
-        for (session, line) in &mut self.lines {
-            line.drop_stale_questions(now);
-            if let Some(since) = line.tells_silence(now) {
+        for (session, record) in &mut self.lines {
+            record.drop_stale_asks(now);
+            if let Some(since) = record.report_silence(now) {
                 out.push(Notice::Silent { session: *session, since });
             }
         }
         let sessions: Vec<SessionId> = self.lines.keys().copied().collect();
         for session in sessions {
-            self.settle(now, session, &mut out);
+            self.answer_asks(now, session, &mut out);
         }
         out
     }
@@ -142,7 +142,7 @@ impl Promiser {
     /// plus `jitter`.
     pub fn wants_voter_up(&mut self, now: VoterTime, jitter: Duration) -> bool {
         let too_soon = self.wished.is_some_and(|at| now < at + VOTER_UP_EVERY + jitter);
-        let wants = !too_soon && self.lines.values().any(|line| line.outlives_its_fence(now, jitter));
+        let wants = !too_soon && self.lines.values().any(|record| record.outlives_its_fence(now, jitter));
         if wants {
             self.wished = Some(now);
         }
@@ -152,72 +152,75 @@ impl Promiser {
     /// When to call [`Promiser::poll`] next.
     pub fn next_wake(&self) -> Option<VoterTime> {
         let ready = self.incarnation.is_some();
-        self.lines.values().filter_map(|line| line.next_wake(self.up_since, ready, &self.rules)).min()
+        self.lines.values().filter_map(|record| record.next_wake(self.up_since, ready, &self.rules)).min()
     }
 
     /// Catches up with the known log prefix: drops ended sessions and tracks new ones. A new incarnation of this keeper
     /// clears the fences and keeps the promises (rule 11).
-    fn absorb(&mut self, now: VoterTime, knowledge: &Knowledge) {
+    fn follow_log(&mut self, now: VoterTime, knowledge: &Knowledge) {
         if knowledge.index <= self.seen {
             return;
         }
         self.seen = knowledge.index;
         let incarnation = knowledge.incarnation_of(self.node, self.nonce);
         if incarnation > self.incarnation {
-            self.lines.values_mut().for_each(Line::forget_fence);
+            self.lines.values_mut().for_each(SessionRecord::clear_fence);
         }
         self.incarnation = incarnation;
         if self.rules.hold(Rule::LogRefuse) {
             self.lines.retain(|session, _| !knowledge.has_ended(*session));
         }
         for (session, known) in &knowledge.sessions {
-            self.lines.entry(*session).or_insert_with(|| Line::new(known.ttl, now)).register(known.ttl, known.timed);
+            self.lines
+                .entry(*session)
+                .or_insert_with(|| SessionRecord::new(known.ttl, now))
+                .register(known.ttl, known.timed);
         }
     }
 
     /// Answers a `Renew` or a `Query` (rules 6, 6a, 8a, 9).
-    fn hear(&mut self, now: VoterTime, word: &Word, knowledge: &Knowledge, out: &mut Vec<Notice>) {
-        let known = knowledge.sessions.get(&word.session);
-        if known.is_some_and(|known| known.node != word.from) {
+    fn answer_request(&mut self, now: VoterTime, request: &Request, knowledge: &Knowledge, out: &mut Vec<Notice>) {
+        let known = knowledge.sessions.get(&request.session);
+        if known.is_some_and(|known| known.node != request.from) {
             return;
         }
-        if self.rules.hold(Rule::LogRefuse) && knowledge.has_ended(word.session) {
-            out.push(word.refuse(Refusal::Expired));
+        if self.rules.hold(Rule::LogRefuse) && knowledge.has_ended(request.session) {
+            out.push(request.refuse(Refusal::Expired));
             return;
         }
-        if self.rules.hold(Rule::ThisLife) && word.life != self.nonce {
-            out.push(word.refuse(Refusal::OtherLife { life: self.nonce }));
+        if self.rules.hold(Rule::ThisLife) && request.life != self.nonce {
+            out.push(request.refuse(Refusal::OtherLife { life: self.nonce }));
             return;
         }
         let set = knowledge.newest_set().filter(|_| self.ready(knowledge));
-        if !self.has_room(now, word.session, knowledge) {
-            out.push(word.refuse(Refusal::NotReady));
+        if !self.has_room(now, request.session, knowledge) {
+            out.push(request.refuse(Refusal::NotReady));
             return;
         }
-        let ttl = word.renews.unwrap_or_default().min(TTL_MAX);
-        let line = self.lines.entry(word.session).or_insert_with(|| Line::new(ttl, now));
+        let ttl = request.renews.unwrap_or_default().min(TTL_MAX);
+        let record = self.lines.entry(request.session).or_insert_with(|| SessionRecord::new(ttl, now));
         // Record the seq even if the request is refused below. Otherwise a later replay of it could be accepted.
-        if !line.takes(word.seq) && self.rules.hold(Rule::TakenOnce) {
+        if !record.accept_seq(request.seq) && self.rules.hold(Rule::TakenOnce) {
             return;
         }
         let Some((set, members)) = set else {
-            out.push(word.refuse(Refusal::NotReady));
+            out.push(request.refuse(Refusal::NotReady));
             return;
         };
-        if line.hears(now, word.renews) {
-            out.push(Notice::Heard { session: word.session });
+        if record.record_contact(now, request.renews) {
+            out.push(Notice::Heard { session: request.session });
         }
-        if self.rules.hold(Rule::Fence) && line.is_fenced() {
-            out.push(word.refuse(Refusal::Fenced));
+        if self.rules.hold(Rule::Fence) && record.is_fenced() {
+            out.push(request.refuse(Refusal::Fenced));
             return;
         }
-        if let Some(ttl) = word.renews {
-            line.promise(now, ttl.min(TTL_MAX));
+        if let Some(ttl) = request.renews {
+            record.promise(now, ttl.min(TTL_MAX));
         }
-        let (session, seq, promised) = (word.session, word.seq, word.renews.is_some());
+        let (session, seq, promised) = (request.session, request.seq, request.renews.is_some());
         let members = members.iter().copied().collect();
         let message = Message::Ack { session, seq, promised, set, members };
-        out.push(Notice::Send { to: word.from, message });
+        out.push(Notice::Send { to: request.from, message });
     }
 
     /// Whether the session is or can be tracked. Sessions that are not in the known log are evicted only when the table
@@ -225,31 +228,31 @@ impl Promiser {
     fn has_room(&mut self, now: VoterTime, session: SessionId, knowledge: &Knowledge) -> bool {
         if self.lines.len() >= LINES_MAX && !self.lines.contains_key(&session) {
             let known = |session: &SessionId| knowledge.sessions.contains_key(session);
-            self.lines.retain(|session, line| known(session) || line.heard_within(now, UNKNOWN_LASTS));
+            self.lines.retain(|session, record| known(session) || record.heard_within(now, UNKNOWN_RETENTION));
         }
         self.lines.len() < LINES_MAX || self.lines.contains_key(&session)
     }
 
     /// Rule 10: answers an `Ask` now, or keeps it pending. It is not answered before the session is in the known log,
     /// because the ttl must come from the log and never from the requester.
-    fn park(&mut self, now: VoterTime, from: NodeId, session: SessionId, out: &mut Vec<Notice>) {
-        if let Some(line) = self.lines.get_mut(&session) {
-            line.park(now, from);
-            self.settle(now, session, out);
+    fn queue_ask(&mut self, now: VoterTime, from: NodeId, session: SessionId, out: &mut Vec<Notice>) {
+        if let Some(record) = self.lines.get_mut(&session) {
+            record.queue_ask(now, from);
+            self.answer_asks(now, session, out);
         }
     }
 
     /// Answers the session's pending `Ask` requests if rule 10 allows it, which requires an incarnation (rule 9).
-    fn settle(&mut self, now: VoterTime, session: SessionId, out: &mut Vec<Notice>) {
-        let (Some(incarnation), Some(line)) = (self.incarnation, self.lines.get_mut(&session)) else { return };
-        for to in line.agree(now, self.up_since, &self.rules) {
+    fn answer_asks(&mut self, now: VoterTime, session: SessionId, out: &mut Vec<Notice>) {
+        let (Some(incarnation), Some(record)) = (self.incarnation, self.lines.get_mut(&session)) else { return };
+        for to in record.agree(now, self.up_since, &self.rules) {
             out.push(Notice::Send { to, message: Message::Agreed { session, incarnation } });
         }
     }
 }
 
 /// A `Renew` or a `Query`.
-struct Word {
+struct Request {
     from: NodeId,
     session: SessionId,
     seq: u64,
@@ -259,7 +262,7 @@ struct Word {
     renews: Option<Millis>,
 }
 
-impl Word {
+impl Request {
     fn refuse(&self, why: Refusal) -> Notice {
         let message = Message::Refuse { session: self.session, seq: self.seq, why };
         Notice::Send { to: self.from, message }

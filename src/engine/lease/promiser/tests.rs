@@ -89,7 +89,7 @@ fn an_ack_names_the_newest_set_known_and_its_members() {
 }
 
 #[test]
-fn before_its_own_voter_up_is_applied_it_neither_acks_nor_agrees() {
+fn a_voter_neither_acks_nor_agrees_before_its_voter_up_is_applied() {
     let mut v = Voter { it: Promiser::new(ME, NONCE, at(0)), log: Knowledge::default() };
     v.learn(4, Fact::SetAdded { set: SetId(4), members: [ME].into() });
     v.learn(7, Fact::Registered { session: S, node: HOST, nonce: Nonce(11), ttl: TTL });
@@ -102,7 +102,7 @@ fn before_its_own_voter_up_is_applied_it_neither_acks_nor_agrees() {
 }
 
 #[test]
-fn it_is_ready_before_any_lease_set_is_known_but_acks_only_once_it_can_name_one() {
+fn a_voter_without_a_lease_set_is_ready_but_does_not_ack() {
     let mut v = Voter { it: Promiser::new(ME, NONCE, at(0)), log: Knowledge::default() };
     v.up(5);
     assert!(v.it.ready(&v.log), "the first lease set waits for its members to be ready");
@@ -124,7 +124,7 @@ fn a_promise_holds_the_expiry_back_until_ttl_after_the_last_renewal() {
 }
 
 #[test]
-fn a_renewal_carries_a_parked_question_on() {
+fn a_renewal_defers_a_pending_ask() {
     let mut v = Voter::ready();
     v.renew(3000).unwrap();
     v.ask(3600);
@@ -133,7 +133,7 @@ fn a_renewal_carries_a_parked_question_on() {
 }
 
 #[test]
-fn a_question_that_is_not_repeated_is_dropped() {
+fn an_ask_that_is_not_repeated_is_dropped() {
     let mut v = Voter::ready();
     v.renew(3000).unwrap();
     v.ask(3400);
@@ -142,14 +142,14 @@ fn a_question_that_is_not_repeated_is_dropped() {
 }
 
 #[test]
-fn it_agrees_to_nothing_before_it_has_been_up_for_the_registered_ttl() {
+fn a_voter_does_not_agree_before_it_has_been_up_for_the_registered_ttl() {
     let mut v = Voter::ready();
     assert_eq!(v.ask(999), None, "the asker's ttl of 1 ms does not count");
     assert_eq!(agreed(&v.poll(1000)), Some(Incarnation(5)));
 }
 
 #[test]
-fn what_it_agreed_to_expire_it_refuses_from_then_on() {
+fn a_voter_refuses_a_session_after_agreeing_to_its_expiry() {
     let mut v = Voter::ready();
     v.ask(2000).unwrap();
     assert_eq!(v.renew(2001), Err(Refusal::Fenced));
@@ -175,7 +175,7 @@ fn renewal(v: &mut Voter, ms: u64, seq: u64, life: Nonce) -> Vec<Notice> {
 }
 
 #[test]
-fn a_recorded_renewal_that_comes_again_gets_nothing_and_holds_nothing_back() {
+fn a_replayed_renewal_is_ignored_and_does_not_delay_expiry() {
     let mut v = Voter::ready();
     for seq in [10, 20, 30] {
         assert_eq!(answer(&renewal(&mut v, 3000, seq, NONCE)), Ok(true));
@@ -197,7 +197,7 @@ fn a_recorded_renewal_that_comes_again_gets_nothing_and_holds_nothing_back() {
 }
 
 #[test]
-fn of_two_copies_over_two_links_the_first_is_answered_and_an_older_renewal_that_comes_late_is_lost() {
+fn duplicate_and_reordered_renewals_are_ignored() {
     let mut v = Voter::ready();
     let first = renewal(&mut v, 3000, 20, NONCE);
     assert_eq!(answer(&first), Ok(true));
@@ -211,7 +211,7 @@ fn of_two_copies_over_two_links_the_first_is_answered_and_an_older_renewal_that_
 }
 
 #[test]
-fn what_was_sent_to_an_earlier_life_is_told_the_present_one_and_nothing_else() {
+fn a_request_for_an_earlier_keeper_process_only_returns_the_current_nonce() {
     let mut v = Voter::ready();
     let before = Nonce(NONCE.0 - 1);
     let life = Refusal::OtherLife { life: NONCE };
@@ -228,7 +228,7 @@ fn what_was_sent_to_an_earlier_life_is_told_the_present_one_and_nothing_else() {
 }
 
 #[test]
-fn what_it_refused_it_has_taken_too() {
+fn a_refused_renewal_cannot_be_replayed() {
     let mut v = Voter { it: Promiser::new(ME, NONCE, at(0)), log: Knowledge::default() };
     v.learn(4, Fact::SetAdded { set: SetId(4), members: [HOST, LEADER, ME].into() });
     v.learn(7, Fact::Registered { session: S, node: HOST, nonce: Nonce(11), ttl: TTL });
@@ -251,7 +251,7 @@ fn a_query_is_answered_and_promises_nothing() {
 }
 
 #[test]
-fn a_session_that_the_log_has_ended_is_refused_with_that_word() {
+fn a_session_that_has_ended_in_the_log_is_refused_as_expired() {
     let mut v = Voter::ready();
     v.learn(8, Fact::Expired { session: S });
     assert_eq!(v.renew(10), Err(Refusal::Expired));
@@ -280,7 +280,7 @@ fn only_its_own_host_renews_a_session() {
 }
 
 #[test]
-fn silence_is_told_every_quarter_of_the_ttl_and_ends_with_a_renewal() {
+fn missing_renewals_are_reported_every_quarter_ttl_until_one_arrives() {
     let mut v = Voter::ready();
     v.renew(3000).unwrap();
     assert_eq!(v.it.next_wake(), Some(at(3250)));
@@ -294,13 +294,13 @@ fn silence_is_told_every_quarter_of_the_ttl_and_ends_with_a_renewal() {
 }
 
 #[test]
-fn a_session_never_heard_is_silent_a_quarter_of_its_ttl_after_it_was_first_known() {
+fn a_session_that_never_renews_is_reported_after_a_quarter_ttl() {
     let mut v = Voter::ready();
     assert_eq!(v.poll(250), [Notice::Silent { session: S, since: Duration::from_millis(250) }]);
 }
 
 #[test]
-fn a_fenced_session_that_goes_on_renewing_for_longer_than_its_ttl_makes_it_want_a_new_incarnation() {
+fn a_fenced_session_that_renews_for_longer_than_its_ttl_triggers_a_new_incarnation() {
     let mut v = Voter::ready();
     v.ask(2000).unwrap();
     let mut first = None;
@@ -317,7 +317,7 @@ fn a_fenced_session_that_goes_on_renewing_for_longer_than_its_ttl_makes_it_want_
 }
 
 #[test]
-fn a_fenced_session_that_falls_silent_is_left_fenced() {
+fn a_fenced_session_with_gaps_in_its_renewals_stays_fenced() {
     let mut v = Voter::ready();
     v.ask(2000).unwrap();
     for ms in [2100, 2700, 3300, 3900] {
@@ -327,7 +327,7 @@ fn a_fenced_session_that_falls_silent_is_left_fenced() {
 }
 
 #[test]
-fn what_it_remembers_is_bounded() {
+fn the_session_table_is_bounded() {
     let mut v = Voter::ready();
     for id in 100..100 + 2 * LINES_MAX as u64 {
         v.hear(10, Message::Renew { session: SessionId(id), seq: 1, ttl: Millis(u64::MAX), life: NONCE });

@@ -33,7 +33,7 @@ fn started_again(bench: &mut Bench) -> Duration {
 }
 
 #[test]
-fn one_that_keeps_ending_is_started_again_after_pauses_that_grow_and_counts_as_well_only_once_it_stays() {
+fn a_crashing_resource_backs_off_and_runs_only_once_it_is_stable() {
     let mut bench = Bench::new(duty(&definition()));
     assert_eq!(bench.settle(), ["start web"]);
     bench.stays();
@@ -53,7 +53,7 @@ fn one_that_keeps_ending_is_started_again_after_pauses_that_grow_and_counts_as_w
 }
 
 #[test]
-fn a_start_that_fails_is_tried_again_and_only_an_operator_ends_that() {
+fn a_failed_start_is_retried_until_an_operator_stops_it() {
     let definition = definition();
     let mut bench = Bench::new(duty(&definition));
     let mut pauses = Vec::new();
@@ -74,7 +74,7 @@ fn a_start_that_fails_is_tried_again_and_only_an_operator_ends_that() {
 }
 
 #[test]
-fn one_that_is_not_wanted_any_more_is_stopped_once_also_when_its_package_is_gone() {
+fn an_unwanted_or_deleted_resource_is_stopped_once() {
     let definition = definition();
     for end in [no_duty(&definition), Duty::None] {
         let mut bench = Bench::new(duty(&definition));

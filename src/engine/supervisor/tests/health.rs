@@ -17,13 +17,13 @@ fn checked(restarts: u32) -> Arc<Package> {
 
 impl Bench {
     /// Completes the check that is due with `finding`.
-    fn asked(&mut self, finding: Finding) {
+    fn complete_check(&mut self, finding: Finding) {
         assert_eq!(self.due(), "check web");
         self.give(Input::Checked { resource: name("web"), token: TOKEN, finding });
     }
 
-    fn ill(&mut self) {
-        self.asked(Finding::Ill { why: "nothing listens".into() });
+    fn fail_check(&mut self) {
+        self.complete_check(Finding::Ill { why: "nothing listens".into() });
     }
 
     /// Advances the clock to the next wake-up, and returns the elapsed time.
@@ -35,13 +35,13 @@ impl Bench {
     }
 
     /// A package that is running and healthy.
-    fn well(restarts: u32) -> Self {
+    fn healthy(restarts: u32) -> Self {
         let mut bench = Self::new(own(&checked(restarts)));
         bench.set_address();
         bench.opened();
         assert_eq!(bench.due(), "start web");
         bench.done();
-        bench.asked(Finding::Well);
+        bench.complete_check(Finding::Well);
         assert_eq!(bench.settle(), ["start front"]);
         bench.stays();
         assert_eq!(bench.last_phase(), Some(Phase::Running));
@@ -50,7 +50,7 @@ impl Bench {
 }
 
 #[test]
-fn a_start_ends_when_the_first_check_passes_and_what_comes_next_waits_for_that() {
+fn later_resources_wait_until_the_first_check_passes() {
     let mut bench = Bench::new(own(&checked(3)));
     bench.set_address();
     bench.opened();
@@ -58,13 +58,13 @@ fn a_start_ends_when_the_first_check_passes_and_what_comes_next_waits_for_that()
     bench.done();
     let mut waits = Vec::new();
     for _ in 0..4 {
-        bench.ill();
+        bench.fail_check();
         assert_eq!(bench.due(), "nothing", "front relies on web");
         waits.push(bench.next().as_millis());
     }
     assert_eq!(waits, [50, 100, 200, 400]);
     assert!(bench.last_note().contains("web has started but is not healthy yet: nothing listens"));
-    bench.asked(Finding::Well);
+    bench.complete_check(Finding::Well);
     assert_eq!(bench.settle(), ["start front"]);
 }
 
@@ -76,11 +76,11 @@ fn a_start_whose_first_check_does_not_pass_in_time_has_failed() {
     assert_eq!(bench.due(), "start web");
     bench.done();
     let begun = bench.now;
-    bench.ill();
+    bench.fail_check();
     while bench.now - begun < Duration::from_secs(1) {
         bench.next();
         if bench.now - begun < Duration::from_secs(1) {
-            bench.ill();
+            bench.fail_check();
         }
     }
     let last = bench.settle();
@@ -89,16 +89,16 @@ fn a_start_whose_first_check_does_not_pass_in_time_has_failed() {
 }
 
 #[test]
-fn only_a_row_of_failures_means_ill_and_then_it_is_restarted_in_place() {
-    let mut bench = Bench::well(3);
+fn only_consecutive_failures_cause_a_restart_in_place() {
+    let mut bench = Bench::healthy(3);
     for finding in [Finding::Ill { why: "late".into() }, Finding::Ill { why: "late".into() }, Finding::Well] {
         bench.next();
-        bench.asked(finding);
+        bench.complete_check(finding);
         assert_eq!(bench.due(), "nothing");
     }
     for _ in 0..3 {
         assert_eq!(bench.next(), Duration::from_secs(10));
-        bench.ill();
+        bench.fail_check();
     }
     assert!(
         bench.last_note().contains("web is unhealthy: 3 consecutive checks failed: nothing listens; restarting it")
@@ -107,27 +107,27 @@ fn only_a_row_of_failures_means_ill_and_then_it_is_restarted_in_place() {
     bench.done();
     assert_eq!(bench.due(), "start web");
     bench.done();
-    bench.asked(Finding::Well);
+    bench.complete_check(Finding::Well);
     assert_eq!(bench.settle(), Vec::<String>::new());
 }
 
 #[test]
-fn a_check_on_a_machine_that_stood_still_counts_for_nothing() {
-    let mut bench = Bench::well(3);
+fn a_check_during_a_stall_is_ignored() {
+    let mut bench = Bench::healthy(3);
     bench.next();
     for _ in 0..10 {
-        bench.asked(Finding::Unknown);
+        bench.complete_check(Finding::Unknown);
         assert_eq!(bench.due(), "nothing");
         assert_eq!(bench.next(), Duration::from_millis(500));
     }
 }
 
 #[test]
-fn what_is_ill_and_may_not_be_restarted_goes_elsewhere() {
-    let mut bench = Bench::well(0);
+fn an_unhealthy_resource_without_restarts_releases_the_package() {
+    let mut bench = Bench::healthy(0);
     for _ in 0..3 {
         bench.next();
-        bench.ill();
+        bench.fail_check();
     }
     let last = bench.settle();
     assert_eq!(last[..3], ["stop front", "stop web", "stop ip"]);
@@ -135,8 +135,8 @@ fn what_is_ill_and_may_not_be_restarted_goes_elsewhere() {
 }
 
 #[test]
-fn a_check_beside_a_stop_is_heard_by_nobody_and_none_follows() {
-    let mut bench = Bench::well(3);
+fn checks_have_no_effect_once_the_package_is_stopping() {
+    let mut bench = Bench::healthy(3);
     bench.next();
     assert_eq!(bench.due(), "check web");
     bench.give(Input::Duty(yielding(&checked(3))));
@@ -147,13 +147,13 @@ fn a_check_beside_a_stop_is_heard_by_nobody_and_none_follows() {
 }
 
 #[test]
-fn a_check_that_is_taken_out_holds_nothing_up() {
+fn removing_a_check_ends_the_wait_for_it() {
     let mut bench = Bench::new(own(&checked(3)));
     bench.set_address();
     bench.opened();
     assert_eq!(bench.due(), "start web");
     bench.done();
-    bench.ill();
+    bench.fail_check();
     let mut without = checked(3).as_ref().clone();
     without.resources[1].check = None;
     bench.give(Input::Duty(own(&Arc::new(without))));
@@ -161,10 +161,10 @@ fn a_check_that_is_taken_out_holds_nothing_up() {
 }
 
 #[test]
-fn what_is_gone_for_certain_is_started_again_at_once() {
-    let mut bench = Bench::well(3);
+fn a_resource_that_is_not_running_is_restarted_after_one_check() {
+    let mut bench = Bench::healthy(3);
     bench.next();
-    bench.asked(Finding::Gone { why: "it is not running".into() });
+    bench.complete_check(Finding::Gone { why: "it is not running".into() });
     assert_eq!(bench.due(), "stop web");
     let said = bench.supervisor.reports().pop().unwrap();
     assert!(said.note.contains("web is unhealthy: it is not running; restarting it in place"), "{}", said.note);
@@ -172,20 +172,20 @@ fn what_is_gone_for_certain_is_started_again_at_once() {
 }
 
 #[test]
-fn what_a_restarted_agent_finds_starting_still_has_to_pass_its_first_check() {
+fn an_adopted_starting_resource_must_still_pass_its_first_check() {
     let mut bench = Bench::new(own(&checked(3)));
     let up = BTreeSet::from([name("ip"), name("web")]);
     bench.give(Input::Adopt { token: TOKEN, up: up.clone(), said: Some(Phase::Starting) });
     for _ in 0..4 {
-        bench.ill();
+        bench.fail_check();
         assert_eq!(bench.due(), "nothing", "it may take its time, and front relies on it");
         bench.next();
     }
-    bench.asked(Finding::Well);
+    bench.complete_check(Finding::Well);
     assert_eq!(bench.settle(), ["start front"]);
 
     let mut ran = Bench::new(own(&checked(3)));
     ran.give(Input::Adopt { token: TOKEN, up, said: Some(Phase::Running) });
-    ran.ill();
+    ran.fail_check();
     assert_eq!(ran.settle(), ["start front"], "what ran has passed it");
 }

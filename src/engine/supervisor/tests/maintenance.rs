@@ -7,7 +7,7 @@ fn left_alone(definition: &Arc<Package>) -> Duty {
 }
 
 #[test]
-fn what_ends_in_maintenance_is_told_and_started_once_that_is_over() {
+fn an_exit_during_maintenance_is_reported_and_restarted_afterwards() {
     let definition = package(0);
     let mut bench = Bench::new(own(&definition));
     bench.settle();
@@ -34,7 +34,7 @@ fn a_changed_definition_waits_until_maintenance_is_over() {
 }
 
 #[test]
-fn a_start_that_was_under_way_comes_to_its_end_and_the_next_one_waits() {
+fn maintenance_lets_the_current_start_finish_and_defers_the_next() {
     let definition = package(3);
     let mut bench = Bench::new(own(&definition));
     assert_eq!(bench.due(), "start ip");
@@ -48,7 +48,7 @@ fn a_start_that_was_under_way_comes_to_its_end_and_the_next_one_waits() {
 }
 
 #[test]
-fn what_is_found_in_maintenance_is_left_as_it_is() {
+fn a_restarted_agent_starts_nothing_during_maintenance() {
     let mut bench = Bench::new(left_alone(&package(3)));
     bench.give(Input::Adopt { token: TOKEN, up: BTreeSet::from([name("ip")]), said: Some(Phase::Running) });
     assert_eq!(bench.due(), "nothing", "an agent that restarts keeps its hands off too");

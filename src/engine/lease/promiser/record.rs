@@ -13,7 +13,7 @@ use crate::engine::{LogIndex, NodeId, VoterTime};
 use crate::package::Millis;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Line {
+pub(super) struct SessionRecord {
     ttl: Millis,
     /// The index that last set the session's ttl; zero if unknown.
     #[serde(default)]
@@ -41,7 +41,7 @@ struct Fence {
     heard: Option<(VoterTime, VoterTime)>,
 }
 
-impl Line {
+impl SessionRecord {
     pub fn new(ttl: Millis, now: VoterTime) -> Self {
         let parked = BTreeMap::new();
         Self {
@@ -69,7 +69,7 @@ impl Line {
     }
 
     /// Called for a new incarnation. Earlier agreements no longer count, so the fence is unnecessary (rule 11).
-    pub fn forget_fence(&mut self) {
+    pub fn clear_fence(&mut self) {
         self.fence = None;
     }
 
@@ -79,7 +79,7 @@ impl Line {
 
     /// Rule 6a: records `seq`, and returns whether it exceeds all earlier ones. This rejects replays, and also copies
     /// that arrive over a second link; the reply to the first copy is sent over every link.
-    pub fn takes(&mut self, seq: u64) -> bool {
+    pub fn accept_seq(&mut self, seq: u64) -> bool {
         let newer = Some(seq) > self.taken;
         self.taken = self.taken.max(Some(seq));
         newer
@@ -88,7 +88,7 @@ impl Line {
     /// Records a renewal or query, and returns whether an unresponsive session has recovered. Only a renewal counts as
     /// recovery: a holder that queries lacks a majority, and its lease will lapse (rule 8a). Both show that a fenced
     /// session is still alive (rule 11).
-    pub fn hears(&mut self, now: VoterTime, renews: Option<Millis>) -> bool {
+    pub fn record_contact(&mut self, now: VoterTime, renews: Option<Millis>) -> bool {
         let half = self.ttl.duration() / 2;
         if let Some(fence) = &mut self.fence {
             let since = fence.heard.filter(|(_, last)| now.since(*last) <= half).map_or(now, |(first, _)| first);
@@ -109,7 +109,7 @@ impl Line {
 
     /// Returns the time since the last renewal if a report is due. Reports repeat every ttl/4, because a restarted
     /// agent has missed the earlier ones.
-    pub fn tells_silence(&mut self, now: VoterTime) -> Option<Duration> {
+    pub fn report_silence(&mut self, now: VoterTime) -> Option<Duration> {
         if !self.registered || now < self.silence_due() {
             return None;
         }
@@ -121,14 +121,14 @@ impl Line {
         self.silent.unwrap_or(self.heard) + self.ttl.duration() / 4
     }
 
-    pub fn park(&mut self, now: VoterTime, asker: NodeId) {
+    pub fn queue_ask(&mut self, now: VoterTime, asker: NodeId) {
         if self.parked.len() < PARKED_MAX || self.parked.contains_key(&asker) {
             self.parked.insert(asker, now);
         }
     }
 
     /// Drops each `Ask` that was not repeated within ttl/2.
-    pub fn drop_stale_questions(&mut self, now: VoterTime) {
+    pub fn drop_stale_asks(&mut self, now: VoterTime) {
         let half = self.ttl.duration() / 2;
         self.parked.retain(|_, asked| now.since(*asked) <= half);
     }

@@ -31,7 +31,7 @@ pub struct Course {
     /// Each resource's last state, and when it entered that state.
     seen: BTreeMap<ResourceName, (ResourceState, VoterTime)>,
     /// The resources that are being stopped because their health checks failed.
-    ill: BTreeSet<ResourceName>,
+    unhealthy: BTreeSet<ResourceName>,
     turns: Vec<Turn>,
 }
 
@@ -42,22 +42,22 @@ impl Course {
         states: impl Iterator<Item = (&'a ResourceName, ResourceState, Option<VoterTime>)>,
         now: VoterTime,
     ) {
-        for (name, state, ill_since) in states {
-            let was_ill = self.ill.contains(name);
-            match ill_since {
-                Some(at) if self.ill.insert(name.clone()) => {
+        for (name, state, unhealthy_since) in states {
+            let was_unhealthy = self.unhealthy.contains(name);
+            match unhealthy_since {
+                Some(at) if self.unhealthy.insert(name.clone()) => {
                     self.turns.push(Turn { name: name.clone(), end: StepEnd::Failed, at, took: Duration::ZERO });
                 }
                 Some(_) => {}
-                None => drop(self.ill.remove(name)),
+                None => drop(self.unhealthy.remove(name)),
             }
-            let is_told = was_ill || ill_since.is_some();
+            let is_recorded = was_unhealthy || unhealthy_since.is_some();
             match self.seen.get_mut(name) {
                 Some((before, _)) if *before == state => {}
                 Some((before, since)) => {
                     let took = now.since(*since);
                     let end = match end(*before, state) {
-                        Some(StepEnd::Failed) if is_told => (state == ResourceState::Down).then_some(StepEnd::Down),
+                        Some(StepEnd::Failed) if is_recorded => (state == ResourceState::Down).then_some(StepEnd::Down),
                         end => end,
                     };
                     let turn = end.map(|end| {
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_a_sudden_end_and_a_stop_are_told_with_their_times() {
+    fn starts_crashes_and_stops_are_reported_with_their_times() {
         let (ip, app) = (ResourceName::new("ip").unwrap(), ResourceName::new("app").unwrap());
         let at = |ms| VoterTime::default() + Duration::from_millis(ms);
         let mut course = Course::default();
@@ -144,11 +144,11 @@ mod tests {
     }
 
     #[test]
-    fn what_checks_have_found_failed_with_the_first_of_them_and_once() {
+    fn a_health_failure_is_reported_once_and_dated_from_the_first_failed_check() {
         let web = ResourceName::new("web").unwrap();
         let at = |ms| VoterTime::default() + Duration::from_millis(ms);
         let mut course = Course::default();
-        for (state, ill, ms) in [
+        for (state, unhealthy, ms) in [
             (ResourceState::Up, None, 0),
             (ResourceState::Starting, Some(1000), 5000),
             (ResourceState::Starting, Some(1000), 5010),
@@ -156,7 +156,7 @@ mod tests {
             (ResourceState::Starting, None, 5030),
             (ResourceState::Up, None, 5080),
         ] {
-            course.look([(&web, state, ill.map(at))].into_iter(), at(ms));
+            course.look([(&web, state, unhealthy.map(at))].into_iter(), at(ms));
         }
         let told: Vec<_> =
             course.take().iter().map(|turn| turn.told(at(5100))).map(|t| (t.end, t.ago.0, t.took.0)).collect();
