@@ -13,7 +13,7 @@ use std::path::Path;
 pub use encoding::text;
 
 /// Bytes per ASCII character in the widest encoding, UTF-32.
-const WIDEST: usize = 4;
+const ASCII_BYTES_MAX: usize = 4;
 
 /// The maximum size of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Limit {
 
 /// An input exceeds its limit.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} {}; the maximum is {} ({})", limit.of, has(*limit, *size), limit.bytes, in_units(limit.bytes))]
+#[error("{} {}; the maximum is {} ({})", limit.of, describe_size(*limit, *size), limit.bytes, in_units(limit.bytes))]
 pub struct TooLarge {
     pub limit: Limit,
     /// The size in bytes, or `None` if the input was not read to its end.
@@ -38,7 +38,7 @@ impl From<TooLarge> for io::Error {
     }
 }
 
-fn has(limit: Limit, size: Option<u64>) -> String {
+fn describe_size(limit: Limit, size: Option<u64>) -> String {
     match size {
         Some(size) => format!("has {size} bytes"),
         None => format!("has more than {} bytes", limit.bytes),
@@ -96,7 +96,7 @@ pub fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
 pub fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
     let found = file.metadata()?;
     let size = found.is_file().then_some(found.len());
-    let text = text(read_up_to(limit.bytes * WIDEST, file, limit, size)?)?;
+    let text = text(read_up_to(limit.bytes * ASCII_BYTES_MAX, file, limit, size)?)?;
     match text.len() > limit.bytes {
         true => Err(TooLarge { limit, size: Some(text.len() as u64) }.into()),
         false => Ok(text),
@@ -111,10 +111,10 @@ pub fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
 pub fn line(from: &mut impl BufRead, limit: Limit) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     loop {
-        let some = from.fill_buf()?;
-        let end = some.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
-        let (taken, is_return) = (end.unwrap_or(some.len()), end.is_some_and(|at| some[at] == b'\r'));
-        line.extend_from_slice(&some[..taken]);
+        let buffered = from.fill_buf()?;
+        let end = buffered.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
+        let (taken, is_return) = (end.unwrap_or(buffered.len()), end.is_some_and(|at| buffered[at] == b'\r'));
+        line.extend_from_slice(&buffered[..taken]);
         from.consume(taken + usize::from(end.is_some()));
         if end.is_some() {
             line.push(b'\n');
@@ -136,14 +136,14 @@ fn read_sized(from: impl Read, limit: Limit, size: Option<u64>) -> io::Result<Ve
     read_up_to(limit.bytes, from, limit, size)
 }
 
-/// Reads at most `most` bytes. `limit` is only for the error, because it may apply to the decoded size.
-fn read_up_to(most: usize, from: impl Read, limit: Limit, size: Option<u64>) -> io::Result<Vec<u8>> {
-    if let Some(size) = size.filter(|size| *size > most as u64) {
+/// Reads at most `max_bytes` bytes. `limit` is only for the error, because it may apply to the decoded size.
+fn read_up_to(max_bytes: usize, from: impl Read, limit: Limit, size: Option<u64>) -> io::Result<Vec<u8>> {
+    if let Some(size) = size.filter(|size| *size > max_bytes as u64) {
         return Err(TooLarge { limit, size: Some(size) }.into());
     }
     let mut bytes = Vec::new();
-    from.take(most as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > most {
+    from.take(max_bytes as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > max_bytes {
         return Err(TooLarge { limit, size: None }.into());
     }
     Ok(bytes)
@@ -167,17 +167,17 @@ mod tests {
     }
 
     #[test]
-    fn what_never_ends_is_read_to_one_byte_beyond_the_limit() {
+    fn endless_input_is_read_to_one_byte_beyond_the_limit() {
         let mut endless = Endless(0);
-        let said = read(&mut endless, LIMIT).unwrap_err().to_string();
-        assert_eq!(said, "the value has more than 131072 bytes; the maximum is 131072 (128 KiB)");
+        let message = read(&mut endless, LIMIT).unwrap_err().to_string();
+        assert_eq!(message, "the value has more than 131072 bytes; the maximum is 131072 (128 KiB)");
         assert_eq!(endless.0, LIMIT.bytes + 1);
-        let said = read_file(Path::new("/dev/zero"), LIMIT).unwrap_err().to_string();
-        assert!(said.contains("more than 131072"), "{said}");
+        let message = read_file(Path::new("/dev/zero"), LIMIT).unwrap_err().to_string();
+        assert!(message.contains("more than 131072"), "{message}");
     }
 
     #[test]
-    fn a_file_that_is_too_large_is_told_with_its_size_and_one_that_just_fits_is_read() {
+    fn an_oversized_file_is_reported_with_its_size_and_one_at_the_limit_is_read() {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(LIMIT.bytes as u64 + 1).unwrap();
         let error = read_file(file.path(), LIMIT).unwrap_err();
@@ -199,21 +199,21 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_told_in_the_unit_that_they_are_set_in() {
-        let said = [256 << 20, 192 << 10, 1 << 20, 1000, 1025].map(in_units);
-        assert_eq!(said, ["256 MiB", "192 KiB", "1 MiB", "1000 bytes", "1025 bytes"]);
+    fn limits_are_formatted_in_the_largest_exact_unit() {
+        let message = [256 << 20, 192 << 10, 1 << 20, 1000, 1025].map(in_units);
+        assert_eq!(message, ["256 MiB", "192 KiB", "1 MiB", "1000 bytes", "1025 bytes"]);
     }
 
     #[test]
-    fn a_text_is_measured_as_what_it_is_and_not_as_what_it_was_saved_as() {
+    fn the_limit_applies_to_the_decoded_text() {
         let few = Limit { of: "the file", bytes: 10 };
         let file = tempfile::NamedTempFile::new().unwrap();
         let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
         std::fs::write(file.path(), wide("0123456789")).unwrap();
         assert_eq!(read_text(file.path(), few).unwrap(), "0123456789");
         std::fs::write(file.path(), wide("0123456789a")).unwrap();
-        let said = read_text(file.path(), few).unwrap_err();
-        assert_eq!(said.to_string(), "the file has 11 bytes; the maximum is 10 (10 bytes)");
+        let message = read_text(file.path(), few).unwrap_err();
+        assert_eq!(message.to_string(), "the file has 11 bytes; the maximum is 10 (10 bytes)");
         assert_eq!(read_text(Path::new("/dev/zero"), few).unwrap_err().kind(), ErrorKind::FileTooLarge);
     }
 

@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_http_is_off_and_a_port_alone_is_of_this_machine_only() {
+    fn plain_http_is_off_by_default_and_a_bare_port_listens_on_loopback() {
         let of = |text: &str| Config::parse("agent.toml", text).map(|config| config.http_listen);
         assert_eq!(of("").unwrap(), None);
         for (text, address) in [
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_the_wrong_type_or_none_are_told() {
+    fn invalid_values_and_keys_are_reported() {
         for (text, words) in [
             ("listen = 7420", "must be a string, not an integer"),
             ("listen = \"host:7420\"", "must be an IP address with an optional port"),
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn the_root_moves_every_place() {
+    fn the_root_relocates_every_path() {
         let package = PackageName::new("web").unwrap();
         let all = |places: &Places| {
             [
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn the_template_is_named_where_it_lies() {
+    fn an_installed_template_is_preferred() {
         let dir = tempfile::tempdir().unwrap();
         let places = Places::under(Some(dir.path()));
         assert_eq!(places.template(), Path::new("pkg-templates/template.toml"));

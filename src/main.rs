@@ -26,24 +26,24 @@ const ROLES: &[(&str, Role)] = &[
     ("health-port", host::health_port::run),
     ("leased-route", host::leased_route::run),
     ("manual", cli::manual::run),
-    ("lab-bed", |words| lab::testbed_main(&texts(words))),
-    ("lab-init", |words| lab::init_main(&texts(words))),
-    ("lab-enter", |words| lab::enter_main(&texts(words))),
-    ("lab-line", |words| lab::line_main(&texts(words))),
-    ("lab-observe", |words| lab::observe_main(&texts(words))),
-    ("lab-unleased", |words| lab::unleased_main(&texts(words))),
-    ("lab-writer", |words| lab::writer_main(&texts(words))),
-    ("demo-program", |words| lab::program_main(&texts(words))),
+    ("lab-bed", |words| lab::testbed_main(&to_strings(words))),
+    ("lab-init", |words| lab::init_main(&to_strings(words))),
+    ("lab-enter", |words| lab::enter_main(&to_strings(words))),
+    ("lab-line", |words| lab::line_main(&to_strings(words))),
+    ("lab-observe", |words| lab::observe_main(&to_strings(words))),
+    ("lab-unleased", |words| lab::unleased_main(&to_strings(words))),
+    ("lab-writer", |words| lab::writer_main(&to_strings(words))),
+    ("demo-program", |words| lab::program_main(&to_strings(words))),
 ];
 
-fn texts(words: &[OsString]) -> Vec<String> {
+fn to_strings(words: &[OsString]) -> Vec<String> {
     words.iter().map(|word| word.to_string_lossy().into_owned()).collect()
 }
 
 /// Restricts a static binary to glibc's built-in user and host lookups. The machine's NSS modules are built for its own
 /// C library and would crash the process.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-fn look_up_alone() {
+fn use_builtin_nss() {
     use std::ffi::{c_char, c_int};
     unsafe extern "C" {
         fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
@@ -57,7 +57,7 @@ fn look_up_alone() {
 
 fn main() -> ExitCode {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-    look_up_alone();
+    use_builtin_nss();
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     if let [role, rest @ ..] = arguments.as_slice()
         && let Some((name, run)) = ROLES.iter().find(|(name, _)| role == name)

@@ -27,15 +27,16 @@ fn lines(head: &[&str], rows: &[Vec<String>]) -> Vec<String> {
 /// Makes untrusted text safe for a terminal. ASCII control characters are shown in caret notation, such as `^[`. Other control
 /// characters, including those that change the writing direction, become spaces.
 pub fn readable(text: &str) -> Cow<'_, str> {
-    let turns = |letter| matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let leads = |letter: char| (letter.is_control() && !matches!(letter, '\n' | '\t')) || turns(letter);
-    if !text.contains(leads) {
+    let changes_direction =
+        |letter| matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_unsafe = |letter: char| (letter.is_control() && !matches!(letter, '\n' | '\t')) || changes_direction(letter);
+    if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }
     let mut plain = String::with_capacity(text.len());
     for letter in text.chars() {
         match letter {
-            letter if !leads(letter) => plain.push(letter),
+            letter if !is_unsafe(letter) => plain.push(letter),
             '\0'..' ' => plain.extend(['^', char::from(letter as u8 + b'@')]),
             '\u{7f}' => plain.push_str("^?"),
             _ => plain.push(' '),

@@ -10,7 +10,7 @@ use std::io::{self, BufRead, ErrorKind, Read};
 pub const CONTROL_Z: u8 = 0x1a;
 const BOM: char = '\u{feff}';
 /// Bytes examined to detect UTF-16 without a BOM.
-const LOOK_BYTES: usize = 512;
+const DETECTION_BYTES: usize = 512;
 /// The first bytes of compressed files, and the programs that unpack them.
 const COMPRESSED: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gunzip"),
@@ -42,7 +42,7 @@ impl Encoding {
     }
 
     fn by_zeros(start: &[u8]) -> Self {
-        let units = start[..start.len().min(LOOK_BYTES)].as_chunks::<2>().0;
+        let units = start[..start.len().min(DETECTION_BYTES)].as_chunks::<2>().0;
         let zeros = |at: usize| units.iter().filter(|unit| unit[at] == 0).count();
         let (first, second) = (zeros(0), zeros(1));
         // A few non-Latin letters have a zero in the other byte.
@@ -92,13 +92,13 @@ pub fn not_utf8(bytes: &[u8], first: usize) -> io::Error {
     let line = first + before.matches(['\n', '\r']).count();
     let column = before.rsplit(['\n', '\r']).next().map_or(0, |start| start.chars().count()) + 1;
     let byte = bytes.get(good).copied().unwrap_or_default();
-    let perhaps = match char::from(byte) {
+    let hint = match char::from(byte) {
         letter if letter.is_alphabetic() => format!(" ('{letter}' in Windows-1252)"),
         _ => String::new(),
     };
     let said = format!(
         "line {line}, character {column}: byte {byte:02X} is not valid UTF-8. The file uses a legacy \
-         encoding{perhaps} or is not text: save it as UTF-8, or convert it, for example with iconv -f WINDOWS-1252 \
+         encoding{hint} or is not text: save it as UTF-8, or convert it, for example with iconv -f WINDOWS-1252 \
          -t UTF-8"
     );
     io::Error::new(ErrorKind::InvalidData, said)
@@ -111,7 +111,7 @@ pub struct Decoded<R> {
     encoding: Encoding,
     /// Decoded bytes, buffered for `read`.
     ready: Vec<u8>,
-    handed: usize,
+    consumed: usize,
     /// A pending high surrogate.
     high: Option<u16>,
 }
@@ -124,19 +124,19 @@ impl<R: BufRead> Decoded<R> {
     pub fn new(mut from: R) -> io::Result<Self> {
         let (encoding, mark) = Encoding::of(from.fill_buf()?);
         from.consume(mark);
-        Ok(Self { from, encoding, ready: Vec::new(), handed: 0, high: None })
+        Ok(Self { from, encoding, ready: Vec::new(), consumed: 0, high: None })
     }
 
     /// Decodes the source's buffered bytes, and at least one character unless the input has ended.
     fn decode(&mut self) -> io::Result<()> {
-        (self.ready, self.handed) = (Vec::new(), 0);
+        (self.ready, self.consumed) = (Vec::new(), 0);
         let bytes = self.encoding.unit_bytes();
         while self.ready.is_empty() {
-            let some = self.from.fill_buf()?;
-            let whole = some.len() - some.len() % bytes;
-            let units = if whole > 0 { some[..whole].to_vec() } else { self.split_unit(bytes)? };
+            let buffered = self.from.fill_buf()?;
+            let whole = buffered.len() - buffered.len() % bytes;
+            let units = if whole > 0 { buffered[..whole].to_vec() } else { self.split_unit(bytes)? };
             if units.is_empty() {
-                return if self.high.is_some() { Err(cut()) } else { Ok(()) };
+                return if self.high.is_some() { Err(corrupt_error()) } else { Ok(()) };
             }
             self.from.consume(whole);
             for unit in units.chunks_exact(bytes) {
@@ -150,7 +150,7 @@ impl<R: BufRead> Decoded<R> {
     fn split_unit(&mut self, bytes: usize) -> io::Result<Vec<u8>> {
         let mut unit = Vec::new();
         Read::by_ref(&mut self.from).take(bytes as u64).read_to_end(&mut unit)?;
-        if unit.is_empty() || unit.len() == bytes { Ok(unit) } else { Err(cut()) }
+        if unit.is_empty() || unit.len() == bytes { Ok(unit) } else { Err(corrupt_error()) }
     }
 
     fn take(&mut self, unit: &[u8]) -> io::Result<()> {
@@ -159,7 +159,7 @@ impl<R: BufRead> Decoded<R> {
             (Encoding::Utf16 { big: false }, [a, b]) => u32::from(u16::from_le_bytes([*a, *b])),
             (Encoding::Utf32 { big: true }, [a, b, c, d]) => u32::from_be_bytes([*a, *b, *c, *d]),
             (Encoding::Utf32 { big: false }, [a, b, c, d]) => u32::from_le_bytes([*a, *b, *c, *d]),
-            (_, _) => return Err(cut()),
+            (_, _) => return Err(corrupt_error()),
         };
         let character = match (self.high.take(), u16::try_from(number)) {
             (None, Ok(high @ 0xd800..=0xdbff)) => {
@@ -170,12 +170,12 @@ impl<R: BufRead> Decoded<R> {
             (Some(_), Err(_)) => None,
             (None, _) => char::from_u32(number),
         };
-        self.ready.extend_from_slice(character.ok_or_else(cut)?.encode_utf8(&mut [0; 4]).as_bytes());
+        self.ready.extend_from_slice(character.ok_or_else(corrupt_error)?.encode_utf8(&mut [0; 4]).as_bytes());
         Ok(())
     }
 }
 
-fn cut() -> io::Error {
+fn corrupt_error() -> io::Error {
     io::Error::new(ErrorKind::InvalidData, "the file is truncated or corrupt UTF-16 or UTF-32: save it again as UTF-8")
 }
 
@@ -184,13 +184,13 @@ impl<R: BufRead> Read for Decoded<R> {
         if self.encoding == Encoding::Utf8 {
             return self.from.read(into);
         }
-        if self.handed == self.ready.len() {
+        if self.consumed == self.ready.len() {
             self.decode()?;
         }
-        let some = &self.ready[self.handed..];
-        let bytes = some.len().min(into.len());
-        into[..bytes].copy_from_slice(&some[..bytes]);
-        self.handed += bytes;
+        let buffered = &self.ready[self.consumed..];
+        let bytes = buffered.len().min(into.len());
+        into[..bytes].copy_from_slice(&buffered[..bytes]);
+        self.consumed += bytes;
         Ok(bytes)
     }
 }
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_a_text_was_saved_as_it_is_read_as_it_was() {
+    fn every_supported_encoding_decodes_to_the_same_text() {
         for (kind, bytes) in kinds() {
             assert_eq!(text(bytes).unwrap(), CLEAN, "{kind}");
         }
@@ -250,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn a_legacy_code_page_is_told_with_its_line_and_the_way_out() {
+    fn a_legacy_code_page_is_reported_with_its_line_and_a_remedy() {
         let said = text(b"# one\r\n# two\r\ndescription = \"Gr\xfc\xdfe\"\r\n".to_vec()).unwrap_err().to_string();
         assert!(said.starts_with("line 3, character 18: byte FC is not valid UTF-8"), "{said}");
         assert!(said.contains("'ü'") && said.contains("iconv"), "{said}");
     }
 
     #[test]
-    fn what_was_cut_in_a_character_is_no_text() {
+    fn a_truncated_character_is_an_error() {
         let whole = utf16("\u{feff}a😀", u16::to_le_bytes);
         for length in [whole.len() - 1, whole.len() - 2] {
             assert!(

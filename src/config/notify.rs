@@ -169,7 +169,7 @@ fn target(keys: &Keys<'_>, header: std::ops::Range<usize>, report: &mut Diagnost
         }
     };
     let name = keys.text("name", "name = \"night-shift\"", report).map(|name| (*name.get_ref()).to_owned());
-    Some(Target { name: name.unwrap_or_else(|| way.to_string()), way, choice: chosen(keys, report) })
+    Some(Target { name: name.unwrap_or_else(|| way.to_string()), way, choice: event_filter(keys, report) })
 }
 
 fn webhook(url: At<Secret>, format: Format, token: Option<Secret>, report: &mut Diagnostics) -> Channel {
@@ -209,7 +209,7 @@ fn token(keys: &Keys<'_>, format: Format, report: &mut Diagnostics) -> Option<Se
     Secret::of(keys, key, report)
 }
 
-fn chosen(keys: &Keys<'_>, report: &mut Diagnostics) -> Choice {
+fn event_filter(keys: &Keys<'_>, report: &mut Diagnostics) -> Choice {
     let severity = super::word(keys, "severity", &["info", "warning", "critical"], report);
     let severity = severity.and_then(|word| word.parse::<Severity>().ok()).unwrap_or_default();
     let known: Vec<&str> = EVENTS.iter().map(|(what, _)| *what).collect();
@@ -238,7 +238,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn targets_have_a_way_a_choice_and_a_name_of_their_own() {
+    fn targets_have_a_channel_a_filter_and_a_default_name() {
         let text = "[[notify]]\ncommand = [\"/bin/page\", \"-x\"]\n\n[[notify]]\nurl = \"https://h.example:1/s/SECRET\"\n\
                     format = \"slack\"\nseverity = \"critical\"\npackages = [\"db\"]\nevents = [\"held\"]\n";
         let config = Config::parse("agent.toml", text).unwrap();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_told_is_refused_with_what_to_write() {
+    fn invalid_targets_are_rejected() {
         for (text, words) in [
             ("notify = 7", "'notify' must be an array of tables"),
             ("[[notify]]\n", "neither 'command' nor 'url'"),

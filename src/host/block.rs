@@ -15,7 +15,7 @@ use super::clock::boot_now;
 use crate::engine::time::BootTime;
 
 /// How long after boot devices may still appear. Array logins and multipath maps can be slow.
-const STARTING: Duration = Duration::from_secs(600);
+const DISCOVERY_TIME: Duration = Duration::from_secs(600);
 
 /// A device's number, `major:minor` in the kernel's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,24 +54,24 @@ pub fn number(path: &Path) -> io::Result<DeviceNumber> {
 /// Whether a device is missing but may still appear because the machine booted recently.
 pub fn may_still_come(path: &Path) -> bool {
     let is_there = number(path).is_ok_and(|number| !awaits_its_map(number));
-    !is_there && boot_now() < BootTime::default() + STARTING
+    !is_there && boot_now() < BootTime::default() + DISCOVERY_TIME
 }
 
 /// Whether udev regards a disk as a path of a multipath map that does not exist yet. Until it does, the LUN's symlinks
 /// point to this disk.
 fn awaits_its_map(number: DeviceNumber) -> bool {
-    let told = fs::read_to_string(format!("/run/udev/data/b{number}")).unwrap_or_default();
-    told.lines().any(|line| line == "E:DM_MULTIPATH_DEVICE_PATH=1") && stacked_on(number).is_empty()
+    let udev_record = fs::read_to_string(format!("/run/udev/data/b{number}")).unwrap_or_default();
+    udev_record.lines().any(|line| line == "E:DM_MULTIPATH_DEVICE_PATH=1") && stacked_on(number).is_empty()
 }
 
 /// A device and all devices below it: a partition's disk, and the components of a map or array.
 pub fn beneath(number: DeviceNumber) -> BTreeSet<DeviceNumber> {
-    let (mut found, mut to_see) = (BTreeSet::new(), vec![number]);
-    while let Some(number) = to_see.pop() {
+    let (mut found, mut pending) = (BTreeSet::new(), vec![number]);
+    while let Some(number) = pending.pop() {
         if !found.insert(number) {
             continue;
         }
-        to_see.extend(components(number).into_iter().flatten());
+        pending.extend(components(number).into_iter().flatten());
     }
     found
 }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_block_device_has_no_number() {
+    fn only_a_block_device_has_a_number() {
         assert_eq!(number(Path::new("/dev/null")).unwrap_err().kind(), io::ErrorKind::InvalidInput);
         assert!(is_absence(&number(Path::new("/dev/pkgctl-none")).unwrap_err()));
     }

@@ -43,7 +43,7 @@ pub enum Keep {
 
 /// Runs an agent until it exits or times out.
 pub async fn run(agent: &str, input: &str, within: Duration, keep: Keep) -> FenceSaid {
-    carry_out(agent, command(agent), input, Vec::new(), within, keep).await
+    run_command(agent, command(agent), input, Vec::new(), within, keep).await
 }
 
 /// Runs any program with arguments and an environment.
@@ -68,7 +68,7 @@ pub async fn run_fed(
 ) -> FenceSaid {
     let mut command = command(program);
     command.args(arguments).envs(environment);
-    carry_out(program, command, input, Vec::new(), within, keep).await
+    run_command(program, command, input, Vec::new(), within, keep).await
 }
 
 /// A child that starts after the timeout gets no input and is killed when it is dropped.
@@ -82,7 +82,7 @@ async fn spawn(program: &str, mut command: Command) -> std::io::Result<Child> {
 }
 
 /// Masks `hidden` in the output, besides the secrets in `input`.
-pub(super) async fn carry_out(
+pub(super) async fn run_command(
     agent: &str,
     command: Command,
     input: &str,
@@ -97,7 +97,7 @@ pub(super) async fn carry_out(
     };
     // The ID cannot be reused while the group has members, and the kernel does not reuse IDs immediately.
     let group = child.id().and_then(|pid| i32::try_from(pid).ok()).map(Pid::from_raw);
-    let said = attend(&mut child, input, hidden, within, keep).await;
+    let said = communicate(&mut child, input, hidden, within, keep).await;
     if let Some(group) = group {
         // The group is usually empty by now.
         let _ = killpg(group, Signal::SIGKILL);
@@ -120,11 +120,12 @@ pub(super) fn command(program: &str) -> Command {
     command
 }
 
-async fn attend(child: &mut Child, input: &str, hidden: Vec<String>, within: Duration, keep: Keep) -> FenceSaid {
+async fn communicate(child: &mut Child, input: &str, hidden: Vec<String>, within: Duration, keep: Keep) -> FenceSaid {
     let (mut stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let secrets: Vec<String> = secrets(input).chain(hidden).collect();
-    let longest = secrets.iter().map(|secret| secret.len()).max().unwrap_or(0);
-    let (mut out, mut err) = (Kept::new(keep, longest), Kept::new(Keep::End, longest));
+    let longest_secret = secrets.iter().map(|secret| secret.len()).max().unwrap_or(0);
+    let (mut out, mut err) =
+        (CapturedOutput::new(keep, longest_secret), CapturedOutput::new(Keep::End, longest_secret));
     let feeding = async {
         if let Some(mut pipe) = stdin.take() {
             // An agent that does not read its options is judged by its exit code.
@@ -138,7 +139,7 @@ async fn attend(child: &mut Child, input: &str, hidden: Vec<String>, within: Dur
         tokio::pin!(reading);
         let mut read = false;
         let ending = async {
-            let (_, ended) = tokio::join!(feeding, child_end(child));
+            let (_, ended) = tokio::join!(feeding, exit_code(child));
             ended
         };
         let bounded = timeout(within, ending);
@@ -158,7 +159,7 @@ async fn attend(child: &mut Child, input: &str, hidden: Vec<String>, within: Dur
     let output = match keep {
         Keep::Beginning => out.text(),
         // Mask secrets first: truncating or sanitising one would make it unrecognisable.
-        Keep::End => last_lines(&[err.without(&secrets), out.without(&secrets)]),
+        Keep::End => last_lines(&[err.masked(&secrets), out.masked(&secrets)]),
     };
     match ended {
         Ok(Ok(code)) => FenceSaid::Ran { code, output },
@@ -172,7 +173,7 @@ async fn attend(child: &mut Child, input: &str, hidden: Vec<String>, within: Dur
     }
 }
 
-async fn child_end(child: &mut Child) -> Result<i32, String> {
+async fn exit_code(child: &mut Child) -> Result<i32, String> {
     let status = child.wait().await.map_err(|why| why.to_string())?;
     status.code().ok_or_else(|| format!("the command was killed ({status})"))
 }
@@ -196,18 +197,18 @@ fn last_lines(texts: &[String]) -> String {
 }
 
 /// The retained part of an output stream. The rest is read and discarded, so the writer never blocks on a full pipe.
-struct Kept {
+struct CapturedOutput {
     keep: Keep,
     bytes: Vec<u8>,
     /// The length of the longest secret, in bytes.
-    longest: usize,
+    longest_secret: usize,
     /// The beginning was dropped, perhaps in the middle of a secret.
-    cut: bool,
+    is_truncated: bool,
 }
 
-impl Kept {
-    fn new(keep: Keep, longest: usize) -> Self {
-        Self { keep, bytes: Vec::new(), longest, cut: false }
+impl CapturedOutput {
+    fn new(keep: Keep, longest_secret: usize) -> Self {
+        Self { keep, bytes: Vec::new(), longest_secret, is_truncated: false }
     }
 
     async fn read(&mut self, stream: Option<impl AsyncRead + Unpin>) {
@@ -226,18 +227,18 @@ impl Kept {
             }
             Keep::End => {
                 self.bytes.extend_from_slice(bytes);
-                let over = self.bytes.len().saturating_sub(4 * TAIL_MAX_BYTES + self.longest);
+                let over = self.bytes.len().saturating_sub(4 * TAIL_MAX_BYTES + self.longest_secret);
                 self.bytes.drain(..over);
-                self.cut |= over > 0;
+                self.is_truncated |= over > 0;
             }
         }
     }
 
     /// The text with `secrets` masked. After truncation the start is dropped too, because it may be the tail of a
     /// secret.
-    fn without(&self, secrets: &[String]) -> String {
+    fn masked(&self, secrets: &[String]) -> String {
         let text = strike(&self.text(), secrets.iter().map(String::as_str));
-        let dropped = if self.cut { self.longest } else { 0 };
+        let dropped = if self.is_truncated { self.longest_secret } else { 0 };
         text.char_indices().find(|(at, _)| *at >= dropped).map(|(at, _)| text[at..].to_owned()).unwrap_or_default()
     }
 
@@ -265,25 +266,25 @@ mod tests {
         path.display().to_string()
     }
 
-    async fn say(body: &str, input: &str, within: Duration, keep: Keep) -> FenceSaid {
+    async fn run_script(body: &str, input: &str, within: Duration, keep: Keep) -> FenceSaid {
         let dir = tempfile::tempdir().unwrap();
         run(&script(dir.path(), body), input, within, keep).await
     }
 
     #[tokio::test]
-    async fn an_agent_reads_its_options_and_is_known_by_its_exit_code() {
-        let said = say("cat; echo bad >&2; exit 2", "plug=1\naction=status\n", LONG, Keep::End).await;
+    async fn an_agent_receives_its_options_and_its_exit_code_is_returned() {
+        let said = run_script("cat; echo bad >&2; exit 2", "plug=1\naction=status\n", LONG, Keep::End).await;
         assert_eq!(said, FenceSaid::Ran { code: 2, output: "bad | plug=1 | action=status".to_owned() });
     }
 
     #[tokio::test]
-    async fn one_that_is_not_there_is_absent_and_one_that_is_no_program_says_so() {
+    async fn a_missing_agent_is_absent_and_a_non_executable_one_fails() {
         assert_eq!(run("/no/such/agent", "", LONG, Keep::End).await, FenceSaid::Absent);
         assert!(matches!(run("/etc/passwd", "", LONG, Keep::End).await, FenceSaid::Failed { .. }));
     }
 
     #[tokio::test]
-    async fn one_that_hangs_is_ended_with_all_it_started() {
+    async fn a_hung_agent_is_killed_with_its_children() {
         let dir = tempfile::tempdir().unwrap();
         let agent = script(dir.path(), "cd \"${0%/*}\"; echo waiting; sleep 600 & echo $! >child; wait");
         let said = run(&agent, "", Duration::from_millis(700), Keep::End).await;
@@ -304,10 +305,10 @@ mod tests {
     async fn endless_output_is_read_and_not_kept() {
         let body = "i=0; while [ $i -lt 20000 ]; do echo 'a line of nothing at all, over and over again'; i=$((i+1)); done; \
                     echo the end >&2; exit 1";
-        let said = say(body, "", LONG, Keep::End).await;
+        let said = run_script(body, "", LONG, Keep::End).await;
         let FenceSaid::Ran { code: 1, output } = said else { panic!("{said:?}") };
         assert!(output.len() <= TAIL_MAX_BYTES + 10, "{} bytes", output.len());
-        let FenceSaid::Ran { output, .. } = say(body, "", LONG, Keep::Beginning).await else { panic!() };
+        let FenceSaid::Ran { output, .. } = run_script(body, "", LONG, Keep::Beginning).await else { panic!() };
         assert_eq!(output.len(), METADATA_MAX_BYTES);
     }
 
@@ -317,7 +318,7 @@ mod tests {
         let input = format!("passwd={secret}\npassphrase=horse\nplug=7\n");
         for filler in (300..420).step_by(7).chain((1500..1700).step_by(7)) {
             let body = format!("printf '%s' '{secret}'; head -c {filler} /dev/zero | tr '\\0' x; exit 1");
-            let FenceSaid::Ran { output, .. } = say(&body, &input, LONG, Keep::End).await else { panic!() };
+            let FenceSaid::Ran { output, .. } = run_script(&body, &input, LONG, Keep::End).await else { panic!() };
             let kept = ["correct", "horse", "battery", "staple", "aple"].iter().find(|part| output.contains(**part));
             assert_eq!(kept, None, "{filler}: {output}");
         }
@@ -325,17 +326,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_child_that_holds_the_pipes_open_is_not_waited_for() {
-        let said = say("sleep 600 & echo done", "", LONG, Keep::End).await;
+        let said = run_script("sleep 600 & echo done", "", LONG, Keep::End).await;
         assert_eq!(said, FenceSaid::Ran { code: 0, output: "done".to_owned() });
     }
 
     #[tokio::test]
-    async fn one_that_does_not_read_and_one_that_is_killed_are_told() {
+    async fn unread_input_is_ignored_and_a_killed_agent_is_reported() {
         assert!(matches!(
-            say("exit 0", &"x=y\n".repeat(50_000), LONG, Keep::End).await,
+            run_script("exit 0", &"x=y\n".repeat(50_000), LONG, Keep::End).await,
             FenceSaid::Ran { code: 0, .. }
         ));
-        let FenceSaid::Failed { why } = say("kill -9 $$", "", LONG, Keep::End).await else { panic!() };
+        let FenceSaid::Failed { why } = run_script("kill -9 $$", "", LONG, Keep::End).await else { panic!() };
         assert!(why.contains("killed"), "{why}");
     }
 }

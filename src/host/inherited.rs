@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_descriptor_outlasts_an_exec_only_when_that_is_near_and_once() {
+    fn close_on_exec_is_cleared_on_request_and_restored_by_take() {
         let (file, mut kept) = (File::open("/dev/null").unwrap(), Descriptors::default());
         kept.add(file.as_fd());
         assert!(closes_on_exec(file.as_fd()));

@@ -40,27 +40,27 @@ pub struct KeeperStart {
 
 /// Opens the link, which lasts until its channels are dropped. Requires a tokio runtime.
 pub fn open(keeper: KeeperStart) -> KeeperLink {
-    let (to, orders) = async_channel::unbounded();
+    let (to, requests) = async_channel::unbounded();
     let (events, from) = async_channel::unbounded();
-    tokio::spawn(keep_up(keeper, orders, events));
+    tokio::spawn(reconnect_loop(keeper, requests, events));
     KeeperLink { to, from }
 }
 
-async fn keep_up(keeper: KeeperStart, orders: Receiver<ToKeeper>, events: Sender<KeeperEvent>) {
-    let (mut starts, mut waits) = (Starts::default(), None);
+async fn reconnect_loop(keeper: KeeperStart, requests: Receiver<ToKeeper>, events: Sender<KeeperEvent>) {
+    let (mut launcher, mut waits) = (Launcher::default(), None);
     while !events.is_closed() {
         match UnixStream::connect(keeper.places.keeper_socket()).await {
             Ok(stream) => {
-                starts.linked();
+                launcher.connected();
                 waits = None;
-                if let Err(why) = talk(stream, &orders, &events).await {
+                if let Err(why) = run_connection(stream, &requests, &events).await {
                     tracing::warn!("lost the connection to the keeper: {why}; reconnecting");
                 }
                 if events.send(KeeperEvent::Detached).await.is_err() {
                     return;
                 }
             }
-            Err(_) if keeper.start => starts.turn(|| spawn(&keeper)),
+            Err(_) if keeper.start => launcher.tick(|| spawn(&keeper)),
             Err(error) => tracing::debug!(%error, "no keeper yet"),
         }
         let now = std::fs::read_to_string(keeper.places.keeper_waits()).ok();
@@ -92,43 +92,43 @@ pub async fn end_keeper(socket: &Path, why: String, within: Duration) {
 }
 
 /// A child process, abstracted for tests.
-trait Started {
+trait ChildProcess {
     /// The exit status, or `None` while the process runs.
     fn ended(&mut self) -> io::Result<Option<String>>;
 }
 
-impl Started for Child {
+impl ChildProcess for Child {
     fn ended(&mut self) -> io::Result<Option<String>> {
         Ok(self.try_wait()?.map(|status| status.to_string()))
     }
 }
 
 /// Starts keepers one at a time, with exponential backoff. Consecutive identical failures are logged once.
-struct Starts<C> {
+struct Launcher<C> {
     child: Option<C>,
     /// The delay after the next failure.
     pause: Duration,
     /// The time until the next start.
     left: Duration,
-    said: Option<String>,
+    last_error: Option<String>,
 }
 
-impl<C> Default for Starts<C> {
+impl<C> Default for Launcher<C> {
     fn default() -> Self {
-        Self { child: None, pause: RETRY, left: Duration::ZERO, said: None }
+        Self { child: None, pause: RETRY, left: Duration::ZERO, last_error: None }
     }
 }
 
-impl<C: Started> Starts<C> {
+impl<C: ChildProcess> Launcher<C> {
     /// Resets the backoff after connecting. If another keeper answered, the child exits on its own.
-    fn linked(&mut self) {
+    fn connected(&mut self) {
         let child = self.child.take();
         *self = Self { child, ..Self::default() };
     }
 
     /// Starts a keeper, unless one is still starting or the backoff has not elapsed. Call every [`RETRY`] while
     /// disconnected.
-    fn turn(&mut self, start: impl FnOnce() -> io::Result<C>) {
+    fn tick(&mut self, start: impl FnOnce() -> io::Result<C>) {
         if let Some(child) = &mut self.child {
             match child.ended() {
                 Ok(None) => return,
@@ -150,7 +150,7 @@ impl<C: Started> Starts<C> {
     fn failed(&mut self, why: &str) {
         self.left = self.pause;
         self.pause = (self.pause * 2).min(START_PAUSE_MAX);
-        if self.is_news(why) {
+        if self.is_new_error(why) {
             tracing::warn!(
                 "{why}; this node cannot own packages until a keeper is running. Retrying at intervals of up to \
                  {START_PAUSE_MAX:?} without repeating this message"
@@ -158,8 +158,8 @@ impl<C: Started> Starts<C> {
         }
     }
 
-    fn is_news(&mut self, why: &str) -> bool {
-        self.said.replace(why.to_owned()).as_deref() != Some(why)
+    fn is_new_error(&mut self, why: &str) -> bool {
+        self.last_error.replace(why.to_owned()).as_deref() != Some(why)
     }
 }
 
@@ -188,18 +188,22 @@ fn spawn(keeper: &KeeperStart) -> io::Result<Child> {
 }
 
 /// Runs one connection until it closes.
-async fn talk(stream: UnixStream, orders: &Receiver<ToKeeper>, events: &Sender<KeeperEvent>) -> io::Result<()> {
+async fn run_connection(
+    stream: UnixStream,
+    requests: &Receiver<ToKeeper>,
+    events: &Sender<KeeperEvent>,
+) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let hello = ToKeeper::Hello { version: VERSION, program: crate::engine::level::program_version().to_owned() };
     write(&mut writer, &hello).await?;
     // Discard requests that were queued for the previous connection.
-    while orders.try_recv().is_ok() {}
+    while requests.try_recv().is_ok() {}
     let mut reading = tokio::spawn(read(reader, events.clone()));
     loop {
         tokio::select! {
             ended = &mut reading => return ended.map_err(io::Error::other)?,
-            order = orders.recv() => match order {
-                Ok(order) => write(&mut writer, &order).await.inspect_err(|_| reading.abort())?,
+            request = requests.recv() => match request {
+                Ok(request) => write(&mut writer, &request).await.inspect_err(|_| reading.abort())?,
                 Err(_) => {
                     reading.abort();
                     return Ok(());
@@ -251,18 +255,18 @@ mod tests {
     /// A process with the given exit status, or a running one.
     struct Fake(Option<&'static str>);
 
-    impl Started for Fake {
+    impl ChildProcess for Fake {
         fn ended(&mut self) -> io::Result<Option<String>> {
             Ok(self.0.map(str::to_owned))
         }
     }
 
     /// The ticks at which `start` is called.
-    fn started_at(starts: &mut Starts<Fake>, turns: u32, start: fn() -> io::Result<Fake>) -> Vec<u32> {
+    fn started_at(launcher: &mut Launcher<Fake>, ticks: u32, start: fn() -> io::Result<Fake>) -> Vec<u32> {
         let mut at = Vec::new();
-        for turn in 0..turns {
-            starts.turn(|| {
-                at.push(turn);
+        for tick in 0..ticks {
+            launcher.tick(|| {
+                at.push(tick);
                 start()
             });
         }
@@ -270,30 +274,30 @@ mod tests {
     }
 
     #[test]
-    fn a_keeper_that_ends_at_once_is_started_more_and_more_rarely_until_a_link_was_made() {
+    fn restarts_back_off_until_a_connection_succeeds() {
         for start in [|| Ok(Fake(Some("exit status: 1"))), || Err(io::Error::other("no such file"))] {
-            let mut starts = Starts::default();
-            let at = started_at(&mut starts, 10_000, start);
+            let mut launcher = Launcher::default();
+            let at = started_at(&mut launcher, 10_000, start);
             let pauses: Vec<u32> = at.windows(2).map(|two| two[1] - two[0]).collect();
             assert_eq!(pauses[..7], [1, 2, 4, 8, 16, 32, 64]);
-            assert!(pauses[7..].iter().all(|turns| RETRY * *turns == START_PAUSE_MAX), "{pauses:?}");
-            starts.linked();
-            assert_eq!(started_at(&mut starts, 4, start)[..2], [0, 1]);
+            assert!(pauses[7..].iter().all(|ticks| RETRY * *ticks == START_PAUSE_MAX), "{pauses:?}");
+            launcher.connected();
+            assert_eq!(started_at(&mut launcher, 4, start)[..2], [0, 1]);
         }
     }
 
     #[test]
-    fn a_keeper_on_its_way_is_waited_for() {
-        let mut starts = Starts::default();
-        assert_eq!(started_at(&mut starts, 1000, || Ok(Fake(None))), [0]);
+    fn a_starting_keeper_is_not_started_again() {
+        let mut launcher = Launcher::default();
+        assert_eq!(started_at(&mut launcher, 1000, || Ok(Fake(None))), [0]);
     }
 
     #[test]
-    fn a_failure_is_said_once_until_another_or_a_link_follows() {
-        let mut starts = Starts::<Fake>::default();
-        let said = ["a", "a", "b", "b", "a"].map(|why| starts.is_news(why));
-        assert_eq!(said, [true, false, true, false, true]);
-        starts.linked();
-        assert!(starts.is_news("a"));
+    fn a_repeated_failure_is_logged_once() {
+        let mut launcher = Launcher::<Fake>::default();
+        let logged = ["a", "a", "b", "b", "a"].map(|why| launcher.is_new_error(why));
+        assert_eq!(logged, [true, false, true, false, true]);
+        launcher.connected();
+        assert!(launcher.is_new_error("a"));
     }
 }

@@ -37,10 +37,10 @@ pub struct Mounted {
 pub fn of_process(pid: Option<i32>) -> io::Result<Vec<Mounted>> {
     let whose = pid.map_or_else(|| "thread-self".to_owned(), |pid| pid.to_string());
     let table = fs::read(format!("/proc/{whose}/mountinfo"))?;
-    Ok(String::from_utf8_lossy(&table).lines().filter_map(line).collect())
+    Ok(String::from_utf8_lossy(&table).lines().filter_map(parse_line).collect())
 }
 
-fn line(text: &str) -> Option<Mounted> {
+fn parse_line(text: &str) -> Option<Mounted> {
     let (before, after) = text.split_once(" - ")?;
     let mut fields = before.split(' ');
     let (id, parent) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
@@ -117,7 +117,7 @@ pub(crate) fn is_network_filesystem(fstype: &str) -> bool {
 
 /// Mount point and type of the writable network filesystem that holds a canonical path, given the text of mountinfo.
 pub(super) fn writable_network_mount(mountinfo: &str, path: &str) -> Option<(String, String)> {
-    let typed = |text| Some((line(text)?, text.split_once(" - ")?.1.split(' ').next()?));
+    let typed = |text| Some((parse_line(text)?, text.split_once(" - ")?.1.split(' ').next()?));
     let (table, types): (Vec<Mounted>, Vec<&str>) = mountinfo.lines().filter_map(typed).unzip();
     let mount = reached(&table, path).or_else(|| covering(&table, path))?;
     let fstype = types[table.iter().position(|other| other.id == mount.id)?];
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn the_kernels_table_is_read() {
-        let table: Vec<Mounted> = TABLE.lines().filter_map(line).collect();
+        let table: Vec<Mounted> = TABLE.lines().filter_map(parse_line).collect();
         let points: Vec<(&str, bool)> = table.iter().map(|m| (m.point.as_str(), m.is_shared)).collect();
         assert_eq!(points, [("/", true), ("/srv", false), ("/srv/a b", true)]);
         assert_eq!((table[2].device.to_string(), table[2].source.as_str()), ("7:0".to_owned(), "/dev/loop0"));
@@ -196,9 +196,9 @@ mod tests {
     }
 
     #[test]
-    fn a_path_leads_to_what_was_mounted_last_on_its_way() {
+    fn a_path_resolves_to_the_topmost_mount() {
         let reach = |more: &str, path: &str| {
-            let table: Vec<Mounted> = TABLE.lines().chain(more.lines()).filter_map(line).collect();
+            let table: Vec<Mounted> = TABLE.lines().chain(more.lines()).filter_map(parse_line).collect();
             reached(&table, path).map(|mounted| mounted.id)
         };
         assert_eq!((reach("", "/srv/a b/c"), reach("", "/srv/x"), reach("", "/home")), (Some(41), Some(40), Some(29)));
@@ -211,14 +211,16 @@ mod tests {
     #[test]
     fn a_filesystem_that_has_stopped_after_errors_is_read_only_whatever_it_was_mounted_as() {
         let is = |own: &str, filesystems: &str| {
-            line(&format!("41 40 7:0 / /srv/a {own} shared:7 - ext4 /dev/loop0 {filesystems}")).unwrap().is_read_only
+            parse_line(&format!("41 40 7:0 / /srv/a {own} shared:7 - ext4 /dev/loop0 {filesystems}"))
+                .unwrap()
+                .is_read_only
         };
         assert!(!is("rw,noatime", "rw,errors=remount-ro"));
         assert!(is("ro", "rw") && is("rw", "ro") && is("rw", "rw,emergency_ro") && is("rw", "rw,shutdown"));
     }
 
     #[test]
-    fn flags_are_told_from_what_the_filesystem_reads() {
+    fn mount_flags_are_separated_from_filesystem_options() {
         let options = ["noatime", "nosuid", "data=ordered", "rw", "barrier=1"].map(str::to_owned);
         let (read, rest) = flags(&options);
         assert_eq!((read, rest.as_str()), (MsFlags::MS_NOATIME | MsFlags::MS_NOSUID, "data=ordered,barrier=1"));

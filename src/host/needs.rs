@@ -35,10 +35,10 @@ use crate::package::secret::variables;
 use crate::package::{Advice, Examination, Finding, Millis, Need, OcfResource, Package, Thing, needs};
 
 /// The timeout of each check. The caller waits for all of them.
-const LOOK_WITHIN: Duration = Duration::from_secs(8);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long a script may take to print one of its timeouts.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const SCRIPT_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Read limits for a script and for its first line. The latter matches the kernel's.
 const SCRIPT_MAX_BYTES: u64 = 1 << 20;
 const FIRST_LINE_MAX_BYTES: u64 = 256;
@@ -47,24 +47,24 @@ const FIRST_LINE_MAX_BYTES: u64 = 256;
 const PARAMETERS: &str = "parameters";
 
 /// A problem and its remedy.
-type Amiss = (String, String);
+type Problem = (String, String);
 
 /// The package's unmet prerequisites in file order, and the timeouts that its agents and scripts recommend.
 pub async fn examine(package: &Package) -> Examination {
-    let looks = needs(package).into_iter().map(|need| async move {
+    let checks = needs(package).into_iter().map(|need| async move {
         let late = || {
             let what = "the check of this requirement timed out".to_owned();
             lacking(need.lacks(what, "check the node for an unresponsive device or server".to_owned()))
         };
-        timeout(LOOK_WITHIN, look(&need)).await.unwrap_or_else(|_elapsed| late())
+        timeout(CHECK_TIMEOUT, examine_need(&need)).await.unwrap_or_else(|_elapsed| late())
     });
     let mut all = Examination::default();
     let escapes = super::containment::preflight::examine(package);
     let (answers, escapes, warnings, gateway) =
-        tokio::join!(futures::future::join_all(looks), escapes, network::warnings(package), ping_warning(package));
-    for said in answers.into_iter().chain([escapes]) {
-        all.findings.extend(said.findings);
-        all.advice.extend(said.advice);
+        tokio::join!(futures::future::join_all(checks), escapes, network::warnings(package), ping_warning(package));
+    for outcome in answers.into_iter().chain([escapes]) {
+        all.findings.extend(outcome.findings);
+        all.advice.extend(outcome.advice);
     }
     all.findings.extend(warnings.into_iter().chain(gateway).chain(steering::warning(package)));
     all.findings.extend(steering::gateway_warnings(package));
@@ -85,8 +85,8 @@ fn lacking(finding: Finding) -> Examination {
     Examination { findings: vec![finding], advice: Vec::new() }
 }
 
-async fn look(need: &Need) -> Examination {
-    let mut found = look_closely(need).await;
+async fn examine_need(need: &Need) -> Examination {
+    let mut found = check_need(need).await;
     // A script, unit or agent that is missing altogether is certain to fail.
     if let Some(finding) = found.findings.first_mut().filter(|finding| !finding.prevents_start) {
         finding.prevents_start = start_blocker(need).await.is_some();
@@ -94,8 +94,8 @@ async fn look(need: &Need) -> Examination {
     found
 }
 
-async fn look_closely(need: &Need) -> Examination {
-    let amiss = match &need.thing {
+async fn check_need(need: &Need) -> Examination {
+    let problem = match &need.thing {
         Thing::Unit(unit) => units::examine(unit).await.err(),
         Thing::VolumeGroup(group) => volume_group(group).await.err(),
         Thing::Secret(path) => match readable(path).await {
@@ -114,9 +114,11 @@ async fn look_closely(need: &Need) -> Examination {
             result => result.err(),
         },
         Thing::Agent { agent, is_complete } => return agent_and_parameters(need, agent, *is_complete).await,
-        Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::Script(_) => see(need).await,
-        Thing::User(_) | Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => see(need).await,
-        Thing::FreePort(_) | Thing::Tun | Thing::Path(_) => see(need).await,
+        Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::Script(_) => {
+            check_on_thread(need).await
+        }
+        Thing::User(_) | Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => check_on_thread(need).await,
+        Thing::FreePort(_) | Thing::Tun | Thing::Path(_) => check_on_thread(need).await,
         Thing::Image(name) => match image::id(name).await {
             Ok(id) => {
                 return Examination {
@@ -124,19 +126,21 @@ async fn look_closely(need: &Need) -> Examination {
                     advice: Vec::new(),
                 };
             }
-            Err(amiss) => Some(amiss),
+            Err(problem) => Some(problem),
         },
     };
-    match (amiss, &need.thing) {
+    match (problem, &need.thing) {
         (Some((what, remedy)), thing) => {
             lacking(Finding { prevents_start: is_needed_to_start(thing), ..need.lacks(what, remedy) })
         }
-        (None, Thing::Script(script)) => Examination { findings: Vec::new(), advice: own_times(need, script).await },
+        (None, Thing::Script(script)) => {
+            Examination { findings: Vec::new(), advice: script_timeouts(need, script).await }
+        }
         (None, _) => Examination::default(),
     }
 }
 
-async fn readable(path: &str) -> Result<String, Amiss> {
+async fn readable(path: &str) -> Result<String, Problem> {
     secrets::read(path).await.map_err(|why| (why, "create the file on that node, or correct the path".to_owned()))
 }
 
@@ -152,21 +156,21 @@ fn is_needed_to_start(thing: &Thing) -> bool {
 }
 
 /// Runs the synchronous checks on a thread, because any of them can hang on a filesystem or server.
-async fn see(need: &Need) -> Option<Amiss> {
+async fn check_on_thread(need: &Need) -> Option<Problem> {
     let thing = need.thing.clone();
-    blocking::run(format!("{thing:?}"), move || at_rest(&thing)).await.ok().and_then(Result::err)
+    blocking::run(format!("{thing:?}"), move || check_blocking(&thing)).await.ok().and_then(Result::err)
 }
 
 /// Queries a legacy control script for its timeouts: `SCRIPT echo start_timeout` prints seconds. A script is run only
 /// if it sets the variable and handles `echo`, because others may treat any argument as `start`.
-async fn own_times(need: &Need, script: &str) -> Vec<Advice> {
+async fn script_timeouts(need: &Need, script: &str) -> Vec<Advice> {
     let text = script_text(script).await;
     let knows = |variable: &str| text.contains("echo)") && text.lines().any(|line| sets(line, variable));
     let keys = [("start_timeout", "start_timeout"), ("stop_timeout", "stop_timeout"), ("timeout", "check")];
     let asked = keys.into_iter().filter(|(variable, _)| knows(variable)).map(async |(variable, key)| {
-        let said =
-            fence_agent::run_with(script, &["echo", variable], &BTreeMap::new(), ANSWERS_WITHIN, Keep::End).await;
-        let FenceSaid::Ran { code: 0, output } = said else { return None };
+        let outcome =
+            fence_agent::run_with(script, &["echo", variable], &BTreeMap::new(), SCRIPT_QUERY_TIMEOUT, Keep::End).await;
+        let FenceSaid::Ran { code: 0, output } = outcome else { return None };
         Some(need.advises(key, Millis::from_secs(output.trim().parse().ok()?)))
     });
     futures::future::join_all(asked).await.into_iter().flatten().collect()
@@ -174,17 +178,17 @@ async fn own_times(need: &Need, script: &str) -> Vec<Advice> {
 
 /// Whether a script declares itself an LSB init script.
 pub(crate) async fn has_lsb_header(script: &str) -> bool {
-    let text = timeout(LOOK_WITHIN, script_text(script)).await.unwrap_or_default();
+    let text = timeout(CHECK_TIMEOUT, script_text(script)).await.unwrap_or_default();
     text.lines().any(|line| line.trim() == "### BEGIN INIT INFO")
 }
 
 async fn script_text(script: &str) -> String {
     let path = script.to_owned();
-    blocking::run(script, move || beginning(&path, SCRIPT_MAX_BYTES)).await.unwrap_or_default()
+    blocking::run(script, move || read_prefix(&path, SCRIPT_MAX_BYTES)).await.unwrap_or_default()
 }
 
 /// The start of a file. An unreadable file yields an empty string and has its own finding.
-fn beginning(path: &str, max_bytes: u64) -> String {
+fn read_prefix(path: &str, max_bytes: u64) -> String {
     let mut bytes = Vec::new();
     let _ = File::open(path).and_then(|file| file.take(max_bytes).read_to_end(&mut bytes));
     String::from_utf8_lossy(&bytes).into_owned()
@@ -200,8 +204,8 @@ fn sets(line: &str, variable: &str) -> bool {
 }
 
 /// Checks that the kernel can run an executable's `#!` line.
-fn first_line(path: &str) -> Result<(), Amiss> {
-    let text = beginning(path, FIRST_LINE_MAX_BYTES);
+fn check_shebang(path: &str) -> Result<(), Problem> {
+    let text = read_prefix(path, FIRST_LINE_MAX_BYTES);
     let Some(words) = text.split('\n').next().and_then(|line| line.strip_prefix("#!")) else { return Ok(()) };
     if words.ends_with('\r') {
         let remedy = format!("run `sed -i 's/\\r$//' {path}` on that node");
@@ -218,8 +222,8 @@ fn first_line(path: &str) -> Result<(), Amiss> {
 
 /// Checks that a script has a `status` action. Scripts for cluster managers that monitor processes themselves lack one.
 /// A script that sources other files passes, because they may define it.
-fn says_how_it_is(path: &str) -> Result<(), Amiss> {
-    let text = beginning(path, SCRIPT_MAX_BYTES);
+fn check_status_action(path: &str) -> Result<(), Problem> {
+    let text = read_prefix(path, SCRIPT_MAX_BYTES);
     let reads_others =
         text.lines().map(str::trim_start).any(|line| line.starts_with(". ") || line.starts_with("source "));
     match text.contains("start)") && !text.contains("status") && !reads_others {
@@ -232,14 +236,14 @@ fn says_how_it_is(path: &str) -> Result<(), Amiss> {
 }
 
 /// The checks that need neither an external command nor systemd.
-fn at_rest(thing: &Thing) -> Result<(), Amiss> {
-    let amiss = |what: String, remedy: &str| Err((what, remedy.to_owned()));
+fn check_blocking(thing: &Thing) -> Result<(), Problem> {
+    let problem = |what: String, remedy: &str| Err((what, remedy.to_owned()));
     match thing {
         Thing::Interface(interface) => steering::interface(interface),
         Thing::FreePort(port) => steering::free_port(*port),
         Thing::Tun => steering::tun(),
         Thing::Path(path) if !Path::new(path).exists() => {
-            amiss(format!("{path} does not exist"), "create it on that node, or correct the path")
+            problem(format!("{path} does not exist"), "create it on that node, or correct the path")
         }
         Thing::FreeAddress(address) => match interface_with(*address) {
             Some(interface) => Err((
@@ -252,18 +256,18 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
             None => Ok(()),
         },
         Thing::Executable(path) if path.starts_with("/sbin/mount.") && !Path::new(path).exists() => {
-            amiss(format!("{path} does not exist"), "install nfs-common (nfs-utils) or cifs-utils on that node")
+            problem(format!("{path} does not exist"), "install nfs-common (nfs-utils) or cifs-utils on that node")
         }
         Thing::Executable(path) | Thing::Script(path) if !Path::new(path).exists() => {
-            amiss(format!("{path} does not exist"), "install it on that node, or correct the path")
+            problem(format!("{path} does not exist"), "install it on that node, or correct the path")
         }
         Thing::Executable(path) | Thing::Script(path) if Path::new(path).is_dir() => {
-            amiss(format!("{path} is a directory"), "specify the path of an executable file")
+            problem(format!("{path} is a directory"), "specify the path of an executable file")
         }
         Thing::Executable(path) | Thing::Script(path)
             if !Path::new(path).is_file() || access(path.as_str(), AccessFlags::X_OK).is_err() =>
         {
-            amiss(format!("{path} is not executable"), "make it executable: `chmod +x`")
+            problem(format!("{path} is not executable"), "make it executable: `chmod +x`")
         }
         Thing::User(user) => users::lookup(user).map(|_| ()).map_err(|error| match error {
             UserError::Unknown { user } => {
@@ -274,12 +278,12 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
             }
         }),
         Thing::Directory(path) if !Path::new(path).is_dir() => {
-            amiss(format!("there is no directory {path}"), "create it on that node, or correct the path")
+            problem(format!("there is no directory {path}"), "create it on that node, or correct the path")
         }
         Thing::Device(path) => match std::fs::metadata(path) {
             Ok(about) if about.file_type().is_block_device() => Ok(()),
-            Ok(_) => amiss(format!("{path} is not a block device"), "specify a device that `lsblk -p` shows"),
-            Err(error) => amiss(
+            Ok(_) => problem(format!("{path} is not a block device"), "specify a device that `lsblk -p` shows"),
+            Err(error) => problem(
                 format!("cannot access {path} ({})", error.kind()),
                 "attach the device to that node; `lsblk -p` and `ls -l /dev/disk/by-id` list the available devices",
             ),
@@ -295,8 +299,8 @@ fn at_rest(thing: &Thing) -> Result<(), Amiss> {
             )),
             None => Ok(()),
         },
-        Thing::Executable(path) => first_line(path),
-        Thing::Script(path) => first_line(path).and_then(|()| says_how_it_is(path)),
+        Thing::Executable(path) => check_shebang(path),
+        Thing::Script(path) => check_shebang(path).and_then(|()| check_status_action(path)),
         Thing::Directory(_) | Thing::Secret(_) | Thing::Certificates(_) => Ok(()),
         Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } | Thing::Image(_) | Thing::Path(_) => Ok(()),
     }
@@ -323,9 +327,9 @@ fn ip_of(address: SockaddrStorage) -> Option<IpAddr> {
 }
 
 /// Checks that LVM has a system ID and can see the group, whichever node owns it.
-async fn volume_group(group: &str) -> Result<(), Amiss> {
+async fn volume_group(group: &str) -> Result<(), Problem> {
     let lvm = async |arguments: &[&str]| {
-        fence_agent::run_with("lvm", arguments, &BTreeMap::new(), LOOK_WITHIN, Keep::End).await
+        fence_agent::run_with("lvm", arguments, &BTreeMap::new(), CHECK_TIMEOUT, Keep::End).await
     };
     let needs_id = "set system_id_source = \"uname\" in /etc/lvm/lvm.conf on that node".to_owned();
     match lvm(&["systemid"]).await {
@@ -355,7 +359,7 @@ async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: boo
         let remedy = "install resource-agents on that node, or correct the name (see `ls /usr/lib/ocf/resource.d/*`)";
         return lacking(need.lacks(format!("resource agent {path} does not exist"), remedy.to_owned()));
     }
-    let within = Millis(u64::try_from(LOOK_WITHIN.as_millis()).unwrap_or(u64::MAX));
+    let within = Millis(u64::try_from(CHECK_TIMEOUT.as_millis()).unwrap_or(u64::MAX));
     let mut environment = agent.environment(need.resource.as_str(), Verb::Probe, within);
     let mut from_files = Vec::new();
     for value in environment.values_mut() {
@@ -364,33 +368,33 @@ async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: boo
         *value = secrets::read(file).await.unwrap_or_default();
         from_files.push(value.clone());
     }
-    let described = fence_agent::run_with(&path, &["meta-data"], &environment, LOOK_WITHIN, Keep::Beginning).await;
-    let mut said = Examination::default();
+    let described = fence_agent::run_with(&path, &["meta-data"], &environment, CHECK_TIMEOUT, Keep::Beginning).await;
+    let mut outcome = Examination::default();
     if let FenceSaid::Ran { output, .. } = described {
         let metadata::Description { flaws, start, stop, monitor } = metadata::check(&output, &agent.parameters);
         let times = [("start_timeout", start), ("stop_timeout", stop), ("check", monitor)];
-        said.advice = times.into_iter().filter_map(|(key, time)| Some(need.advises(key, time?))).collect();
+        outcome.advice = times.into_iter().filter_map(|(key, time)| Some(need.advises(key, time?))).collect();
         // An agent without metadata may be broken on this node only.
         let wrong = start.is_some();
         let found = flaws.into_iter();
         let found =
             found.map(|flaw| Finding { key: PARAMETERS.to_owned(), wrong, ..need.lacks(flaw.what, flaw.remedy) });
-        said.findings = found.collect();
-        if !said.findings.is_empty() || !is_complete {
-            return said;
+        outcome.findings = found.collect();
+        if !outcome.findings.is_empty() || !is_complete {
+            return outcome;
         }
     }
     if from_files.iter().any(String::is_empty) {
-        return said;
+        return outcome;
     }
     let validated = validated(agent, &path, &environment).await;
     let masked = |what: &str| strike(what, from_files.iter().flat_map(|value| value.lines()));
-    said.findings.extend(validated.err().map(|(what, remedy)| need.lacks(masked(&what), remedy)));
-    said
+    outcome.findings.extend(validated.err().map(|(what, remedy)| need.lacks(masked(&what), remedy)));
+    outcome
 }
 
-async fn validated(agent: &OcfResource, path: &str, environment: &BTreeMap<String, String>) -> Result<(), Amiss> {
-    match fence_agent::run_with(path, &["validate-all"], environment, LOOK_WITHIN, Keep::End).await {
+async fn validated(agent: &OcfResource, path: &str, environment: &BTreeMap<String, String>) -> Result<(), Problem> {
+    match fence_agent::run_with(path, &["validate-all"], environment, CHECK_TIMEOUT, Keep::End).await {
         // Exit code 3 means that the action is not implemented.
         FenceSaid::Ran { code: 0 | 3, .. } | FenceSaid::Absent => Ok(()),
         FenceSaid::Ran { code, output } => {
@@ -412,7 +416,7 @@ mod tests {
     use crate::package::parse;
 
     #[tokio::test]
-    async fn everything_that_is_not_there_is_told_at_once_and_nothing_else() {
+    async fn all_missing_prerequisites_are_reported_together() {
         let text = "name = \"p\"\nnodes = [\"n1\"]\n\n[[resource]]\nkind = \"ip\"\naddress = \"10.0.0.7/24\"\ndevice = \"nosuch0\"\n\n\
                     [[resource]]\nkind = \"program\"\ncommand = [\"/bin/sh\"]\nuser = \"nosuchuser\"\nworking_directory = \
                     \"/nosuch\"\ncheck = { command = [\"/etc/passwd\"] }\n";
@@ -423,12 +427,12 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_only_starts_and_stops_is_found_before_it_is_needed() {
+    fn a_script_without_a_status_action_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("control").to_str().unwrap().to_owned();
         let found = |text: &str| {
             std::fs::write(&path, text).unwrap();
-            says_how_it_is(&path).map_err(|(what, _)| what)
+            check_status_action(&path).map_err(|(what, _)| what)
         };
         assert!(found("case $1 in\nstart) run ;;\nstop) halt ;;\nesac").unwrap_err().contains("has no `status`"));
         for text in ["case $1 in start) a ;; status) b ;; esac", ". /lib/lsb/init-functions\nstart) a ;;", "\u{7f}ELF"]
@@ -438,7 +442,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_script_is_called_only_if_it_names_its_own_times() {
+    async fn a_script_is_run_only_if_it_declares_timeouts() {
         let dir = tempfile::tempdir().unwrap();
         let script = |name: &str, text: &str| {
             let path = dir.path().join(name);

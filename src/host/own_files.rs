@@ -34,9 +34,7 @@ pub enum NotOurs {
     },
     /// The path has the wrong file type.
     #[error("it is not a {wanted}; move or rename it")]
-    Kind {
-        wanted: &'static str,
-    },
+    Kind { wanted: &'static str },
 }
 
 impl From<NotOurs> for io::Error {
@@ -134,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_made_narrow_and_a_wider_one_or_another_kind_is_refused_with_the_remedy() {
+    fn a_directory_is_created_private_and_a_wrong_mode_type_or_owner_is_rejected() {
         let (temp, precious, name) = fixture();
         dir(&name, 0o700).unwrap();
         assert_eq!(mode(&name), 0o700);
@@ -157,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_made_narrow_and_leads_nowhere_else() {
+    fn a_log_has_a_restrictive_mode_and_must_be_a_regular_file() {
         let (_temp, precious, name) = fixture();
         append(&name).unwrap().write_all(b"one\n").unwrap();
         append(&name).unwrap().write_all(b"two\n").unwrap();
@@ -177,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_file_is_nobody_elses_to_open_also_one_that_was_wider() {
+    fn new_and_existing_lock_files_become_private() {
         let (_temp, precious, name) = fixture();
         lock_file(&name).unwrap();
         assert_eq!(mode(&name), 0o600);
@@ -190,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_file_is_not_written_through_what_had_its_name() {
+    fn a_fresh_file_replaces_a_symlink_without_following_it() {
         let (_temp, precious, name) = fixture();
         symlink(&precious, &name).unwrap();
         fresh(&name).unwrap().write_all(b"new").unwrap();

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn last_words_come_through_although_their_sender_did_not_read_ours() {
+    fn messages_arrive_after_the_peer_closes_with_unread_input() {
         let (ours, theirs) = Packets::pair().unwrap();
         ours.send(b"a later deadline", &[], None, Wait::No).unwrap();
         theirs.send(b"done", &[], None, Wait::No).unwrap();
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_end_is_an_end_for_reading_and_an_error_for_writing() {
+    fn a_closed_peer_gives_eof_on_receive_and_epipe_on_send() {
         let (ours, theirs) = Packets::pair().unwrap();
         ours.send(b"last", &[], None, Wait::No).unwrap();
         drop(ours);

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_told_in_words_and_a_grant_is_in_the_kernels_books() {
+    fn the_reported_scheduling_matches_the_kernels_policy() {
         let asked = std::thread::spawn(|| {
             let scheduling = prefer_fifo(LEASH_PRIORITY);
             // SAFETY: no arguments by reference.

@@ -26,9 +26,7 @@ pub enum ToHolder {
         name: String,
     },
     /// Subscribes to a cluster's datagrams.
-    Datagrams {
-        cluster: ClusterId,
-    },
+    Datagrams { cluster: ClusterId },
     /// Subscribes to the reachability probes of a join. Only one node can join at a time.
     Joining {},
     /// Sends a datagram.
@@ -46,9 +44,7 @@ pub enum ToNode {
     /// The subscription is active.
     Ready {},
     /// A connection, whose descriptor is attached.
-    Connection {
-        from: SocketAddr,
-    },
+    Connection { from: SocketAddr },
     Datagram {
         from: SocketAddr,
         #[serde(with = "serde_bytes")]
@@ -172,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_and_datagrams_come_with_their_other_end() {
+    fn connections_and_datagrams_keep_their_peer_address() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sock");
         let holder = PacketListener::bind(&path).unwrap();
@@ -205,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_told_apart() {
+    fn a_malformed_message_is_a_protocol_error() {
         let (ours, theirs) = Packets::pair().unwrap();
         ours.send(b"\x01nonsense", &[], None, Wait::No).unwrap();
         assert_eq!(NodeEnd::new(theirs).receive(), Err(Errno::EPROTO));

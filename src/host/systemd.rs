@@ -20,7 +20,7 @@ const WATCHDOG_USEC: &str = "WATCHDOG_USEC";
 const WATCHDOG_PID: &str = "WATCHDOG_PID";
 
 /// Pets per watchdog timeout, so that two can be lost.
-const PETS_PER_PATIENCE: u32 = 3;
+const PETS_PER_TIMEOUT: u32 = 3;
 /// The maximum length of the one-line status.
 const STATUS_MAX_CHARS: usize = 300;
 /// The delay before retrying a failed notification.
@@ -30,13 +30,13 @@ const RETRY: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub struct Systemd {
     line: Option<(UnixDatagram, SocketAddr)>,
-    patience: Option<Duration>,
-    words: Mutex<Words>,
+    watchdog_timeout: Option<Duration>,
+    outbox: Mutex<Outbox>,
 }
 
 /// Pending notifications, and a record of those already sent.
 #[derive(Debug, Default)]
-struct Words {
+struct Outbox {
     /// READY or STOPPING.
     phase: Option<&'static str>,
     /// A status that has not been sent yet.
@@ -55,8 +55,8 @@ impl Systemd {
         let number = |name| env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
         // Without WATCHDOG_PID, the watchdog applies to any process that sees the variable.
         let for_us = number(WATCHDOG_PID).is_none_or(|pid| pid == u64::from(std::process::id()));
-        let patience = number(WATCHDOG_USEC).filter(|us| *us > 0 && for_us).map(Duration::from_micros);
-        match Self::at(socket.as_deref(), patience) {
+        let watchdog_timeout = number(WATCHDOG_USEC).filter(|us| *us > 0 && for_us).map(Duration::from_micros);
+        match Self::at(socket.as_deref(), watchdog_timeout) {
             Ok(systemd) => systemd,
             Err(why) => {
                 tracing::warn!("cannot notify systemd: {why}; systemd may consider this process failed");
@@ -65,7 +65,7 @@ impl Systemd {
         }
     }
 
-    fn at(socket: Option<&OsStr>, patience: Option<Duration>) -> io::Result<Self> {
+    fn at(socket: Option<&OsStr>, watchdog_timeout: Option<Duration>) -> io::Result<Self> {
         let Some(socket) = socket.filter(|name| !name.is_empty()) else { return Ok(Self::default()) };
         let address = match socket.as_bytes() {
             [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
@@ -73,57 +73,57 @@ impl Systemd {
         };
         let line = UnixDatagram::unbound()?;
         line.set_nonblocking(true)?;
-        Ok(Self { line: Some((line, address)), patience, words: Mutex::default() })
+        Ok(Self { line: Some((line, address)), watchdog_timeout, outbox: Mutex::default() })
     }
 
     /// The longest time between two calls of [`Systemd::turned`]; none if there is no watchdog.
     pub fn turn_within(&self) -> Option<Duration> {
-        self.patience.map(|patience| patience / PETS_PER_PATIENCE)
+        self.watchdog_timeout.map(|watchdog_timeout| watchdog_timeout / PETS_PER_TIMEOUT)
     }
 
     /// Reports that startup is complete.
     pub fn ready(&self) {
-        self.tell(|words| words.phase = Some("READY=1"), false);
+        self.notify(|outbox| outbox.phase = Some("READY=1"), false);
     }
 
     /// Reports that shutdown has begun.
     pub fn stopping(&self) {
-        self.tell(|words| words.phase = Some("STOPPING=1"), false);
+        self.notify(|outbox| outbox.phase = Some("STOPPING=1"), false);
     }
 
     /// Sets the status line for `systemctl status`. An unchanged status is not sent again.
     pub fn status(&self, text: &str) {
         let line: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(STATUS_MAX_CHARS).collect();
-        self.tell(|words| words.status = (line != words.shown).then_some(line), false);
+        self.notify(|outbox| outbox.status = (line != outbox.shown).then_some(line), false);
     }
 
     /// Pets the watchdog if that is due. Only the main loop may call this, once per iteration.
     pub fn turned(&self) {
-        self.tell(|_| {}, true);
+        self.notify(|_| {}, true);
     }
 
-    fn tell(&self, add: impl FnOnce(&mut Words), alive: bool) {
+    fn notify(&self, add: impl FnOnce(&mut Outbox), alive: bool) {
         let Some((line, address)) = &self.line else { return };
-        let mut words = self.words.lock().unwrap_or_else(PoisonError::into_inner);
-        add(&mut words);
+        let mut outbox = self.outbox.lock().unwrap_or_else(PoisonError::into_inner);
+        add(&mut outbox);
         let now = boot_now();
         let pet =
-            alive && self.turn_within().is_some_and(|within| words.petted.is_none_or(|petted| now - petted >= within));
-        if words.retry_at.is_some_and(|at| now < at) {
+            alive && self.turn_within().is_some_and(|within| outbox.petted.is_none_or(|petted| now - petted >= within));
+        if outbox.retry_at.is_some_and(|at| now < at) {
             return;
         }
-        let Some(text) = words.text(pet) else { return };
+        let Some(text) = outbox.text(pet) else { return };
         match line.send_to_addr(text.as_bytes(), address) {
-            Ok(_) => words.told(pet, now),
+            Ok(_) => outbox.mark_sent(pet, now),
             Err(why) => {
                 tracing::debug!("cannot notify systemd: {why}");
-                words.retry_at = Some(now + RETRY);
+                outbox.retry_at = Some(now + RETRY);
             }
         }
     }
 }
 
-impl Words {
+impl Outbox {
     fn text(&self, pet: bool) -> Option<String> {
         let status = self.status.as_ref().map(|status| format!("STATUS={status}"));
         let parts = [self.phase.map(str::to_owned), status, pet.then(|| "WATCHDOG=1".to_owned())];
@@ -131,7 +131,7 @@ impl Words {
         (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
-    fn told(&mut self, pet: bool, now: BootTime) {
+    fn mark_sent(&mut self, pet: bool, now: BootTime) {
         self.phase = None;
         self.retry_at = None;
         if let Some(status) = self.status.take() {
@@ -153,16 +153,16 @@ mod tests {
         Some(String::from_utf8_lossy(&buffer[..count]).into_owned())
     }
 
-    fn pair(patience: Duration) -> (Systemd, UnixDatagram, tempfile::TempDir) {
+    fn pair(watchdog_timeout: Duration) -> (Systemd, UnixDatagram, tempfile::TempDir) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
         socket.set_nonblocking(true).unwrap();
-        (Systemd::at(Some(path.as_os_str()), Some(patience)).unwrap(), socket, dir)
+        (Systemd::at(Some(path.as_os_str()), Some(watchdog_timeout)).unwrap(), socket, dir)
     }
 
     #[test]
-    fn each_word_is_told_once_and_the_watchdog_is_petted_by_turns_alone() {
+    fn each_notification_is_sent_once_and_only_the_main_loop_pets_the_watchdog() {
         let (systemd, socket, _dir) = pair(Duration::from_secs(3600));
         systemd.status("waiting\nfor it");
         systemd.status("waiting\nfor it");
@@ -179,17 +179,17 @@ mod tests {
     }
 
     #[test]
-    fn a_systemd_that_does_not_read_makes_nobody_wait_and_hears_the_last_word_when_it_reads_again() {
+    fn a_full_queue_does_not_block_and_the_latest_state_is_sent_later() {
         let (systemd, socket, _dir) = pair(Duration::from_secs(3600));
         let mut said = 0;
-        while systemd.words.lock().unwrap().retry_at.is_none() {
+        while systemd.outbox.lock().unwrap().retry_at.is_none() {
             systemd.status(&format!("status {said}"));
             said += 1;
             assert!(said < 1_000_000, "the queue has an end");
         }
         systemd.ready();
         while next(&socket).is_some() {}
-        systemd.words.lock().unwrap().retry_at = None;
+        systemd.outbox.lock().unwrap().retry_at = None;
         systemd.turned();
         let last = next(&socket).unwrap();
         assert_eq!(last, format!("READY=1\nSTATUS=status {}\nWATCHDOG=1", said - 1));

@@ -19,7 +19,7 @@ use crate::engine::time::BootTime;
 /// The receive buffer size. Claims are far shorter.
 pub(super) const PACKET_BYTES: usize = 256;
 /// The protocol number for a socket that receives nothing.
-const HEARS_NOTHING: u16 = 0;
+const NO_PROTOCOL: u16 = 0;
 /// Ancillary loads of classic BPF: the packet's protocol, and its type (such as outgoing).
 const AD_PROTOCOL: u32 = 0xffff_f000;
 const AD_PACKET_TYPE: u32 = 0xffff_f004;
@@ -85,18 +85,18 @@ impl Tap {
         let ethertype = match (hears, ip) {
             (Hears::BeforeTheGuard, _) => u16::try_from(libc::ETH_P_ALL).unwrap_or(0),
             (Hears::Later, IpAddr::V4(_)) => arp::ETHERTYPE,
-            (Hears::Later, IpAddr::V6(_)) => HEARS_NOTHING,
+            (Hears::Later, IpAddr::V6(_)) => NO_PROTOCOL,
         };
         Self::bound(index, ip, ethertype)
     }
 
     /// A tap that only sends, and so costs nothing for the packets that the interface receives.
     pub(crate) fn sending(index: u32, ip: IpAddr) -> io::Result<Self> {
-        Self::bound(index, ip, HEARS_NOTHING)
+        Self::bound(index, ip, NO_PROTOCOL)
     }
 
     fn bound(index: u32, ip: IpAddr, ethertype: u16) -> io::Result<Self> {
-        let filter = (ethertype != HEARS_NOTHING).then(|| filter(ip));
+        let filter = (ethertype != NO_PROTOCOL).then(|| filter(ip));
         let socket = packet_socket(index, ethertype, filter.as_deref())?;
         Ok(Self { socket, index, ip })
     }
@@ -123,13 +123,13 @@ impl Tap {
     ///
     /// # Errors
     /// As for [`TimedSocket::send_before`].
-    pub fn announce(&self, voice: &mut TimedSocket, until: BootTime) -> io::Result<()> {
+    pub fn announce(&self, sender: &mut TimedSocket, until: BootTime) -> io::Result<()> {
         let mac = self.mac()?;
         let frames = match self.ip {
             IpAddr::V4(ip) => arp::announcements(mac, ip).to_vec(),
             IpAddr::V6(ip) => vec![nd::announcement(mac, ip)],
         };
-        voice.send_before(until, |socket| frames.iter().try_for_each(|frame| self.send_by(socket, frame)))
+        sender.send_before(until, |socket| frames.iter().try_for_each(|frame| self.send_by(socket, frame)))
     }
 
     /// Reads up to `limit` queued packets and returns the first other host that claims the address. `is_ours`

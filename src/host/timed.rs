@@ -26,7 +26,7 @@ use crate::engine::time::BootTime;
 /// Ignored by default, and otherwise unused in pkgctl.
 const SIGNAL: Signal = Signal::SIGURG;
 /// A descriptor for `/dev/null`.
-static NOWHERE: AtomicI32 = AtomicI32::new(-1);
+static DEV_NULL: AtomicI32 = AtomicI32::new(-1);
 
 /// A socket with a send deadline. Only the thread that opened it may use it.
 #[derive(Debug)]
@@ -78,23 +78,23 @@ impl TimedSocket {
 }
 
 fn install() -> Result<(), Errno> {
-    let nowhere =
+    let dev_null =
         File::options().write(true).open("/dev/null").map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)))?;
-    NOWHERE.store(nowhere.into_raw_fd(), Ordering::Relaxed);
-    let action = SigAction::new(SigHandler::SigAction(take_away), SaFlags::SA_RESTART, SigSet::empty());
+    DEV_NULL.store(dev_null.into_raw_fd(), Ordering::Relaxed);
+    let action = SigAction::new(SigHandler::SigAction(disable_socket), SaFlags::SA_RESTART, SigSet::empty());
     // SAFETY: the handler makes one system call that is safe in handlers, and leaves errno as it was.
     unsafe { sigaction(SIGNAL, &action) }.map(drop)
 }
 
 /// The timer's value is the socket's descriptor.
-extern "C" fn take_away(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+extern "C" fn disable_socket(_: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
     // SAFETY: the kernel passes a valid siginfo, whose value is read only for a timer's signal. The descriptor stays
     // open while its timer exists, and a deleted timer's signal is not delivered.
     unsafe {
         if (*info).si_code == libc::SI_TIMER {
             let errno = Errno::last_raw();
             let socket = (*info).si_value().sival_ptr as usize;
-            libc::dup3(NOWHERE.load(Ordering::Relaxed), socket as c_int, libc::O_CLOEXEC);
+            libc::dup3(DEV_NULL.load(Ordering::Relaxed), socket as c_int, libc::O_CLOEXEC);
             Errno::set_raw(errno);
         }
     }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_comes_too_late_has_no_socket_any_more() {
+    fn the_socket_is_disabled_at_the_deadline() {
         let mut socket = match TimedSocket::open() {
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return test_support::skip!("no CAP_NET_RAW"),
             opened => opened.unwrap(),

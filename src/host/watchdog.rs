@@ -27,16 +27,10 @@ const CARD_RESET: c_int = 0x20;
 #[derive(Debug, thiserror::Error)]
 pub enum WatchdogError {
     #[error("cannot open the watchdog {}: {why}. {}", path.display(), advice(why))]
-    Open {
-        path: PathBuf,
-        why: io::Error,
-    },
+    Open { path: PathBuf, why: io::Error },
     /// The file is not a watchdog device.
     #[error("{} is not a watchdog device: {}", path.display(), why.desc())]
-    NoWatchdog {
-        path: PathBuf,
-        why: Errno,
-    },
+    NoWatchdog { path: PathBuf, why: Errno },
     /// The driver's timeout is below [`TIMEOUT_MIN`].
     #[error(
         "cannot use the watchdog {}: its maximum timeout is {took}, and a timeout below {TIMEOUT_MIN} could reset \
@@ -121,7 +115,7 @@ impl Dog {
 }
 
 /// Requests a timeout. If the driver refuses, returns its current timeout, which may still be usable.
-fn ask(driver: &mut impl Driver, wanted: Millis) -> Result<Millis, Errno> {
+fn request_timeout(driver: &mut impl Driver, wanted: Millis) -> Result<Millis, Errno> {
     let seconds = c_int::try_from(wanted.0.div_ceil(1000)).unwrap_or(c_int::MAX);
     let took = driver.set_timeout(seconds).or_else(|_refused| driver.timeout())?;
     Ok(Millis::from_secs(u64::try_from(took).unwrap_or_default()))
@@ -130,12 +124,13 @@ fn ask(driver: &mut impl Driver, wanted: Millis) -> Result<Millis, Errno> {
 impl<D: Driver> Dog<D> {
     /// Requests a longer timeout, and returns the one in effect.
     pub fn stretch(&mut self, wanted: Millis) -> Millis {
-        self.timeout = ask(&mut self.driver, wanted).unwrap_or(self.timeout);
+        self.timeout = request_timeout(&mut self.driver, wanted).unwrap_or(self.timeout);
         self.timeout
     }
 
     fn begin(mut driver: D, path: &Path, wanted: Millis) -> Result<Self, WatchdogError> {
-        let took = ask(&mut driver, wanted).map_err(|why| WatchdogError::NoWatchdog { path: path.to_owned(), why })?;
+        let took = request_timeout(&mut driver, wanted)
+            .map_err(|why| WatchdogError::NoWatchdog { path: path.to_owned(), why })?;
         let reset_before = driver.boot_status().is_ok_and(|flags| flags & CARD_RESET != 0);
         let dog = Self { driver, timeout: took, reset_before };
         if took < TIMEOUT_MIN {
@@ -177,8 +172,8 @@ pub fn no_way_out(path: &Path) -> Option<bool> {
     let name = path.file_name()?.to_str()?;
     // `/dev/watchdog` is an alias of the first device.
     let name = if name == "watchdog" { "watchdog0" } else { name };
-    let said = std::fs::read_to_string(format!("/sys/class/watchdog/{name}/nowayout")).ok()?;
-    Some(said.trim() != "0")
+    let nowayout = std::fs::read_to_string(format!("/sys/class/watchdog/{name}/nowayout")).ok()?;
+    Some(nowayout.trim() != "0")
 }
 
 #[cfg(test)]
@@ -244,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_petted_without_the_magic_letter_and_stopped_with_it() {
+    fn only_disarming_writes_the_magic_character() {
         let fake = Fake { flags: CARD_RESET, ..Fake::new(60, Some((1, 600))) };
         let mut dog = begin(&fake, 10_000).unwrap();
         assert!(dog.reset_before());
@@ -255,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_that_bears_too_little_is_stopped_and_not_used() {
+    fn a_driver_with_too_short_a_timeout_is_disarmed_and_rejected() {
         let fake = Fake::new(1, None);
         let why = begin(&fake, 10_000).unwrap_err().to_string();
         assert!(why.contains("maximum timeout is 1s"), "{why}");
@@ -263,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_is_not_there_and_a_file_that_is_no_device_are_told_apart() {
+    fn a_missing_device_and_a_regular_file_give_different_errors() {
         let dir = tempfile::tempdir().unwrap();
         let missing = Dog::open(&dir.path().join("watchdog"), Millis(10_000)).unwrap_err().to_string();
         assert!(missing.contains("softdog"), "{missing}");

@@ -191,7 +191,7 @@ pub fn open(keys: &Keys, cluster: ClusterId, me: NodeId, bytes: &[u8]) -> Result
     }
     let id = u32::try_from(number(&header[13..17])).map_err(|_| Dropped::Key)?;
     let key = keys.all.get(&id).ok_or(Dropped::Key)?;
-    if !same(&hmac::sign(key, sealed).as_ref()[..MAC_BYTES], mac) {
+    if !constant_time_eq(&hmac::sign(key, sealed).as_ref()[..MAC_BYTES], mac) {
         return Err(Dropped::Mac);
     }
     let message = codec::decode(body).map_err(|_| Dropped::Body)?;
@@ -210,7 +210,7 @@ fn number(bytes: &[u8]) -> u64 {
 }
 
 /// Compares in constant time.
-fn same(a: &[u8], b: &[u8]) -> bool {
+fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |sum, (x, y)| sum | (x ^ y)) == 0
 }
 
@@ -259,7 +259,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn what_was_sealed_opens_at_its_receiver(m in message()) {
+        fn a_sealed_message_opens_at_its_receiver(m in message()) {
             let sealed = seal(&keys(&[1, 2]), CLUSTER, PEER, ME, &m);
             prop_assert!(sealed.len() <= MAX_BYTES);
             prop_assert_eq!(open(&keys(&[2, 3]), CLUSTER, ME, &sealed), Ok((PEER, m)));
@@ -274,7 +274,7 @@ mod tests {
         }
 
         #[test]
-        fn any_cut_or_grown_datagram_is_refused(m in message(), cut in any::<prop::sample::Index>(), more in any::<u8>()) {
+        fn a_truncated_or_extended_datagram_is_refused(m in message(), cut in any::<prop::sample::Index>(), more in any::<u8>()) {
             let mut sealed = seal(&keys(&[1]), CLUSTER, PEER, ME, &m);
             prop_assert!(open(&keys(&[1]), CLUSTER, ME, &sealed[..cut.index(sealed.len())]).is_err());
             sealed.push(more);
@@ -292,7 +292,7 @@ mod tests {
         }
 
         #[test]
-        fn an_authentic_body_that_is_no_message_is_refused(body in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn an_authentic_but_malformed_body_is_refused(body in prop::collection::vec(any::<u8>(), 0..300)) {
             prop_assume!(codec::decode::<Message>(&body).is_err());
             let sealed = seal(&keys(&[1]), CLUSTER, PEER, ME, &Message::Ping { nonce: Nonce(1) });
             let mut forged = sealed[..HEADER_BYTES].to_vec();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_is_told_apart_and_counted() {
+    fn each_drop_reason_is_distinguished_and_counted() {
         let ping = Message::Ping { nonce: Nonce(1) };
         let sealed = seal(&keys(&[1]), CLUSTER, PEER, ME, &ping);
         let wrong_version: Vec<u8> = sealed.iter().enumerate().map(|(i, b)| if i == 4 { 9 } else { *b }).collect();
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_coming_opens_and_does_not_seal() {
+    fn a_pending_key_verifies_but_does_not_sign() {
         let (ping, both) = (Message::Ping { nonce: Nonce(1) }, keys(&[1, 2]).sealing(Some(1)));
         let sealed = seal(&both, CLUSTER, PEER, ME, &ping);
         assert!(open(&keys(&[1]), CLUSTER, ME, &sealed).is_ok(), "who has the old key only can open it");

@@ -14,11 +14,7 @@ const FIRST_BYTES: usize = 16 << 10;
 pub enum FrameError {
     /// The declared length exceeds the limit. The body was not read.
     #[error("a frame of kind {kind} has {bytes} bytes, which exceeds the limit of {limit}")]
-    TooLarge {
-        kind: u8,
-        bytes: usize,
-        limit: usize,
-    },
+    TooLarge { kind: u8, bytes: usize, limit: usize },
     #[error("the connection closed in the middle of a frame")]
     CutOff,
     #[error("{}", super::tls::explain(.0))]
@@ -114,7 +110,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn frames_come_back(kind in any::<u8>(), body in prop::collection::vec(any::<u8>(), 0..40_000)) {
+        fn frames_round_trip(kind in any::<u8>(), body in prop::collection::vec(any::<u8>(), 0..40_000)) {
             let mut wire = Vec::new();
             block(write(&mut wire, kind, &body)).unwrap();
             let (got_kind, got) = block(read(&mut wire.as_slice(), body.len())).unwrap();

@@ -22,7 +22,6 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::admitted::{not_admitted, still_admitted};
-use super::crowd::{Crowd, Seat};
 use super::http::{self, Caller};
 use super::identity::{Bearer, Subject};
 use super::introduction::{self, Tokens};
@@ -32,6 +31,7 @@ use super::port::{Connections, Shared};
 use super::refusals::{Refusals, TELL_EVERY, TELL_REMOVED_EVERY};
 use super::removed::Removed;
 use super::sockets;
+use super::source_limit::{SourceLimit, SourcePermit};
 use super::tls::{Accepted, ServerStream, ServerTls, Service};
 use crate::raft::peers::PeerService;
 
@@ -143,19 +143,19 @@ impl Listener {
 
     /// Serves until the future is dropped, which ends every connection.
     pub async fn serve<P: PeerService, J: JoinService + Tokens>(self, tls: ServerTls, services: PortServices<P, J>) {
-        let (entrance, refusals, removed) =
-            (Crowd::new(HANDSHAKES_PER_SOURCE), Refusals::default(), Refusals::default());
-        let port = Port { tls, services, entrance, refusals, removed, joins: Places::default() };
-        let mut tell = interval(TELL_EVERY);
-        tell.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut tell_removed = interval(TELL_REMOVED_EVERY);
-        tell_removed.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (handshakes, refusals, removed) =
+            (SourceLimit::new(HANDSHAKES_PER_SOURCE), Refusals::default(), Refusals::default());
+        let port = Port { tls, services, handshakes, refusals, removed, joins: JoinSlots::default() };
+        let mut summary = interval(TELL_EVERY);
+        summary.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut removed_summary = interval(TELL_REMOVED_EVERY);
+        removed_summary.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut open = JoinSet::new();
         loop {
             tokio::select! {
                 accepted = self.connections.accept() => match accepted {
                     Ok((stream, there)) => {
-                        let Some(pass) = port.entrance.enter(there.ip()) else {
+                        let Some(handshake_permit) = port.handshakes.try_acquire(there.ip()) else {
                             port.refusals.add(there, "connection dropped, too many handshakes in progress");
                             continue;
                         };
@@ -163,15 +163,15 @@ impl Listener {
                             port.refusals.add(there, &format!("connection dropped, {CONNECTIONS_MAX} are already open"));
                             continue;
                         }
-                        open.spawn(port.clone().take_in(stream, there, pass));
+                        open.spawn(port.clone().serve_connection(stream, there, handshake_permit));
                     }
                     Err(e) => {
                         tracing::warn!("cannot accept a connection: {e}; retrying");
                         sleep(ACCEPT_PAUSE).await;
                     }
                 },
-                _ = tell.tick() => port.refusals.tell(TELL_EVERY),
-                _ = tell_removed.tick() => port.removed.tell(TELL_REMOVED_EVERY),
+                _ = summary.tick() => port.refusals.tell(TELL_EVERY),
+                _ = removed_summary.tick() => port.removed.tell(TELL_REMOVED_EVERY),
                 // Reap finished tasks. The panic hook reports a panic, which affects only that connection.
                 Some(_) = open.join_next() => {}
             }
@@ -183,37 +183,37 @@ struct Port<P, J> {
     tls: ServerTls,
     services: PortServices<P, J>,
     /// Handshakes in progress, by address.
-    entrance: Crowd,
+    handshakes: SourceLimit,
     refusals: Refusals,
     /// Refusals of removed nodes, which keep reconnecting until they act on the notification.
     removed: Refusals,
-    joins: Places,
+    joins: JoinSlots,
 }
 
 /// Limits concurrent joins and introductions, in total and per address. Clones share the limits.
 #[derive(Clone)]
-pub(super) struct Places {
-    crowd: Crowd,
+pub(super) struct JoinSlots {
+    per_source: SourceLimit,
     all: Arc<Semaphore>,
 }
 
 /// Occupies one slot until it is dropped.
-pub(super) struct Place {
-    _seat: Seat,
-    _of_all: OwnedSemaphorePermit,
+pub(super) struct JoinSlot {
+    _permit: SourcePermit,
+    _global_permit: OwnedSemaphorePermit,
 }
 
-impl Default for Places {
+impl Default for JoinSlots {
     fn default() -> Self {
-        Self { crowd: Crowd::new(JOINS_PER_SOURCE), all: Arc::new(Semaphore::new(JOINS_MAX)) }
+        Self { per_source: SourceLimit::new(JOINS_PER_SOURCE), all: Arc::new(Semaphore::new(JOINS_MAX)) }
     }
 }
 
-impl Places {
+impl JoinSlots {
     /// Returns `None` if either limit has been reached.
-    pub(super) fn take(&self, there: IpAddr) -> Option<Place> {
-        let seat = self.crowd.enter(there)?;
-        Some(Place { _seat: seat, _of_all: self.all.clone().try_acquire_owned().ok()? })
+    pub(super) fn take(&self, there: IpAddr) -> Option<JoinSlot> {
+        let permit = self.per_source.try_acquire(there)?;
+        Some(JoinSlot { _permit: permit, _global_permit: self.all.clone().try_acquire_owned().ok()? })
     }
 }
 
@@ -222,7 +222,7 @@ impl<P, J> Clone for Port<P, J> {
         Self {
             tls: self.tls.clone(),
             services: self.services.clone(),
-            entrance: self.entrance.clone(),
+            handshakes: self.handshakes.clone(),
             refusals: self.refusals.clone(),
             removed: self.removed.clone(),
             joins: self.joins.clone(),
@@ -231,7 +231,7 @@ impl<P, J> Clone for Port<P, J> {
 }
 
 impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
-    async fn take_in(self, stream: TcpStream, there: SocketAddr, pass: Seat) {
+    async fn serve_connection(self, stream: TcpStream, there: SocketAddr, handshake_permit: SourcePermit) {
         let here = match (sockets::tune(&stream), stream.local_addr()) {
             (Ok(()), Ok(here)) => here,
             (Err(e), _) | (_, Err(e)) => return tracing::debug!(%there, "connection closed immediately: {e}"),
@@ -239,27 +239,27 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         let accepted = timeout(HANDSHAKE_TIME_MAX, self.tls.accept(stream)).await;
         match accepted {
             Ok(Ok(Accepted { service, bearer, stream })) => {
-                self.lead(service, bearer, stream, here, (there, pass)).await
+                self.dispatch(service, bearer, stream, here, (there, handshake_permit)).await
             }
             Ok(Err(e)) => self.refusals.add(there, &format!("a connection was refused: {e}")),
             Err(_) => self.refusals.add(there, &format!("no handshake within {HANDSHAKE_TIME_MAX:?}")),
         }
     }
 
-    async fn lead(
+    async fn dispatch(
         self,
         service: Service,
         bearer: Option<Bearer>,
         stream: ServerStream,
         here: SocketAddr,
-        (there, pass): (SocketAddr, Seat),
+        (there, handshake_permit): (SocketAddr, SourcePermit),
     ) {
         let subject = bearer.map(|bearer| bearer.subject);
         // An authenticated client releases its handshake permit now. Any other keeps it until it gets a join slot.
-        let pass = subject.is_none().then_some(pass);
+        let handshake_permit = subject.is_none().then_some(handshake_permit);
         match (service, subject) {
-            (Service::Join, _) => self.join(stream, here, (there, pass)).await,
-            (Service::Introduction, _) => self.introduce(stream, (there, pass)).await,
+            (Service::Join, _) => self.join(stream, here, (there, handshake_permit)).await,
+            (Service::Introduction, _) => self.introduce(stream, (there, handshake_permit)).await,
             (Service::Peer, Some(subject)) => self.peer(stream, subject, there).await,
             (Service::Http, Some(subject)) if (self.services.admits)(&subject) == Standing::Known => {
                 let router = still_admitted(self.services.router, self.services.admits, subject.clone());
@@ -307,13 +307,18 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         }
     }
 
-    async fn join(self, mut stream: ServerStream, here: SocketAddr, (there, pass): (SocketAddr, Option<Seat>)) {
-        let Some(place) = self.joins.take(there.ip()) else {
+    async fn join(
+        self,
+        mut stream: ServerStream,
+        here: SocketAddr,
+        (there, handshake_permit): (SocketAddr, Option<SourcePermit>),
+    ) {
+        let Some(slot) = self.joins.take(there.ip()) else {
             self.refusals.add(there, "a join was deferred: too many are in progress");
             let _ = join::put_off(&mut stream).await;
             return;
         };
-        drop(pass);
+        drop(handshake_permit);
         // Hold the slot for a minimum time, which limits how fast secrets can be guessed.
         let refusals = self.refusals.clone();
         let work = async move {
@@ -326,33 +331,33 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         if let Err(e) = ended {
             refusals.add(there, &format!("a join was interrupted: {e}"));
         }
-        drop(place);
+        drop(slot);
     }
 
     /// Serves a request for a join token with the shared secret, under the same limits as a join.
-    async fn introduce(self, mut stream: ServerStream, (there, pass): (SocketAddr, Option<Seat>)) {
+    async fn introduce(self, mut stream: ServerStream, (there, handshake_permit): (SocketAddr, Option<SourcePermit>)) {
         // Without a secret there is nothing to guess. The first message is refused, so no slot is needed.
-        let tries = matches!(self.services.join.secret(), Ok(Some(_)));
-        let place = if tries { self.joins.take(there.ip()) } else { None };
-        if tries && place.is_none() {
+        let has_secret = matches!(self.services.join.secret(), Ok(Some(_)));
+        let slot = if has_secret { self.joins.take(there.ip()) } else { None };
+        if has_secret && slot.is_none() {
             self.refusals.add(there, "a shared-secret join was deferred: too many are in progress");
             let _ = introduction::put_off(&mut stream).await;
             return;
         }
-        let _pass = pass.filter(|_| place.is_none());
-        let least = if tries { introduction::TIME_MIN } else { Duration::ZERO };
+        let _handshake_permit = handshake_permit.filter(|_| slot.is_none());
+        let min_duration = if has_secret { introduction::TIME_MIN } else { Duration::ZERO };
         let refusals = self.refusals.clone();
         let work = async move {
             let Ok(channel) = introduction::channel(stream.get_ref().1) else { return Ok(None) };
             introduction::serve_asker(&mut stream, channel, there, &*self.services.join).await
         };
-        let (ended, ()) = tokio::join!(work, sleep(least));
+        let (ended, ()) = tokio::join!(work, sleep(min_duration));
         match ended {
             Ok(None) => {}
             Ok(Some(why)) => refusals.add(there, &format!("a shared-secret join was refused: {why}")),
             Err(e) => refusals.add(there, &format!("a shared-secret join was interrupted: {e}")),
         }
-        drop(place);
+        drop(slot);
     }
 }
 

@@ -11,12 +11,11 @@
 //! - `datagram`: encodes and authenticates keeper messages, without I/O.
 //! - `port`: the source of connections and datagrams, which may be a port shared between witnesses.
 //! - `vacant`: checks that the node's ports are free. `only_here`: detects addresses that other nodes cannot reach.
-//! - `refusals`: rate-limited logging of rejected connections. `crowd`: connection limits per address.
+//! - `refusals`: rate-limited logging of rejected connections. `source_limit`: connection limits per address.
 //! - `health`: TCP and HTTP health checks.
 //! - `random`: cryptographically secure random numbers.
 
 mod admitted;
-mod crowd;
 pub mod datagram;
 pub mod frame;
 pub mod health;
@@ -34,6 +33,7 @@ pub mod refusals;
 pub mod removed;
 pub mod socket_path;
 mod sockets;
+mod source_limit;
 pub mod tls;
 pub mod token;
 pub mod vacant;

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 /// Where Debian's /etc/hosts puts the machine's own name.
-const DEBIANS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
+const DEBIAN_HOST_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
 /// A node's name or address is not reachable from other machines.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -14,14 +14,9 @@ pub enum OnlyHere {
          such an entry in /etc/hosts). Replace {ip} there with the node's network address, or specify that address \
          directly"
     )]
-    Name {
-        name: String,
-        ip: IpAddr,
-    },
+    Name { name: String, ip: IpAddr },
     #[error("{ip} is a loopback address, which other nodes cannot reach: specify this machine's network address")]
-    Address {
-        ip: IpAddr,
-    },
+    Address { ip: IpAddr },
 }
 
 impl OnlyHere {
@@ -59,7 +54,7 @@ fn means_this_machine(host: &str) -> bool {
     let local_names = ["localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"];
     let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
     match host.parse::<IpAddr>() {
-        Ok(ip) => ip.is_loopback() && ip != DEBIANS,
+        Ok(ip) => ip.is_loopback() && ip != DEBIAN_HOST_ADDRESS,
         Err(_) => host.is_empty() || host.ends_with(".localhost") || local_names.contains(&host.as_str()),
     }
 }
@@ -87,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_networks_broadcast_address_is_nobodys_own() {
+    fn a_broadcast_address_is_not_a_local_address() {
         assert_eq!(
             ["127.0.0.1", "127.255.255.255", "192.0.2.1"].map(|ip| is_own(ip.parse().unwrap())),
             [true, false, false]
@@ -95,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_this_machine_to_itself_is_refused_and_localhost_is_not() {
+    fn a_name_that_resolves_to_loopback_is_refused_unless_it_is_localhost() {
         for name in ["n1", "n1:8089", "n1.example.org"] {
             let refused = of(name, &["127.0.1.1"]).unwrap_err();
             assert!(refused.contains("127.0.1.1") && refused.contains("/etc/hosts"), "{refused}");
@@ -110,13 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn of_a_name_with_several_addresses_those_on_the_network_are_left() {
+    fn only_the_network_addresses_of_a_name_are_kept() {
         assert_eq!(of("n1", &["127.0.1.1", "10.0.0.1", "fd00::1"]).unwrap(), ["10.0.0.1", "fd00::1"]);
         assert_eq!(of("n1", &[]).unwrap(), [""; 0]);
     }
 
     #[test]
-    fn debians_own_address_is_refused_written_out_too() {
+    fn debians_host_address_is_refused_as_a_literal() {
         let refused = of("127.0.1.1:7420", &["127.0.1.1"]).unwrap_err();
         assert!(refused.starts_with("127.0.1.1 is a loopback address"), "{refused}");
     }

@@ -50,7 +50,7 @@ impl Connections {
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match self {
             Connections::Own(listener) => listener.accept().await,
-            Connections::Shared(shared) => shared.connections.recv().await.map_err(|_| over()),
+            Connections::Shared(shared) => shared.connections.recv().await.map_err(|_| holder_exited()),
         }
     }
 }
@@ -61,7 +61,7 @@ impl Datagrams {
         match self {
             Datagrams::Own(socket) => socket.recv_from(buffer).await,
             Datagrams::Shared(shared) => {
-                let (bytes, from) = shared.datagrams.recv().await.map_err(|_| over())?;
+                let (bytes, from) = shared.datagrams.recv().await.map_err(|_| holder_exited())?;
                 let length = bytes.len().min(buffer.len());
                 buffer[..length].copy_from_slice(&bytes[..length]);
                 Ok((length, from))
@@ -72,11 +72,11 @@ impl Datagrams {
     pub(super) async fn send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
         match self {
             Datagrams::Own(socket) => socket.send_to(bytes, to).await.map(drop),
-            Datagrams::Shared(shared) => shared.to_send.send((bytes.to_vec(), to)).await.map_err(|_| over()),
+            Datagrams::Shared(shared) => shared.to_send.send((bytes.to_vec(), to)).await.map_err(|_| holder_exited()),
         }
     }
 }
 
-fn over() -> io::Error {
+fn holder_exited() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "the witness process that holds this node's port has exited")
 }

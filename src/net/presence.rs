@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_takes_a_connection_answers_but_a_node_that_waits_to_be_invited() {
+    async fn any_listener_counts_except_a_node_that_awaits_an_invitation() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let closes = async { drop(listener.accept().await.unwrap()) };

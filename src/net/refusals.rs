@@ -13,9 +13,9 @@ pub const TELL_REMOVED_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 struct State {
     /// A line has been logged in this interval.
-    said: bool,
+    has_logged: bool,
     /// The number of refusals not yet logged, of which `last` is the most recent.
-    unsaid: u64,
+    suppressed: u64,
     last: String,
 }
 
@@ -41,21 +41,22 @@ impl Refusals {
     fn line_of(&self, there: SocketAddr, what: &str) -> Option<String> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let line = format!("{there}: {what}");
-        if !std::mem::replace(&mut state.said, true) {
+        if !std::mem::replace(&mut state.has_logged, true) {
             return Some(line);
         }
-        state.unsaid += 1;
+        state.suppressed += 1;
         state.last = line;
         None
     }
 
     fn line_of_interval(&self, interval: Duration) -> Option<String> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let unsaid = std::mem::take(&mut state.unsaid);
-        state.said = unsaid > 0;
+        let suppressed = std::mem::take(&mut state.suppressed);
+        state.has_logged = suppressed > 0;
         let last = std::mem::take(&mut state.last);
-        (unsaid > 0)
-            .then(|| format!("{unsaid} more connections were refused within {interval:?}; the last was from {last}"))
+        (suppressed > 0).then(|| {
+            format!("{suppressed} more connections were refused within {interval:?}; the last was from {last}")
+        })
     }
 }
 
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_is_told_at_once_and_a_flood_in_one_line_per_interval() {
+    fn the_first_refusal_is_logged_immediately_and_the_rest_are_summarised() {
         let (refusals, there) = (Refusals::default(), SocketAddr::from(([10, 0, 0, 9], 5)));
         assert_eq!(refusals.line_of(there, "no"), Some("10.0.0.9:5: no".to_owned()));
         for _ in 0..1000 {

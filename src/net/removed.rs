@@ -29,36 +29,36 @@ impl Removed {
 
     /// Parses a notification. Returns `None` unless it is about `bearer`.
     pub fn about(bearer: &Bearer, text: &[u8]) -> Option<Self> {
-        let word: Self = serde_json::from_slice(text).ok()?;
-        let me = bearer.subject == Subject::Node(word.node) && bearer.cluster == word.cluster;
+        let notification: Self = serde_json::from_slice(text).ok()?;
+        let me = bearer.subject == Subject::Node(notification.node) && bearer.cluster == notification.cluster;
         // A node's ID is the index of the entry that added it, so its removal must come later.
-        (me && word.index.0 > word.node.0).then_some(word)
+        (me && notification.index.0 > notification.node.0).then_some(notification)
     }
 }
 
 /// Stores the first removal notification and wakes the tasks that wait for it.
 #[derive(Debug, Default)]
 pub struct Told {
-    word: Mutex<Option<(Removed, NodeId)>>,
-    rung: Notify,
+    notification: Mutex<Option<(Removed, NodeId)>>,
+    arrived: Notify,
 }
 
 impl Told {
     /// Records a notification from member `by`.
     pub fn tell(&self, removed: Removed, by: NodeId) {
-        self.word.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert((removed, by));
-        self.rung.notify_waiters();
+        self.notification.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert((removed, by));
+        self.arrived.notify_waiters();
     }
 
     /// Waits for a notification, and returns it with its sender.
     pub async fn heard(&self) -> (Removed, NodeId) {
         loop {
-            let mut rung = std::pin::pin!(self.rung.notified());
-            rung.as_mut().enable();
-            if let Some(said) = *self.word.lock().unwrap_or_else(PoisonError::into_inner) {
-                return said;
+            let mut arrived = std::pin::pin!(self.arrived.notified());
+            arrived.as_mut().enable();
+            if let Some(received) = *self.notification.lock().unwrap_or_else(PoisonError::into_inner) {
+                return received;
             }
-            rung.await;
+            arrived.await;
         }
     }
 }
@@ -72,13 +72,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_word_about_this_very_node_counts() {
-        let word = Removed { cluster: ClusterId(7), node: NodeId(20), index: LogIndex(90) };
-        let text = word.to_text().into_bytes();
-        assert_eq!(Removed::about(&bearer(7, 20), &text), Some(word));
+    fn only_a_notification_about_this_node_is_accepted() {
+        let notification = Removed { cluster: ClusterId(7), node: NodeId(20), index: LogIndex(90) };
+        let text = notification.to_text().into_bytes();
+        assert_eq!(Removed::about(&bearer(7, 20), &text), Some(notification));
         assert_eq!(Removed::about(&bearer(7, 95), &text), None, "it has come back under a new id");
         assert_eq!(Removed::about(&bearer(8, 20), &text), None, "another cluster's");
-        let early = Removed { index: LogIndex(19), ..word };
+        let early = Removed { index: LogIndex(19), ..notification };
         assert_eq!(Removed::about(&bearer(7, 20), early.to_text().as_bytes()), None);
         for cut in 0..text.len() {
             assert_eq!(Removed::about(&bearer(7, 20), &text[..cut]), None);
@@ -86,11 +86,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_hears_the_first_word() {
+    async fn waiters_receive_the_first_notification() {
         let told = Told::default();
         let first = Removed { cluster: ClusterId(7), node: NodeId(20), index: LogIndex(90) };
-        let (said, ()) = tokio::join!(told.heard(), async { told.tell(first, NodeId(1)) });
+        let (received, ()) = tokio::join!(told.heard(), async { told.tell(first, NodeId(1)) });
         told.tell(Removed { index: LogIndex(95), ..first }, NodeId(2));
-        assert_eq!((said, told.heard().await), ((first, NodeId(1)), (first, NodeId(1))));
+        assert_eq!((received, told.heard().await), ((first, NodeId(1)), (first, NodeId(1))));
     }
 }

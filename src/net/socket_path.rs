@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_found_live_dead_or_something_else_and_who_serves_it_hears_nothing() {
+    fn a_path_is_classified_without_disturbing_its_listener() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sock");
         assert_eq!(look(&path).unwrap(), Found::Nothing);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_gone_or_another_sockets_is_seen() {
+    fn a_removed_or_replaced_socket_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sock");
         let _listener = UnixListener::bind(&path).unwrap();

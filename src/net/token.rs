@@ -64,9 +64,7 @@ pub enum BadToken {
     )]
     NotAToken,
     #[error("the join token contains the invalid character '{character}': copy the complete token again")]
-    Character {
-        character: char,
-    },
+    Character { character: char },
     /// Too short, or bytes are missing or altered.
     #[error(
         "the join token is truncated or altered: copy the complete token again from `pkgctl cluster token` on a \
@@ -161,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_come_back_and_hide_their_secret() {
+    fn tokens_round_trip_and_hide_their_secret() {
         for address in ["10.0.0.1:7447", "[fd00::1]:7447"] {
             let token = token(address);
             assert_eq!(token.to_string().parse(), Ok(token.clone()));
@@ -179,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_token_is_refused_as_cut() {
+    fn every_truncated_token_is_reported_as_damaged() {
         let text = token("10.0.0.1:7447").to_string();
         for end in TOKEN_PREFIX.len()..text.len() {
             assert_eq!(text[..end].parse::<JoinToken>(), Err(BadToken::Damaged), "{end}");
@@ -197,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn something_else_is_told_apart() {
+    fn a_missing_prefix_and_an_invalid_character_have_their_own_errors() {
         assert_eq!("hunter2".parse::<JoinToken>(), Err(BadToken::NotAToken));
         assert_eq!("".parse::<JoinToken>(), Err(BadToken::NotAToken));
         let character = '…';
@@ -205,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_is_the_digest_of_what_is_sent() {
+    fn the_stored_digest_matches_the_transmitted_secret() {
         let token = JoinToken::issue([1; 32], "10.0.0.1:7447".parse().unwrap());
         assert_eq!(token.digest(), Secret::digest_of(&token.secret.hex()));
         assert_eq!(token.digest().len(), 64);

@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 #[error(
     "cannot listen on {protocol} {address}: {source}. This node needs exclusive use of the port; `{}` shows which \
      process is using it. Nothing was created: stop that process, or give this node another address or port",
-    who(.protocol, .address.port())
+    ss_command(.protocol, .address.port())
 )]
 pub struct Taken {
     /// `tcp` or `udp`.
@@ -17,7 +17,7 @@ pub struct Taken {
     pub source: io::Error,
 }
 
-fn who(protocol: &str, port: u16) -> String {
+fn ss_command(protocol: &str, port: u16) -> String {
     let kind = if protocol == "udp" { "u" } else { "t" };
     format!("ss -l{kind}np 'sport = :{port}'")
 }
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_port_that_somebody_has_is_named() {
+    fn each_port_in_use_is_reported() {
         let free = || loop {
             let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
             let address = tcp.local_addr().unwrap();

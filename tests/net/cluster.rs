@@ -112,11 +112,11 @@ impl Echo {
     pub async fn until_held(&self, count: usize) {
         let wait = async {
             loop {
-                let rung = self.held.notified();
+                let notified = self.held.notified();
                 if self.holding.load(Ordering::SeqCst) >= count {
                     return;
                 }
-                rung.await;
+                notified.await;
             }
         };
         tokio::time::timeout(LONG, wait).await.expect("the calls arrive");
@@ -166,7 +166,7 @@ pub struct Served {
     pub address: SocketAddr,
     pub echo: Arc<Echo>,
     /// The number of authorisation checks. Each connection and each call makes one.
-    asked: Arc<AtomicUsize>,
+    auth_checks: Arc<AtomicUsize>,
     /// The ID of a node to treat as removed.
     pub removed: Arc<AtomicU64>,
     task: JoinHandle<()>,
@@ -189,8 +189,8 @@ impl Served {
         join: Arc<J>,
         router: axum::Router,
     ) -> Self {
-        let (echo, asked) = (Echo::new(), Arc::new(AtomicUsize::new(0)));
-        let (counter, removed) = (asked.clone(), Arc::new(AtomicU64::new(0)));
+        let (echo, auth_checks) = (Echo::new(), Arc::new(AtomicUsize::new(0)));
+        let (counter, removed) = (auth_checks.clone(), Arc::new(AtomicU64::new(0)));
         let (gone, asker) = (removed.clone(), credentials.bearer().cluster);
         let admits = Arc::new(move |who: &Subject| {
             counter.fetch_add(1, Ordering::SeqCst);
@@ -203,21 +203,21 @@ impl Served {
                 Subject::Node(_) | Subject::Client(_) => Standing::Unknown,
             }
         });
-        let doors = PortServices { admits, peers: echo.clone(), join, router };
+        let services = PortServices { admits, peers: echo.clone(), join, router };
         let listener = Listener::bind(at.parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let tls = ServerTls::new(&credentials).unwrap();
-        Self { address, echo, asked, removed, task: tokio::spawn(listener.serve(tls, doors)) }
+        Self { address, echo, auth_checks, removed, task: tokio::spawn(listener.serve(tls, services)) }
     }
 
     /// The number of authorisation checks so far.
-    pub fn asked(&self) -> usize {
-        self.asked.load(Ordering::SeqCst)
+    pub fn auth_checks(&self) -> usize {
+        self.auth_checks.load(Ordering::SeqCst)
     }
 
     /// The number of connections that reached the authorisation check.
     pub fn connections(&self) -> usize {
-        self.asked.load(Ordering::SeqCst) - self.echo.calls.load(Ordering::SeqCst)
+        self.auth_checks.load(Ordering::SeqCst) - self.echo.calls.load(Ordering::SeqCst)
     }
 
     /// Stops the listener and waits until every connection is closed.
@@ -250,9 +250,9 @@ pub mod raw {
     use tokio_rustls::client::TlsStream;
 
     #[derive(Debug)]
-    struct Believer(rustls::crypto::CryptoProvider);
+    struct TrustAnyServer(rustls::crypto::CryptoProvider);
 
-    impl ServerCertVerifier for Believer {
+    impl ServerCertVerifier for TrustAnyServer {
         fn verify_server_cert(
             &self,
             _: &CertificateDer<'_>,
@@ -296,7 +296,7 @@ pub mod raw {
         let provider = rustls::crypto::ring::default_provider();
         let builder = ClientConfig::builder_with_provider(provider.clone().into());
         let builder = builder.with_protocol_versions(&[version]).unwrap();
-        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(Believer(provider)));
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(TrustAnyServer(provider)));
         let mut config = match credentials {
             Some(c) => builder.with_client_auth_cert(c.chain(), c.key()).unwrap(),
             None => builder.with_no_client_auth(),

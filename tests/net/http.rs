@@ -31,8 +31,8 @@ impl Drop for Local {
 fn local(router: axum::Router) -> Local {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("api.sock");
-    let door = ApiSocket::bind(&path).unwrap();
-    Local { endpoint: Endpoint::Unix(path), task: tokio::spawn(serve_unix(door, router)), _dir: dir }
+    let api_socket = ApiSocket::bind(&path).unwrap();
+    Local { endpoint: Endpoint::Unix(path), task: tokio::spawn(serve_unix(api_socket, router)), _dir: dir }
 }
 
 #[tokio::test]
@@ -57,7 +57,7 @@ async fn answered(endpoint: &Endpoint) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_socket_whose_name_is_taken_away_is_there_again_and_connections_go_on() {
+async fn a_deleted_socket_is_recreated_and_open_connections_survive() {
     let local = local(router());
     let Endpoint::Unix(path) = &local.endpoint else { panic!("it is a Unix socket") };
     let mut old = tokio::net::UnixStream::connect(path).await.unwrap();
@@ -85,7 +85,7 @@ async fn without_an_agent_the_error_says_what_to_look_at() {
 }
 
 #[tokio::test]
-async fn an_agent_that_dies_over_a_request_leaves_the_outcome_open() {
+async fn the_outcome_is_unknown_if_the_agent_dies_during_a_request() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("api.sock");
     let listener = UnixListener::bind(&path).unwrap();
@@ -123,7 +123,7 @@ async fn lines_come_as_they_are_sent() {
 }
 
 #[tokio::test]
-async fn over_tls_the_router_learns_who_asks() {
+async fn over_tls_the_router_receives_the_callers_identity() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let ask = |credentials, expect| {
@@ -162,7 +162,7 @@ async fn over_tls_a_node_that_is_removed_loses_the_connection_that_it_has() {
 }
 
 #[tokio::test]
-async fn over_tls_whoever_is_admitted_no_more_hears_nothing_of_answers_under_way() {
+async fn over_tls_revocation_aborts_reads_in_progress() {
     let cluster = Cluster::new();
     let (say, said) = mpsc::channel::<Bytes>(8);
     let (said, gate) = (Arc::new(Mutex::new(Some(said))), Arc::new(Semaphore::new(0)));
@@ -187,10 +187,10 @@ async fn over_tls_whoever_is_admitted_no_more_hears_nothing_of_answers_under_way
     say.send(Bytes::from_static(b"before\n")).await.unwrap();
     assert_eq!((status, lines.next().await.unwrap().as_deref()), (200, Some("before")));
 
-    let asked = served.asked();
+    let auth_checks = served.auth_checks();
     let revoked = async {
         // Wait until three connections and their three requests have been authorised.
-        while served.asked() < asked + 6 {
+        while served.auth_checks() < auth_checks + 6 {
             tokio::task::yield_now().await;
         }
         served.removed.store(1, std::sync::atomic::Ordering::SeqCst);

@@ -48,7 +48,7 @@ async fn stalls(last: u8, to: SocketAddr) -> ClientStream {
 }
 
 #[tokio::test]
-async fn one_address_has_few_places_and_takes_nobody_elses() {
+async fn slots_are_limited_per_address() {
     let served = member(Some(secret(9)));
     let mut stalled = Vec::new();
     for _ in 0..JOINS_PER_SOURCE {
@@ -65,7 +65,7 @@ async fn one_address_has_few_places_and_takes_nobody_elses() {
 }
 
 #[tokio::test]
-async fn many_at_once_from_one_address_all_come_to_their_turn() {
+async fn concurrent_requests_from_one_address_all_succeed_eventually() {
     let served = member(Some(secret(9)));
     let mut asking = tokio::task::JoinSet::new();
     for _ in 0..3 * JOINS_PER_SOURCE {
@@ -77,7 +77,7 @@ async fn many_at_once_from_one_address_all_come_to_their_turn() {
 }
 
 #[tokio::test]
-async fn where_there_is_no_secret_introductions_take_no_places() {
+async fn without_a_secret_introductions_occupy_no_slots() {
     let served = member(None);
     let mut held = Vec::new();
     for last in 10..10 + u8::try_from(JOINS_MAX).unwrap() {
@@ -93,13 +93,13 @@ async fn where_there_is_no_secret_introductions_take_no_places() {
 }
 
 #[tokio::test]
-async fn without_a_secret_a_member_says_so_and_what_to_do() {
+async fn a_member_without_a_secret_suggests_a_join_token() {
     let refused = ask_for_token(from(9, member(None).address), &secret(9)).await.unwrap_err();
     assert!(matches!(&refused, IntroductionError::Refused { why, .. } if why.contains("cluster token")), "{refused}");
 }
 
 #[tokio::test]
-async fn a_port_that_is_none_of_pkgctl_is_told_from_a_silent_one() {
+async fn another_service_is_distinguished_from_a_closed_port() {
     let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = other.local_addr().unwrap();
     let speaking = tokio::spawn(async move {

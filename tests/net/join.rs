@@ -30,7 +30,7 @@ fn keys() -> Keys {
 }
 
 /// A member that admits the holder of one token as node 12.
-struct Desk {
+struct FakeMember {
     authority: Authority,
     keeper: SocketAddr,
     digest: Mutex<String>,
@@ -39,7 +39,7 @@ struct Desk {
     shown: Mutex<String>,
 }
 
-impl JoinService for Desk {
+impl JoinService for FakeMember {
     async fn check(&self, token_digest: &str, _: &JoinRequest) -> Result<(), String> {
         let known = *self.digest.lock().unwrap() == token_digest;
         known.then_some(()).ok_or_else(|| "the join token is unknown or already used".into())
@@ -60,7 +60,7 @@ impl JoinService for Desk {
     }
 }
 
-impl Tokens for Desk {
+impl Tokens for FakeMember {
     fn secret(&self) -> Result<Option<SharedSecret>, String> {
         Ok(None)
     }
@@ -88,31 +88,31 @@ async fn keeper() -> (SocketAddr, tokio::task::JoinHandle<()>) {
     (address, task)
 }
 
-struct Scene {
+struct Fixture {
     served: Served,
-    desk: Arc<Desk>,
+    member: Arc<FakeMember>,
     token: JoinToken,
     keeper: tokio::task::JoinHandle<()>,
 }
 
-impl Drop for Scene {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.keeper.abort();
     }
 }
 
-async fn scene() -> Scene {
+async fn fixture() -> Fixture {
     let cluster = Cluster::new();
     let (address, keeper) = keeper().await;
     let authority = Authority::load(CLUSTER, cluster.authority.certificate_pem(), &cluster.authority.key_pem());
     let (digest, admitted) = (Mutex::default(), Mutex::default());
     let shown = Mutex::new(cluster.authority.certificate_pem().to_owned());
-    let desk = Arc::new(Desk { authority: authority.unwrap(), keeper: address, digest, admitted, shown });
-    let served = Served::with(cluster.node(MEMBER.0), "127.0.0.1:0", desk.clone());
+    let member = Arc::new(FakeMember { authority: authority.unwrap(), keeper: address, digest, admitted, shown });
+    let served = Served::with(cluster.node(MEMBER.0), "127.0.0.1:0", member.clone());
     let fingerprint = fingerprint_pem(cluster.authority.certificate_pem()).unwrap();
     let token = JoinToken::issue(fingerprint, served.address);
-    *desk.digest.lock().unwrap() = token.digest();
-    Scene { served, desk, token, keeper }
+    *member.digest.lock().unwrap() = token.digest();
+    Fixture { served, member, token, keeper }
 }
 
 /// A dedicated loopback address with a port that is free for both TCP and UDP.
@@ -133,53 +133,53 @@ fn joiner(token: &JoinToken, address: SocketAddr, csr: String) -> Joiner {
 
 #[tokio::test]
 async fn a_node_joins_and_its_certificate_fits_its_key() {
-    let scene = scene().await;
+    let fixture = fixture().await;
     let dir = tempfile::tempdir().unwrap();
     let identity = IdentityDir::open(dir.path().join("identity")).unwrap();
     let csr = identity.key().unwrap().request();
     let address = free_address().await;
     // Round-trip the token through its text, as an operator does.
-    let token: JoinToken = scene.token.to_string().parse().unwrap();
+    let token: JoinToken = fixture.token.to_string().parse().unwrap();
     let welcome = joiner(&token, address, csr.clone()).join().await.unwrap();
     assert_eq!((welcome.node, welcome.members[0].address), (NodeId(12), address));
     let credentials = identity.store(&welcome.certificate, &welcome.authority).unwrap();
     assert_eq!(credentials.bearer().subject, Subject::Node(NodeId(12)));
     // Both ports are free again, and the retry carries the same request nonce.
     joiner(&token, address, csr).join().await.unwrap();
-    assert_eq!(*scene.desk.admitted.lock().unwrap(), [Nonce(77), Nonce(77)]);
+    assert_eq!(*fixture.member.admitted.lock().unwrap(), [Nonce(77), Nonce(77)]);
 }
 
 #[tokio::test]
-async fn an_unknown_secret_is_refused_in_the_members_words() {
-    let scene = scene().await;
-    let other = JoinToken::issue(scene.token.authority, scene.served.address);
+async fn an_unknown_secret_is_refused_with_the_members_message() {
+    let fixture = fixture().await;
+    let other = JoinToken::issue(fixture.token.authority, fixture.served.address);
     let refused = joiner(&other, free_address().await, String::new()).join().await.unwrap_err();
     assert!(matches!(&refused, JoinError::Refused(why) if why.contains("unknown or already used")), "{refused}");
-    assert!(scene.desk.admitted.lock().unwrap().is_empty());
+    assert!(fixture.member.admitted.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_token_of_another_cluster_shows_its_secret_to_nobody() {
-    let scene = scene().await;
+async fn a_tokens_secret_is_not_sent_to_another_cluster() {
+    let fixture = fixture().await;
     let other = fingerprint_pem(Cluster::new().authority.certificate_pem()).unwrap();
-    let token = JoinToken { authority: other, ..scene.token.clone() };
+    let token = JoinToken { authority: other, ..fixture.token.clone() };
     let refused = joiner(&token, free_address().await, String::new()).join().await.unwrap_err();
     assert!(matches!(refused, JoinError::Member { .. }), "the handshake failed, before the request");
     assert!(refused.to_string().contains("not belong to the cluster that the join token is for"), "{refused}");
 }
 
 #[tokio::test]
-async fn showing_the_authority_without_being_signed_by_it_is_not_enough() {
-    let scene = scene().await;
+async fn a_server_that_presents_the_ca_but_is_not_signed_by_it_is_rejected() {
+    let fixture = fixture().await;
     let impostor = Cluster::new().node(MEMBER.0);
-    let authority = scene.desk.authority.certificate_pem();
+    let authority = fixture.member.authority.certificate_pem();
     let chain = vec![impostor.chain()[0].clone(), CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()];
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]).unwrap();
     let mut config = builder.with_no_client_auth().with_single_cert(chain, impostor.key()).unwrap();
     config.alpn_protocols = vec![Service::Join.alpn().to_vec()];
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let token = JoinToken { address: listener.local_addr().unwrap(), ..scene.token.clone() };
+    let token = JoinToken { address: listener.local_addr().unwrap(), ..fixture.token.clone() };
     let accept = async { TlsAcceptor::from(Arc::new(config)).accept(listener.accept().await.unwrap().0).await };
     let (outcome, accepted) = tokio::join!(joiner(&token, free_address().await, String::new()).join(), accept);
     let refused = outcome.unwrap_err();
@@ -188,48 +188,48 @@ async fn showing_the_authority_without_being_signed_by_it_is_not_enough() {
 }
 
 #[tokio::test]
-async fn an_answer_with_another_authority_than_the_tokens_is_not_taken() {
-    let scene = scene().await;
-    *scene.desk.shown.lock().unwrap() = Cluster::new().authority.certificate_pem().to_owned();
+async fn a_response_with_a_different_ca_is_rejected() {
+    let fixture = fixture().await;
+    *fixture.member.shown.lock().unwrap() = Cluster::new().authority.certificate_pem().to_owned();
     let csr = PrivateKey::generate().request();
-    let refused = joiner(&scene.token, free_address().await, csr).join().await.unwrap_err();
+    let refused = joiner(&fixture.token, free_address().await, csr).join().await.unwrap_err();
     assert!(matches!(&refused, JoinError::Answer(why) if why.contains("its CA does not match")), "{refused}");
 }
 
 #[tokio::test]
 async fn a_keeper_that_cannot_be_reached_keeps_the_node_out() {
-    let scene = scene().await;
-    scene.keeper.abort();
-    let refused = joiner(&scene.token, free_address().await, String::new()).join().await.unwrap_err().to_string();
-    assert!(refused.contains(&format!("udp port {} of the member", scene.desk.keeper.port())), "{refused}");
+    let fixture = fixture().await;
+    fixture.keeper.abort();
+    let refused = joiner(&fixture.token, free_address().await, String::new()).join().await.unwrap_err().to_string();
+    assert!(refused.contains(&format!("udp port {} of the member", fixture.member.keeper.port())), "{refused}");
     assert!(!refused.contains("cannot be reached"), "the joiner's own ports work: {refused}");
-    assert!(scene.desk.admitted.lock().unwrap().is_empty());
+    assert!(fixture.member.admitted.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_bad_certificate_request_is_refused_in_words() {
-    let scene = scene().await;
-    let refused = joiner(&scene.token, free_address().await, "rubbish".into()).join().await.unwrap_err();
+async fn a_bad_certificate_request_is_refused_with_a_reason() {
+    let fixture = fixture().await;
+    let refused = joiner(&fixture.token, free_address().await, "rubbish".into()).join().await.unwrap_err();
     assert!(matches!(&refused, JoinError::Refused(why) if why.contains("certificate request")), "{refused}");
 }
 
 #[tokio::test]
 async fn a_port_of_the_joiner_that_is_taken_is_named() {
-    let scene = scene().await;
+    let fixture = fixture().await;
     let address = free_address().await;
     let tcp = TcpListener::bind(address).await.unwrap();
-    let refused = joiner(&scene.token, address, String::new()).join().await.unwrap_err().to_string();
+    let refused = joiner(&fixture.token, address, String::new()).join().await.unwrap_err().to_string();
     assert!(refused.contains(&format!("cannot listen on tcp {address}")), "{refused}");
     drop(tcp);
     let _udp = UdpSocket::bind(address).await.unwrap();
-    let refused = joiner(&scene.token, address, String::new()).join().await.unwrap_err().to_string();
+    let refused = joiner(&fixture.token, address, String::new()).join().await.unwrap_err().to_string();
     assert!(refused.contains(&format!("cannot listen on udp {address}")), "{refused}");
 }
 
 #[tokio::test]
-async fn nobody_at_the_tokens_address_is_told_with_what_to_look_at() {
-    let scene = scene().await;
-    let token = JoinToken { address: free_address().await, ..scene.token.clone() };
+async fn an_unreachable_member_is_reported_with_a_remedy() {
+    let fixture = fixture().await;
+    let token = JoinToken { address: free_address().await, ..fixture.token.clone() };
     let refused = joiner(&token, free_address().await, String::new()).join().await.unwrap_err().to_string();
     assert!(refused.contains("pkgctl-agent is running there"), "{refused}");
 }

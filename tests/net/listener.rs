@@ -20,7 +20,7 @@ async fn silent_from(source: IpAddr, to: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test]
-async fn connections_that_say_nothing_are_closed_and_keep_nobody_out() {
+async fn idle_connections_are_closed_and_do_not_block_other_clients() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let elsewhere = IpAddr::from([127, 0, 0, 77]);
@@ -46,7 +46,7 @@ async fn connections_that_say_nothing_are_closed_and_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn rubbish_is_refused_and_the_port_goes_on() {
+async fn garbage_is_refused_and_the_listener_keeps_serving() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let mut state = 1_u64;
@@ -71,7 +71,7 @@ async fn rubbish_is_refused_and_the_port_goes_on() {
 }
 
 #[tokio::test]
-async fn joins_without_a_certificate_are_few_at_a_time_and_small() {
+async fn joins_are_limited_in_number_and_size() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let join = || async { raw::connect(served.address, &[Service::Join.alpn()], None, &TLS13).await.unwrap() };
@@ -95,7 +95,7 @@ async fn joins_without_a_certificate_are_few_at_a_time_and_small() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_named_with_the_way_to_find_who_has_it() {
+async fn a_port_in_use_is_reported_with_a_diagnostic_command() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let refused = Listener::bind(served.address).unwrap_err().to_string();

@@ -28,7 +28,7 @@ async fn ask(peers: &TlsPeers, served: &Served, to: u64, body: &[u8]) -> Result<
 }
 
 #[tokio::test]
-async fn a_call_is_answered_to_the_node_that_the_certificate_proves() {
+async fn the_caller_is_identified_by_its_certificate() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let answer = ask(&peers(cluster.node(7)), &served, 2, b"hello").await.unwrap();
@@ -66,7 +66,7 @@ async fn calls_at_the_same_time_do_not_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn a_crowd_of_proposals_does_not_keep_a_heartbeat_from_a_connection() {
+async fn many_proposals_do_not_starve_a_heartbeat() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let peers = peers(cluster.node(1));
@@ -88,7 +88,7 @@ async fn a_crowd_of_proposals_does_not_keep_a_heartbeat_from_a_connection() {
 }
 
 #[tokio::test]
-async fn another_node_at_the_address_is_found_out() {
+async fn another_node_at_the_address_is_rejected() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let refused = why(ask(&peers(cluster.node(1)), &served, 9, b"x").await);
@@ -97,7 +97,7 @@ async fn another_node_at_the_address_is_found_out() {
 }
 
 #[tokio::test]
-async fn a_server_of_another_authority_is_found_out() {
+async fn a_server_with_another_ca_is_rejected() {
     let (ours, theirs) = (Cluster::new(), Cluster::new());
     let served = Served::node(&theirs, 2);
     let refused = why(ask(&peers(ours.node(1)), &served, 2, b"x").await);
@@ -105,7 +105,7 @@ async fn a_server_of_another_authority_is_found_out() {
 }
 
 #[tokio::test]
-async fn a_server_of_another_cluster_under_the_same_authority_is_found_out() {
+async fn a_server_of_another_cluster_with_the_same_ca_is_rejected() {
     let ours = Cluster::new();
     let copied = pkgctl::net::identity::Authority::load(
         ClusterId(0xdead),
@@ -118,7 +118,7 @@ async fn a_server_of_another_cluster_under_the_same_authority_is_found_out() {
     assert!(refused.contains("the peer belongs to cluster 000000000000dead"), "{refused}");
     // The server also rejects such a client, even one that does not verify the server.
     let served = Served::node(&ours, 2);
-    assert!(knock(&served, Service::Peer, Some(&restored.node(1))).await.is_err());
+    assert!(read_greeting(&served, Service::Peer, Some(&restored.node(1))).await.is_err());
     assert_eq!(served.connections(), 0);
 }
 
@@ -136,7 +136,7 @@ async fn an_expired_certificate_is_refused_on_either_side() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_no_member_any_more_is_told_so_before_it_sends_anything() {
+async fn a_non_member_is_refused_before_it_sends_a_request() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let refused = why(ask(&peers(cluster.node(101)), &served, 2, b"x").await);
@@ -158,7 +158,7 @@ async fn a_node_that_is_removed_loses_the_connections_that_it_has() {
 }
 
 #[tokio::test]
-async fn a_removed_node_is_told_so_by_whoever_it_turns_to_and_nobody_else_is() {
+async fn only_a_removed_node_receives_a_removal_notification() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     served.removed.store(9, Ordering::SeqCst);
@@ -173,7 +173,7 @@ async fn a_removed_node_is_told_so_by_whoever_it_turns_to_and_nobody_else_is() {
 }
 
 #[tokio::test]
-async fn who_is_not_the_member_that_was_meant_cannot_say_that_a_node_was_removed() {
+async fn an_impostor_cannot_send_a_removal_notification() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     for liar in [other.node(2), cluster.node(3)] {
         let served = Served::with(liar, "127.0.0.1:0", Arc::new(NoJoin::default()));
@@ -186,7 +186,7 @@ async fn who_is_not_the_member_that_was_meant_cannot_say_that_a_node_was_removed
 }
 
 /// Connects with `credentials` without verifying the server, and reads the first byte of its greeting.
-async fn knock(served: &Served, service: Service, credentials: Option<&Credentials>) -> Result<u8, String> {
+async fn read_greeting(served: &Served, service: Service, credentials: Option<&Credentials>) -> Result<u8, String> {
     let stream = raw::connect(served.address, &[service.alpn()], credentials, &TLS13).await;
     let mut stream = stream.map_err(|e| e.to_string())?;
     stream.read_u8().await.map_err(|e| e.to_string())
@@ -196,12 +196,12 @@ async fn knock(served: &Served, service: Service, credentials: Option<&Credentia
 async fn only_a_members_certificate_opens_the_members_service() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
-    assert_eq!(knock(&served, Service::Peer, Some(&cluster.node(1))).await, Ok(0), "this is what works");
-    let none = knock(&served, Service::Peer, None).await.unwrap_err();
+    assert_eq!(read_greeting(&served, Service::Peer, Some(&cluster.node(1))).await, Ok(0), "this is what works");
+    let none = read_greeting(&served, Service::Peer, None).await.unwrap_err();
     assert!(none.contains("CertificateRequired"), "{none}");
     let stranger = Cluster::new().node(1);
-    assert!(knock(&served, Service::Peer, Some(&stranger)).await.is_err());
-    assert!(knock(&served, Service::Peer, Some(&cluster.operator("alice"))).await.is_err());
+    assert!(read_greeting(&served, Service::Peer, Some(&stranger)).await.is_err());
+    assert!(read_greeting(&served, Service::Peer, Some(&cluster.operator("alice"))).await.is_err());
     assert_eq!(served.connections(), 1, "the others were never asked about");
 }
 
@@ -259,7 +259,7 @@ async fn an_answer_that_came_late_leaves_its_connection_usable() {
 }
 
 #[tokio::test]
-async fn nobody_listening_is_told_at_once_and_nothing_was_sent() {
+async fn a_closed_port_is_reported_as_unreachable() {
     let cluster = Cluster::new();
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let outcome = peers(cluster.node(1)).call(NodeId(2), free, PeerCall::Vote, vec![], LONG).await;
@@ -267,7 +267,7 @@ async fn nobody_listening_is_told_at_once_and_nothing_was_sent() {
 }
 
 #[tokio::test]
-async fn a_silent_node_costs_few_connections_however_many_calls_want_it() {
+async fn connection_attempts_to_an_unresponsive_node_are_limited() {
     let cluster = Cluster::new();
     // The kernel's backlog accepts connections, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -315,7 +315,7 @@ async fn a_handshake_that_takes_longer_than_a_call_serves_the_next_call() {
 }
 
 #[tokio::test]
-async fn a_broken_connection_is_told_from_one_that_never_was() {
+async fn a_connection_lost_during_a_call_is_reported_as_broken() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let peers = peers(cluster.node(1));
@@ -349,7 +349,7 @@ async fn a_connection_without_an_answer_is_given_up_after_its_linger() {
 }
 
 #[tokio::test]
-async fn a_call_may_be_as_large_as_it_is_accepted_and_no_larger() {
+async fn the_body_size_limit_is_enforced() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let peers = peers(cluster.node(1));
@@ -363,7 +363,7 @@ async fn a_call_may_be_as_large_as_it_is_accepted_and_no_larger() {
 }
 
 #[tokio::test]
-async fn frames_that_no_client_of_ours_sends_are_refused_in_words() {
+async fn invalid_frames_are_refused_with_a_reason() {
     let cluster = Cluster::new();
     let served = Served::node(&cluster, 2);
     let frames: [(&[u8], &str); 2] = [

@@ -33,18 +33,18 @@ impl Rates {
         if !raw.tight {
             return;
         }
-        let nap = raw.suspended.abs_diff(self.from.suspended) > WINDOW_NS / 500;
-        if !self.from.tight || nap {
+        let was_suspended = raw.suspended.abs_diff(self.from.suspended) > WINDOW_NS / 500;
+        if !self.from.tight || was_suspended {
             // Restart the window: an error in its first reading, or a suspend, would look like a rate difference.
             self.from = raw;
             return;
         }
         let boot = raw.boot.saturating_sub(self.from.boot);
-        let true_rate = raw.raw.saturating_sub(self.from.raw);
-        if boot.max(true_rate) < WINDOW_NS {
+        let raw_elapsed = raw.raw.saturating_sub(self.from.raw);
+        if boot.max(raw_elapsed) < WINDOW_NS {
             return;
         }
-        self.lags[self.next] = (true_rate as f64 - boot as f64) / boot.max(true_rate) as f64;
+        self.lags[self.next] = (raw_elapsed as f64 - boot as f64) / boot.max(raw_elapsed) as f64;
         self.next = (self.next + 1) % WINDOWS;
         self.from = raw;
     }
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn suspend_and_loose_readings_are_no_skew() {
+    fn suspend_and_loose_readings_do_not_count_as_skew() {
         let (mut rates, raw) = start();
         let mut raw = observe(&mut rates, raw, 400, 1.0);
         raw.boot += 60_000_000_000;

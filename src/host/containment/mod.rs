@@ -73,15 +73,16 @@ impl HostInspector {
         let mut asked = Vec::new();
         for instance in instances {
             let main = match instance.resource.kind.hold().unit() {
-                Some(unit) => ask(self.services.main_process(unit)).await.flatten(),
+                Some(unit) => query_systemd(self.services.main_process(unit)).await.flatten(),
                 None => None,
             };
-            asked.push((ask(self.escaped_units(&instance)).await, main, instance));
+            asked.push((query_systemd(self.escaped_units(&instance)).await, main, instance));
         }
         let mut hazards = Vec::new();
         for resource in &listed {
-            hazards
-                .extend(ask(copies::in_systemd(&self.services, &self.instances, resource)).await.unwrap_or_default());
+            hazards.extend(
+                query_systemd(copies::in_systemd(&self.services, &self.instances, resource)).await.unwrap_or_default(),
+            );
         }
         let (clients, all) = (self.clients.clone(), self.instances.clone());
         let scanned = scan(move |table| {
@@ -100,7 +101,7 @@ impl HostInspector {
             (Inspection { observations, hazards, process_count: table.count() }, scopes)
         });
         let (inspection, scopes) = scanned.await?;
-        join_all(scopes.iter().map(|scope| ask(self.services.order_session(scope)))).await;
+        join_all(scopes.iter().map(|scope| query_systemd(self.services.order_session(scope)))).await;
         Ok(inspection)
     }
 
@@ -139,7 +140,7 @@ async fn scan<T: Send + 'static>(read: impl FnOnce(&Table) -> T + Send + 'static
     scanned.map_err(|_| "reading /proc timed out".to_owned())?.map_err(|error| error.to_string())
 }
 
-async fn ask<T>(question: impl Future<Output = Result<T, String>>) -> Option<T> {
+async fn query_systemd<T>(question: impl Future<Output = Result<T, String>>) -> Option<T> {
     timeout(SYSTEMD_WITHIN, question).await.ok()?.inspect_err(|why| tracing::debug!("containment: {why}")).ok()
 }
 
@@ -157,7 +158,7 @@ impl Inspector for HostInspector {
     }
 
     fn was_killed<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(async move { ask(self.services.was_killed(unit)).await == Some(true) })
+        Box::pin(async move { query_systemd(self.services.was_killed(unit)).await == Some(true) })
     }
 
     fn inspect(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> BoxFuture<'_, Result<Inspection, String>> {

@@ -1,6 +1,6 @@
 //! Finds escapes that are visible in a definition or a unit file, so that `init` refuses them before anything starts.
 
-use super::ask;
+use super::query_systemd;
 use crate::host::units::inspect;
 use crate::package::kind::Hold;
 use crate::package::{Advice, Examination, Finding, Package, Resource};
@@ -17,7 +17,7 @@ pub(in crate::host) async fn examine(package: &Package) -> Examination {
             all.findings.extend(refusal(resource, "command", escape));
         } else if let Some(unit) = hold.unit().filter(|_| resource.kind.container().is_none()) {
             // An unresponsive systemd is already reported by the check for the unit's existence.
-            let Some(found) = ask(inspect::preflight(unit, &units)).await else { break };
+            let Some(found) = query_systemd(inspect::preflight(unit, &units)).await else { break };
             all.findings.extend(refusal(resource, "unit", found.escape));
             all.advice.push(Advice {
                 resource: resource.name.clone(),

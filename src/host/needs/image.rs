@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{Amiss, LOOK_WITHIN};
+use super::{CHECK_TIMEOUT, Problem};
 use crate::engine::fence::call::FenceSaid;
 use crate::host::fence_agent::{self, Keep};
 use crate::package::kind::container::PODMAN;
 
 /// The ID of an image. None if Podman is missing, which has its own finding.
-pub(super) async fn id(image: &str) -> Result<Option<String>, Amiss> {
+pub(super) async fn id(image: &str) -> Result<Option<String>, Problem> {
     if !["/run/systemd/system", "/sys/fs/cgroup/cgroup.controllers"].iter().all(|path| Path::new(path).exists()) {
         let remedy = "run the node with systemd, and boot it with systemd.unified_cgroup_hierarchy=1";
         return Err(("containers need systemd and cgroups v2".to_owned(), remedy.to_owned()));
     }
     let arguments = ["--log-level=error", "image", "inspect", "--format={{.Id}}", image];
-    match fence_agent::run_with(PODMAN, &arguments, &BTreeMap::new(), LOOK_WITHIN, Keep::End).await {
+    match fence_agent::run_with(PODMAN, &arguments, &BTreeMap::new(), CHECK_TIMEOUT, Keep::End).await {
         FenceSaid::Ran { code: 0, output } => Ok(output.split_whitespace().last().map(str::to_owned)),
         FenceSaid::Absent => Ok(None),
         FenceSaid::Ran { output: why, .. } | FenceSaid::Failed { why } => Err((

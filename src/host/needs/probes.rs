@@ -12,7 +12,7 @@ use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use tokio::sync::RwLock;
 use tokio::time::timeout;
 
-use super::{LOOK_WITHIN, image};
+use super::{CHECK_TIMEOUT, image};
 use crate::blocking;
 use crate::engine::BootTime;
 use crate::engine::fence::call::FenceSaid;
@@ -29,7 +29,7 @@ use crate::package::probe::ProbeTest;
 use crate::package::secret::variables;
 
 /// A command is killed, with its children, before the probe is abandoned.
-const COMMAND_WITHIN: Duration = LOOK_WITHIN.saturating_sub(Duration::from_secs(1));
+const COMMAND_WITHIN: Duration = CHECK_TIMEOUT.saturating_sub(Duration::from_secs(1));
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// Providers limit the requests per hour, and OCF agents are slow.
@@ -51,7 +51,7 @@ pub(crate) async fn run(test: ProbeTest, may_reuse: bool) -> ProbeOutcome {
         return outcome.clone();
     }
     let outcome =
-        timeout(LOOK_WITHIN, exercise(&test)).await.unwrap_or_else(|_| Unknown("the probe timed out".to_owned()));
+        timeout(CHECK_TIMEOUT, exercise(&test)).await.unwrap_or_else(|_| Unknown("the probe timed out".to_owned()));
     let lifetime = match (&test, &outcome) {
         (ProbeTest::Provider(_) | ProbeTest::Examine(_), Passed) => COSTLY_REPEAT_AFTER,
         _ => REPEAT_AFTER,
@@ -87,7 +87,7 @@ async fn exercise(test: &ProbeTest) -> ProbeOutcome {
         }
         ProbeTest::Examine(need) => {
             // These findings do not prove that a start would fail.
-            let found = super::look(need).await.findings.into_iter().find(|finding| !finding.is_warning());
+            let found = super::examine_need(need).await.findings.into_iter().find(|finding| !finding.is_warning());
             return found.map_or(Passed, |finding| Unknown(finding.what));
         }
         ProbeTest::Ipv6(device) => return ipv6(device),
@@ -314,7 +314,7 @@ async fn execute(program: &ProgramResource) -> Result<Option<(i32, String)>, Str
         unsafe { command.pre_exec(become_user) };
     }
     let deadline = boot_now() + COMMAND_WITHIN;
-    match fence_agent::carry_out(path, command, "", hidden, COMMAND_WITHIN, Keep::End).await {
+    match fence_agent::run_command(path, command, "", hidden, COMMAND_WITHIN, Keep::End).await {
         FenceSaid::Ran { code, output } => Ok(Some((code, output))),
         FenceSaid::Absent => Err(format!("{path} or its working directory does not exist")),
         FenceSaid::Failed { why } if boot_now() < deadline => Err(why),

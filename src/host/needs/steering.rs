@@ -8,14 +8,14 @@ use nix::errno::Errno;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::if_nametoindex;
 
-use super::{Amiss, ip_of};
+use super::{Problem, ip_of};
 use crate::host::health_port::bind_everywhere;
 use crate::host::leased_route::TUN;
 use crate::host::netlink::route::{Route, no_interface_on};
 use crate::package::{Finding, On, Package, Resource};
 
 /// `interface` is a name or a subnet.
-pub(super) fn interface(interface: &str) -> Result<(), Amiss> {
+pub(super) fn interface(interface: &str) -> Result<(), Problem> {
     match interface.parse() {
         Ok(subnet) if Route::open().and_then(|mut route| route.link_on(subnet)) == Ok(None) => {
             Err((no_interface_on(subnet), "correct the address or its prefix length, or set 'device'".to_owned()))
@@ -28,7 +28,7 @@ pub(super) fn interface(interface: &str) -> Result<(), Amiss> {
     }
 }
 
-pub(super) fn free_port(port: u16) -> Result<(), Amiss> {
+pub(super) fn free_port(port: u16) -> Result<(), Problem> {
     match bind_everywhere(port) {
         Err(Errno::EADDRINUSE) => Err((
             format!("port {port} is in use, so a load balancer could mistake this node for the owner"),
@@ -38,7 +38,7 @@ pub(super) fn free_port(port: u16) -> Result<(), Amiss> {
     }
 }
 
-pub(super) fn tun() -> Result<(), Amiss> {
+pub(super) fn tun() -> Result<(), Problem> {
     match Path::new(TUN).exists() {
         true => Ok(()),
         false => Err((

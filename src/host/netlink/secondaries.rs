@@ -30,13 +30,13 @@ impl Route {
     /// # Errors
     /// See [`StillThere`].
     pub fn delete_alone(&mut self, address: &Address, all: &[Address], device: &str) -> Result<(), StillThere> {
-        let goes_along = |other: &Address| {
+        let shares_subnet = |other: &Address| {
             other.ip != address.ip
                 && (other.index, other.prefix) == (address.index, address.prefix)
                 && address.covers(other.ip)
         };
         let mut delete = || self.delete_address(address.ip, address.prefix, address.index);
-        if address.ip.is_ipv6() || !all.iter().any(goes_along) {
+        if address.ip.is_ipv6() || !all.iter().any(shares_subnet) {
             return Ok(delete()?);
         }
         let path = PathBuf::from(format!("/proc/sys/net/ipv4/conf/{device}/promote_secondaries"));

@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_is_told_from_an_error_and_from_other_messages() {
+    fn acknowledgements_errors_and_other_messages_are_distinguished() {
         let of = |kind, code: i32| {
             let mut payload = code.to_ne_bytes().to_vec();
             payload.resize(20, 0);

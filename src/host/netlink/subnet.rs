@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_is_what_the_prefix_leaves_of_an_address() {
+    fn the_prefix_determines_the_network_and_broadcast_addresses() {
         let of = |first: &str, all: Option<&str>| Some((first.to_owned(), all.map(str::to_owned)));
         assert_eq!(subnet("10.0.0.100", 24), of("10.0.0.0", Some("10.0.0.255")));
         assert_eq!(subnet("10.0.0.100", 26), of("10.0.0.64", Some("10.0.0.127")));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_address_of_a_larger_net_has_a_subnet_inside() {
+    fn a_subnet_is_inside_only_a_strictly_larger_network() {
         let subnet = Subnet::of("10.0.0.100".parse().unwrap(), 24).unwrap();
         let inside =
             |ip: &str, prefix| subnet.is_inside(&Address { ip: ip.parse().unwrap(), prefix, index: 1, ours: false });

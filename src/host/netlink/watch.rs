@@ -153,7 +153,7 @@ mod tests {
     use crate::host::netlink::socket::{encode, messages};
 
     /// Parses a notification about the link `eth0`.
-    fn said(
+    fn parsed(
         make: fn(LinkMessage) -> RouteNetlinkMessage,
         family: AddressFamily,
         event: Option<LinkEvent>,
@@ -174,14 +174,14 @@ mod tests {
     #[test]
     fn a_port_that_leaves_its_bridge_is_not_gone() {
         use RouteNetlinkMessage::{DelLink, NewLink};
-        assert_eq!(said(DelLink, AddressFamily::Unspec, None), Some(Change::LinkGone { index: 7 }));
-        assert_eq!(said(DelLink, AddressFamily::Bridge, None), None);
-        assert_eq!(said(NewLink, AddressFamily::Bridge, None), None, "half of what is known of it");
+        assert_eq!(parsed(DelLink, AddressFamily::Unspec, None), Some(Change::LinkGone { index: 7 }));
+        assert_eq!(parsed(DelLink, AddressFamily::Bridge, None), None);
+        assert_eq!(parsed(NewLink, AddressFamily::Bridge, None), None, "half of what is known of it");
     }
 
     #[test]
-    fn a_bond_that_uses_another_port_and_a_machine_that_has_moved_tell_their_neighbours() {
-        let of = |event| said(RouteNetlinkMessage::NewLink, AddressFamily::Unspec, event);
+    fn bond_failover_and_vm_migration_are_reported_as_moves() {
+        let of = |event| parsed(RouteNetlinkMessage::NewLink, AddressFamily::Unspec, event);
         assert!(matches!(of(None), Some(Change::Link(_))));
         assert!(matches!(of(Some(LinkEvent::Features)), Some(Change::Link(_))));
         for event in [LinkEvent::BondingFailover, LinkEvent::NotifyPeers] {

@@ -82,7 +82,7 @@ impl Map {
 
     /// The current paths, or `None` if the device is not a multipath map.
     pub fn paths(self) -> Result<Option<Vec<MapPath>>, Errno> {
-        let answer = self.ask(&[], NO_FLUSH, |fd, header| {
+        let answer = self.ioctl(&[], NO_FLUSH, |fd, header| {
             // SAFETY: the header begins a buffer of the size that it names, which the kernel reads and writes during the call.
             unsafe { call::table_status(fd, header) }
         })?;
@@ -91,25 +91,25 @@ impl Map {
 
     /// Stops I/O over a path until [`Map::reinstate`] is called, or multipathd reinstates the path because it responds.
     pub fn fail(self, path: DeviceNumber) -> Result<(), Errno> {
-        self.tell(&format!("fail_path {path}"))
+        self.send_message(&format!("fail_path {path}"))
     }
 
     /// Lets the map use a failed path again.
     pub fn reinstate(self, path: DeviceNumber) -> Result<(), Errno> {
-        self.tell(&format!("reinstate_path {path}"))
+        self.send_message(&format!("reinstate_path {path}"))
     }
 
-    fn tell(self, words: &str) -> Result<(), Errno> {
+    fn send_message(self, words: &str) -> Result<(), Errno> {
         // `struct dm_target_msg`: a sector within the target, then the message.
         let mut message = 0_u64.to_ne_bytes().to_vec();
         message.extend(words.bytes());
         message.push(0);
         // SAFETY: as above.
-        self.ask(&message, 0, |fd, header| unsafe { call::target_message(fd, header) }).map(drop)
+        self.ioctl(&message, 0, |fd, header| unsafe { call::target_message(fd, header) }).map(drop)
     }
 
     /// Issues a device-mapper ioctl with `bytes` after the header, and returns the reply's payload.
-    fn ask(
+    fn ioctl(
         self,
         bytes: &[u8],
         flags: u32,
@@ -169,8 +169,8 @@ fn read_paths(answer: &[u8]) -> Option<Vec<MapPath>> {
 
 /// The node of a device in /dev.
 pub fn node(number: DeviceNumber) -> Option<PathBuf> {
-    let told = fs::read_to_string(format!("/sys/dev/block/{number}/uevent")).ok()?;
-    let name = told.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
+    let uevent = fs::read_to_string(format!("/sys/dev/block/{number}/uevent")).ok()?;
+    let name = uevent.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
     Some(Path::new("/dev").join(name))
 }
 
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_read_with_whether_they_are_written_over() {
+    fn paths_are_parsed_with_their_state() {
         let answer = |kind: &str, words: &str| {
             let mut bytes = vec![0; TYPE_AT];
             bytes.extend(kind.bytes());

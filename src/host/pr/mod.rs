@@ -28,7 +28,7 @@ use super::block::{self, DeviceNumber};
 use crate::resource::reservation::{Abort, Gated, PrFault, Reservation, ReservationKey, Reservations};
 
 /// How many times a blocked path is polled for in-flight I/O, at 1 ms intervals.
-const LOOKS_MAX: u32 = 1000;
+const IDLE_POLLS_MAX: u32 = 1000;
 
 /// A block device, open for reservation commands. Any call can hang in the kernel if the device does.
 #[derive(Debug)]
@@ -36,13 +36,13 @@ pub struct BlockDevice {
     path: PathBuf,
     map: Option<Map>,
     /// The paths that responded when the map was opened, or the device itself if it is not a map.
-    paths: Vec<PathOf>,
+    paths: Vec<OpenPath>,
     /// The paths that did not respond or could not be opened.
     lost: Vec<DeviceNumber>,
 }
 
 #[derive(Debug)]
-struct PathOf {
+struct OpenPath {
     number: DeviceNumber,
     nexus: Nexus,
     /// Whether the last registration on this path succeeded.
@@ -51,7 +51,7 @@ struct PathOf {
     claim: Option<File>,
 }
 
-impl PathOf {
+impl OpenPath {
     fn open(number: DeviceNumber, node: &Path) -> io::Result<Self> {
         Ok(Self { number, nexus: Nexus::open(node)?, is_registered: false, claim: None })
     }
@@ -65,7 +65,7 @@ impl BlockDevice {
     pub fn open(path: &Path) -> io::Result<Self> {
         let number = block::number(path)?;
         let Some(map) = Map::of(number) else {
-            let only = PathOf::open(number, path)?;
+            let only = OpenPath::open(number, path)?;
             return Ok(Self { path: path.to_owned(), map: None, paths: vec![only], lost: Vec::new() });
         };
         let mut device = Self { path: path.to_owned(), map: Some(map), paths: Vec::new(), lost: Vec::new() };
@@ -73,7 +73,7 @@ impl BlockDevice {
         let nodes: Vec<PathBuf> = all.iter().map(|number| map::node(*number).unwrap_or_default()).collect();
         let answers = probe::answering(&nodes.iter().map(PathBuf::as_path).collect::<Vec<_>>());
         for ((number, node), answers) in all.into_iter().zip(&nodes).zip(answers) {
-            match answers.then(|| PathOf::open(number, node)) {
+            match answers.then(|| OpenPath::open(number, node)) {
                 Some(Ok(path)) => device.paths.push(path),
                 Some(Err(_)) | None => device.lost.push(number),
             }
@@ -90,7 +90,7 @@ impl BlockDevice {
     /// Opens a single path that belongs to `map` or is about to be added to it.
     pub fn open_path(map: Map, number: DeviceNumber) -> io::Result<Self> {
         let node = map::node(number).ok_or(io::ErrorKind::NotFound)?;
-        let only = PathOf::open(number, &node)?;
+        let only = OpenPath::open(number, &node)?;
         Ok(Self { path: node, map: Some(map), paths: vec![only], lost: Vec::new() })
     }
 
@@ -105,7 +105,7 @@ impl BlockDevice {
 
     /// Whether the first path is registered under `key`. This never changes the registration.
     pub fn is_registered(&self, key: ReservationKey) -> Result<bool, PrFault> {
-        let first = self.paths.first().ok_or_else(|| gone("check a registration"))?;
+        let first = self.paths.first().ok_or_else(|| no_such_path("check a registration"))?;
         match first.nexus.register_again(key) {
             Ok(()) => Ok(true),
             Err(PrFault::Conflict { .. }) => Ok(false),
@@ -120,7 +120,7 @@ impl BlockDevice {
     }
 
     /// Tries a command on each path until one succeeds.
-    fn over_any<T>(&self, command: impl Fn(&Nexus) -> Result<T, PrFault>) -> Result<T, PrFault> {
+    fn on_any_path<T>(&self, command: impl Fn(&Nexus) -> Result<T, PrFault>) -> Result<T, PrFault> {
         let mut worst = None;
         for path in &self.paths {
             match command(&path.nexus) {
@@ -131,15 +131,15 @@ impl BlockDevice {
                 Err(fault) => worst = worst.or(Some(fault)),
             }
         }
-        Err(worst.unwrap_or_else(|| gone("ask")))
+        Err(worst.unwrap_or_else(|| no_such_path("ask")))
     }
 
-    fn at(&mut self, path: usize, what: &'static str) -> Result<&mut PathOf, PrFault> {
-        self.paths.get_mut(path).ok_or_else(|| gone(what))
+    fn at(&mut self, path: usize, what: &'static str) -> Result<&mut OpenPath, PrFault> {
+        self.paths.get_mut(path).ok_or_else(|| no_such_path(what))
     }
 }
 
-fn gone(what: &'static str) -> PrFault {
+fn no_such_path(what: &'static str) -> PrFault {
     PrFault::Failed { what, why: "there is no such path".to_owned() }
 }
 
@@ -161,23 +161,23 @@ impl Reservations for BlockDevice {
     }
 
     fn reserve(&mut self, key: ReservationKey) -> Result<(), PrFault> {
-        self.over_any(|path| path.reserve(key))
+        self.on_any_path(|path| path.reserve(key))
     }
 
     fn preempt(&mut self, own: ReservationKey, victim: ReservationKey, abort: Abort) -> Result<(), PrFault> {
-        self.over_any(|path| path.preempt(own, victim, abort))
+        self.on_any_path(|path| path.preempt(own, victim, abort))
     }
 
     fn clear(&mut self, key: ReservationKey) -> Result<(), PrFault> {
-        self.over_any(|path| path.clear(key))
+        self.on_any_path(|path| path.clear(key))
     }
 
     fn keys(&mut self) -> Result<Vec<ReservationKey>, PrFault> {
-        self.over_any(Nexus::keys)
+        self.on_any_path(Nexus::keys)
     }
 
     fn reservation(&mut self) -> Result<Option<Reservation>, PrFault> {
-        self.over_any(Nexus::reservation)
+        self.on_any_path(Nexus::reservation)
     }
 }
 
@@ -196,7 +196,7 @@ impl Gated for BlockDevice {
             return Ok(());
         };
         map.fail(path.number).map_err(|errno| failed(errno.desc().to_owned()))?;
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..IDLE_POLLS_MAX {
             if is_idle(path.number) {
                 return Ok(());
             }

@@ -29,27 +29,27 @@ pub fn tell(map: Map, key: ReservationKey) -> Option<bool> {
     let name = map.name()?;
     // `aptpl` makes registrations survive a power loss of the array, like those made with the kernel's ioctl.
     let given = format!("{key}:aptpl");
-    ask(&["setprkey", "map", &name, "key", &given])?;
-    let goes_by_it = ask(&["getprkey", "map", &name])?.starts_with(&key.to_string());
-    match goes_by_it {
-        true => drop(ask(&["setprstatus", "map", &name])),
-        false => drop(ask(&["unsetprkey", "map", &name])),
+    run_client(&["setprkey", "map", &name, "key", &given])?;
+    let uses_key = run_client(&["getprkey", "map", &name])?.starts_with(&key.to_string());
+    match uses_key {
+        true => drop(run_client(&["setprstatus", "map", &name])),
+        false => drop(run_client(&["unsetprkey", "map", &name])),
     }
-    Some(goes_by_it)
+    Some(uses_key)
 }
 
 /// Clears the map's key in multipathd, if it belongs to this ownership.
 pub fn forget(map: Map, key: ReservationKey) {
     let Some(name) = map.name() else { return };
-    let told = ask(&["getprkey", "map", &name]).unwrap_or_else(|| NONE.to_owned());
-    if told.starts_with(&key.to_string()) || told.starts_with(&key.heir().to_string()) {
-        drop(ask(&["unsetprstatus", "map", &name]));
-        drop(ask(&["unsetprkey", "map", &name]));
+    let reply = run_client(&["getprkey", "map", &name]).unwrap_or_else(|| NONE.to_owned());
+    if reply.starts_with(&key.to_string()) || reply.starts_with(&key.heir().to_string()) {
+        drop(run_client(&["unsetprstatus", "map", &name]));
+        drop(run_client(&["unsetprkey", "map", &name]));
     }
 }
 
 /// Runs a multipathd command and returns its output. `None` if the daemon is not running, refuses or times out.
-fn ask(words: &[&str]) -> Option<String> {
+fn run_client(words: &[&str]) -> Option<String> {
     let runs = |file: &str| {
         let pid = fs::read_to_string(file).unwrap_or_default();
         !pid.trim().is_empty() && fs::exists(format!("/proc/{}", pid.trim())).unwrap_or(false)
@@ -61,16 +61,16 @@ fn ask(words: &[&str]) -> Option<String> {
     // SAFETY: one system call, between fork and exec.
     unsafe { command.pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(std::io::Error::from)) };
     let mut child = command.spawn().ok()?;
-    let mut said = String::new();
-    let told = child.stdout.take().filter(|out| {
+    let mut output = String::new();
+    let reply = child.stdout.take().filter(|out| {
         let mut watched = [PollFd::new(out.as_fd(), PollFlags::POLLIN)];
         matches!(poll(&mut watched, PollTimeout::try_from(ANSWERS_WITHIN).unwrap_or(PollTimeout::MAX)), Ok(1))
     });
-    let read = told.and_then(|mut out| out.read_to_string(&mut said).ok());
+    let read = reply.and_then(|mut out| out.read_to_string(&mut output).ok());
     if read.is_none() {
         // The client may have exited already.
         let _ = child.kill();
     }
     let ended = child.wait().ok()?;
-    (ended.success() && !said.starts_with("fail")).then_some(said)
+    (ended.success() && !output.starts_with("fail")).then_some(output)
 }

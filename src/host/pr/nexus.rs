@@ -117,7 +117,7 @@ impl Nexus {
             }
             result = call(self.file.as_raw_fd());
         }
-        judge(what, result)
+        check_status(what, result)
     }
 
     pub(super) fn register(&self, key: ReservationKey) -> Result<(), PrFault> {
@@ -169,7 +169,7 @@ impl Nexus {
         // SAFETY: the kernel writes to the structure and at most `count` keys where it points, during the call.
         match unsafe { call::read_keys(self.file.as_raw_fd(), &mut asked) } {
             Err(Errno::ENOTTY | Errno::EINVAL) => return sg::keys(&self.file, KEYS_MAX),
-            other => judge(WHAT, other)?,
+            other => check_status(WHAT, other)?,
         }
         let count = asked.count as usize;
         if count > KEYS_MAX {
@@ -184,7 +184,7 @@ impl Nexus {
         // SAFETY: the kernel writes to the structure during the call.
         match unsafe { call::read_reservation(self.file.as_raw_fd(), &mut read) } {
             Err(Errno::ENOTTY | Errno::EINVAL) => return sg::reservation(&self.file),
-            other => judge(WHAT, other)?,
+            other => check_status(WHAT, other)?,
         }
         if read.kind == 0 {
             return Ok(None);
@@ -195,7 +195,7 @@ impl Nexus {
 }
 
 /// Interprets the result of an ioctl.
-fn judge(what: &'static str, result: nix::Result<i32>) -> Result<(), PrFault> {
+fn check_status(what: &'static str, result: nix::Result<i32>) -> Result<(), PrFault> {
     let failed = |why: String| Err(PrFault::Failed { what, why });
     let unsupported = |why: &str| Err(PrFault::Unsupported { what, why: why.to_owned() });
     match result {
@@ -245,22 +245,22 @@ mod tests {
     }
 
     #[test]
-    fn every_result_but_zero_is_a_failure_and_a_conflict_is_told_from_the_others() {
-        assert_eq!(judge("x", Ok(0)), Ok(()));
+    fn nonzero_results_fail_and_conflicts_are_distinguished() {
+        assert_eq!(check_status("x", Ok(0)), Ok(()));
         for conflict in [Ok(0x18), Ok(0x83), Ok(0x4083), Err(Errno::EBADE)] {
-            assert!(matches!(judge("x", conflict), Err(PrFault::Conflict { .. })), "{conflict:?}");
+            assert!(matches!(check_status("x", conflict), Err(PrFault::Conflict { .. })), "{conflict:?}");
         }
         for failed in [Ok(1), Ok(2), Ok(-1), Ok(0x1_0000), Err(Errno::EIO), Err(Errno::EINVAL)] {
-            assert!(matches!(judge("x", failed), Err(PrFault::Failed { .. })), "{failed:?}");
+            assert!(matches!(check_status("x", failed), Err(PrFault::Failed { .. })), "{failed:?}");
         }
         for (errno, word) in [(Errno::EOPNOTSUPP, "no persistent reservations"), (Errno::EPERM, "partition")] {
-            let told = judge("x", Err(errno)).unwrap_err().to_string();
+            let told = check_status("x", Err(errno)).unwrap_err().to_string();
             assert!(told.contains(word), "{told}");
         }
     }
 
     #[test]
-    fn what_is_no_block_device_is_refused_before_any_command() {
+    fn a_regular_file_is_rejected_on_open() {
         let file = tempfile::NamedTempFile::new().unwrap();
         assert_eq!(Nexus::open(file.path()).unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }

@@ -14,13 +14,13 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::{ForkResult, Pid, fork, pipe2};
 
-use super::sg::PathQuestion;
+use super::sg::ProbeCommand;
 
-const SILENCE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Idle poll intervals to wait for the other paths once one has responded.
-const SILENCES_AFTER_ONE: u32 = 10;
+const POLLS_AFTER_FIRST_RESPONSE: u32 = 10;
 /// Idle poll intervals to wait for the first response.
-const SILENCES_MAX: u32 = 100;
+const POLLS_MAX: u32 = 100;
 const ALIVE: u8 = 1;
 
 /// A probe in progress.
@@ -34,15 +34,15 @@ impl PathProbe {
     /// Forks a child that probes `path`.
     pub fn begin(path: &Path) -> Result<Self, Errno> {
         // Allocate everything that the child needs before the fork.
-        let mut question = PathQuestion::new(path).ok_or(Errno::EINVAL)?;
+        let mut command = ProbeCommand::new(path).ok_or(Errno::EINVAL)?;
         let (answer, to_parent) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
         // SAFETY: the child only makes system calls on prepared buffers, and then exits.
         match unsafe { fork() }? {
             ForkResult::Child => {
-                let said = [u8::from(question.is_answered())];
+                let result = [u8::from(command.is_answered())];
                 // SAFETY: as above; the buffer outlives the call.
                 unsafe {
-                    libc::write(to_parent.as_raw_fd(), said.as_ptr().cast(), said.len());
+                    libc::write(to_parent.as_raw_fd(), result.as_ptr().cast(), result.len());
                     libc::_exit(0)
                 }
             }
@@ -52,9 +52,9 @@ impl PathProbe {
 
     /// Whether the path responds, or `None` while the probe is running.
     pub fn answer(&self) -> Option<bool> {
-        let mut said = [0];
-        match (&self.answer).read(&mut said) {
-            Ok(1) => Some(said[0] == ALIVE),
+        let mut result = [0];
+        match (&self.answer).read(&mut result) {
+            Ok(1) => Some(result[0] == ALIVE),
             // The child was killed.
             Ok(_) => Some(false),
             Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => None,
@@ -88,21 +88,21 @@ pub fn answering(paths: &[&Path]) -> Vec<bool> {
     let probes: Vec<Option<PathProbe>> = paths.iter().map(|path| PathProbe::begin(path).ok()).collect();
     let mut answers: Vec<Option<bool>> =
         probes.iter().map(|probe| if probe.is_some() { None } else { Some(false) }).collect();
-    let mut silences = SILENCES_MAX;
+    let mut polls_left = POLLS_MAX;
     loop {
         let open: Vec<usize> = (0..probes.len()).filter(|at| answers[*at].is_none()).collect();
-        if open.is_empty() || silences == 0 {
+        if open.is_empty() || polls_left == 0 {
             return answers.into_iter().map(|answer| answer == Some(true)).collect();
         }
         let fds = open.iter().filter_map(|at| probes[*at].as_ref());
         let mut fds: Vec<PollFd<'_>> = fds.map(|probe| PollFd::new(probe.fd(), PollFlags::POLLIN)).collect();
-        if poll(&mut fds, PollTimeout::try_from(SILENCE).unwrap_or(PollTimeout::ZERO)) == Ok(0) {
-            silences -= 1;
+        if poll(&mut fds, PollTimeout::try_from(POLL_INTERVAL).unwrap_or(PollTimeout::ZERO)) == Ok(0) {
+            polls_left -= 1;
         }
         for at in open {
             answers[at] = probes[at].as_ref().and_then(PathProbe::answer);
             if answers[at] == Some(true) {
-                silences = silences.min(SILENCES_AFTER_ONE);
+                polls_left = polls_left.min(POLLS_AFTER_FIRST_RESPONSE);
             }
         }
     }
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_that_is_not_there_does_not_answer_and_one_without_scsi_is_not_doubted() {
+    fn a_missing_device_is_unresponsive_and_a_non_scsi_one_is_responsive() {
         let file = tempfile::NamedTempFile::new().unwrap();
         assert_eq!(answering(&[Path::new("/dev/pkgctl-none"), file.path()]), [false, true]);
         assert_eq!(answering(&[]), [] as [bool; 0]);

@@ -64,8 +64,8 @@ nix::ioctl_readwrite_bad!(sg_io, 0x2285, SgIo);
 /// Every registration's key.
 pub(super) fn keys(device: &File, keys_max: usize) -> Result<Vec<ReservationKey>, PrFault> {
     const WHAT: &str = "read the keys";
-    let answer = ask(device, WHAT, READ_KEYS, HEADER_BYTES + keys_max * size_of::<u64>())?;
-    let list = list_of(&answer);
+    let answer = query(device, WHAT, READ_KEYS, HEADER_BYTES + keys_max * size_of::<u64>())?;
+    let list = additional_length(&answer);
     if list > answer.len() - HEADER_BYTES {
         return Err(too_many(WHAT, list / size_of::<u64>()));
     }
@@ -74,12 +74,12 @@ pub(super) fn keys(device: &File, keys_max: usize) -> Result<Vec<ReservationKey>
 
 /// The reservation, if there is one.
 pub(super) fn reservation(device: &File) -> Result<Option<Reservation>, PrFault> {
-    let answer = ask(device, "read the reservation", READ_RESERVATION, HEADER_BYTES + DESCRIPTOR_BYTES)?;
+    let answer = query(device, "read the reservation", READ_RESERVATION, HEADER_BYTES + DESCRIPTOR_BYTES)?;
     read_reservation(&answer)
 }
 
 /// The response's additional length: the number of bytes after the header.
-fn list_of(answer: &[u8]) -> usize {
+fn additional_length(answer: &[u8]) -> usize {
     number(&answer[4..HEADER_BYTES]) as usize
 }
 
@@ -88,12 +88,12 @@ fn number(bytes: &[u8]) -> u64 {
 }
 
 fn read_keys(answer: &[u8]) -> Vec<ReservationKey> {
-    let list = &answer[HEADER_BYTES..HEADER_BYTES + list_of(answer)];
+    let list = &answer[HEADER_BYTES..HEADER_BYTES + additional_length(answer)];
     list.chunks_exact(size_of::<u64>()).map(|key| ReservationKey(number(key))).collect()
 }
 
 fn read_reservation(answer: &[u8]) -> Result<Option<Reservation>, PrFault> {
-    if list_of(answer) < DESCRIPTOR_BYTES {
+    if additional_length(answer) < DESCRIPTOR_BYTES {
         return Ok(None);
     }
     let kind = answer[TYPE_AT] & 0x0F;
@@ -101,25 +101,25 @@ fn read_reservation(answer: &[u8]) -> Result<Option<Reservation>, PrFault> {
     Ok(Some(Reservation { key: ReservationKey(number(&answer[HEADER_BYTES..HEADER_BYTES + 8])), kind }))
 }
 
-fn ask(device: &File, what: &'static str, action: u8, bytes: usize) -> Result<Vec<u8>, PrFault> {
+fn query(device: &File, what: &'static str, action: u8, bytes: usize) -> Result<Vec<u8>, PrFault> {
     let mut answer = vec![0; bytes];
     for _ in 0..=ATTENTION_RETRIES {
-        match ask_once(device, what, action, &mut answer)? {
-            Said::Answer => return Ok(answer),
-            Said::Attention => {}
+        match query_once(device, what, action, &mut answer)? {
+            Outcome::Answer => return Ok(answer),
+            Outcome::Attention => {}
         }
     }
     Err(PrFault::Failed { what, why: "the device keeps reporting UNIT ATTENTION".to_owned() })
 }
 
 /// A read-only command that tests a path. It is prepared in advance, because a forked child may only make system calls.
-pub(super) struct PathQuestion {
+pub(super) struct ProbeCommand {
     path: CString,
     answer: [u8; HEADER_BYTES],
     sense: [u8; SENSE_BYTES],
 }
 
-impl PathQuestion {
+impl ProbeCommand {
     /// Returns `None` if the path contains a NUL byte.
     pub(super) fn new(path: &Path) -> Option<Self> {
         let path = CString::new(path.as_os_str().as_bytes()).ok()?;
@@ -159,12 +159,12 @@ fn read_command(command: &mut [u8; 10], answer: &mut [u8], sense: &mut [u8; SENS
     io
 }
 
-enum Said {
+enum Outcome {
     Answer,
     Attention,
 }
 
-fn ask_once(device: &File, what: &'static str, action: u8, answer: &mut [u8]) -> Result<Said, PrFault> {
+fn query_once(device: &File, what: &'static str, action: u8, answer: &mut [u8]) -> Result<Outcome, PrFault> {
     let length = u16::try_from(answer.len()).unwrap_or(u16::MAX).to_be_bytes();
     let mut command = [PERSISTENT_RESERVE_IN, action, 0, 0, 0, 0, 0, length[0], length[1], 0];
     let mut sense = [0_u8; SENSE_BYTES];
@@ -182,8 +182,8 @@ fn ask_once(device: &File, what: &'static str, action: u8, answer: &mut [u8]) ->
         }
         Err(errno) => failed(errno.desc().to_owned()),
         Ok(_) if io.host_status != 0 => failed(format!("the path to the device failed ({:#x})", io.host_status)),
-        Ok(_) if io.status == 0 => Ok(Said::Answer),
-        Ok(_) if sense_key(&sense) == UNIT_ATTENTION => Ok(Said::Attention),
+        Ok(_) if io.status == 0 => Ok(Outcome::Answer),
+        Ok(_) if sense_key(&sense) == UNIT_ATTENTION => Ok(Outcome::Attention),
         Ok(_) if i32::from(io.status) == SCSI_CONFLICT => Err(PrFault::Conflict { what }),
         Ok(_) => failed(format!(
             "the device returned status {:#x}, sense key {:#x}; it may not support persistent reservations",

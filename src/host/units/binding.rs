@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use super::bond::{self, Binding};
-use super::bus::{Bus, Loaded, UnitResult, said};
+use super::bus::{Bus, Loaded, UnitResult, systemd_error};
 use super::{Services, blocking, container};
 
 const UNBIND_RETRY: Duration = Duration::from_secs(3);
@@ -62,7 +62,7 @@ impl Services {
             }
         }
         if changed {
-            self.bus().await?.manager.reload().await.map_err(said)?;
+            self.bus().await?.manager.reload().await.map_err(systemd_error)?;
         }
         Ok(is_complete)
     }
@@ -86,7 +86,7 @@ impl Services {
         if !self.write_drop_in(unit).await? && was_bound {
             return Ok(());
         }
-        bus.manager.reload().await.map_err(said)?;
+        bus.manager.reload().await.map_err(systemd_error)?;
         match loaded.is_bound(unit).await? {
             true => Ok(()),
             false => Err(format!(

@@ -105,11 +105,11 @@ pub(crate) fn remove(unit: &str) -> Result<(), String> {
 
 /// The services that are bound.
 pub(crate) fn all() -> Result<BTreeMap<String, Binding>, String> {
-    let said = |error: io::Error| format!("{UNITS}: {error}");
+    let describe = |error: io::Error| format!("{UNITS}: {error}");
     let entries = match fs::read_dir(UNITS) {
         Ok(entries) => entries,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
-        Err(error) => return Err(said(error)),
+        Err(error) => return Err(describe(error)),
     };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     let units = names.filter_map(|name| name.strip_suffix(".d").map(str::to_owned));

@@ -106,22 +106,23 @@ pub(super) struct Loaded {
 
 impl Loaded {
     pub async fn is_active(&self) -> UnitResult<bool> {
-        let state = self.unit.active_state().await.map_err(said)?;
+        let state = self.unit.active_state().await.map_err(systemd_error)?;
         Ok(!matches!(state.as_str(), "inactive" | "failed"))
     }
 
     pub async fn is_bound(&self, name: &str) -> UnitResult<bool> {
-        Ok(self.unit.binds_to().await.map_err(said)?.contains(&super::bond::lease_of(name)))
+        Ok(self.unit.binds_to().await.map_err(systemd_error)?.contains(&super::bond::lease_of(name)))
     }
 
     /// The command lines of `ExecStart`.
     pub async fn commands(&self) -> UnitResult<Vec<Vec<String>>> {
-        Ok(self.service.exec_start().await.map_err(said)?.into_iter().map(|command| command.1).collect())
+        Ok(self.service.exec_start().await.map_err(systemd_error)?.into_iter().map(|command| command.1).collect())
     }
 
     /// `TimeoutStopSec`, limited to the longest timeout that a package can have.
     pub async fn stop_timeout(&self) -> UnitResult<Duration> {
-        Ok(Duration::from_micros(self.service.timeout_stop_us().await.map_err(said)?).min(TIMEOUT_MAX.duration()))
+        Ok(Duration::from_micros(self.service.timeout_stop_us().await.map_err(systemd_error)?)
+            .min(TIMEOUT_MAX.duration()))
     }
 }
 
@@ -131,7 +132,7 @@ pub(super) struct Bus {
     pub manager: UnitsProxy<'static>,
     jobs: Arc<Jobs>,
     /// The units that are pinned in systemd's memory.
-    kept: Arc<Mutex<BTreeMap<String, Loaded>>>,
+    pinned: Arc<Mutex<BTreeMap<String, Loaded>>>,
 }
 
 impl Bus {
@@ -141,37 +142,37 @@ impl Bus {
         let manager = UnitsProxy::builder(&connection).cache_properties(CacheProperties::No);
         let manager = manager.build().await.map_err(none)?;
         // systemd sends job signals only to subscribers.
-        manager.subscribe().await.map_err(said)?;
+        manager.subscribe().await.map_err(systemd_error)?;
         let jobs = Arc::new(Jobs::of(&manager).await?);
-        Ok(Self { connection, manager, jobs, kept: Arc::default() })
+        Ok(Self { connection, manager, jobs, pinned: Arc::default() })
     }
 
     /// False once the connection is lost, for example because D-Bus restarted.
     pub fn is_open(&self) -> bool {
-        !self.jobs.hears.is_finished()
+        !self.jobs.listener.is_finished()
     }
 
     pub async fn unit(&self, name: &str) -> UnitResult<Loaded> {
-        if let Some(known) = self.kept().get(name) {
+        if let Some(known) = self.pinned().get(name) {
             return Ok(known.clone());
         }
         // Ignore errors: the load state reveals a missing unit.
-        let is_kept = self.manager.ref_unit(name).await.is_ok();
+        let is_pinned = self.manager.ref_unit(name).await.is_ok();
         let loaded = self.peek(name).await?;
-        if is_kept {
-            self.kept().insert(name.to_owned(), loaded.clone());
+        if is_pinned {
+            self.pinned().insert(name.to_owned(), loaded.clone());
         }
         Ok(loaded)
     }
 
     /// Loads a unit without pinning it in systemd's memory, which would prevent the reuse of a transient unit's name.
     pub async fn peek(&self, name: &str) -> UnitResult<Loaded> {
-        let path = self.manager.load_unit(name).await.map_err(said)?;
+        let path = self.manager.load_unit(name).await.map_err(systemd_error)?;
         // A caching proxy would first fetch hundreds of properties.
         let unit = UnitProxy::builder(&self.connection).path(path.clone());
         let service = ServiceProxy::builder(&self.connection).path(path);
-        let unit = unit.cache_properties(CacheProperties::No).build().await.map_err(said)?;
-        let service = service.cache_properties(CacheProperties::No).build().await.map_err(said)?;
+        let unit = unit.cache_properties(CacheProperties::No).build().await.map_err(systemd_error)?;
+        let service = service.cache_properties(CacheProperties::No).build().await.map_err(systemd_error)?;
         Ok(Loaded { unit, service })
     }
 
@@ -180,20 +181,20 @@ impl Bus {
         self.manager.get_unit_file_state(name).await.is_ok_and(|state| state == "enabled")
     }
 
-    fn kept(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Loaded>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pinned(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Loaded>> {
+        self.pinned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts or stops a unit, and returns systemd's job result, such as `done`.
-    pub async fn job(&self, unit: &str, wanted: Wanted) -> UnitResult<String> {
+    pub async fn job(&self, unit: &str, wanted: JobKind) -> UnitResult<String> {
         // Subscribe first, so that the result cannot be missed.
         let mut ended = self.jobs.ended.resubscribe();
         let begun = match wanted {
-            Wanted::Up => self.manager.start_unit(unit, "replace").await,
-            Wanted::Down => self.manager.stop_unit(unit, "replace").await,
-            Wanted::DownUnordered => self.manager.stop_unit(unit, "ignore-dependencies").await,
+            JobKind::Up => self.manager.start_unit(unit, "replace").await,
+            JobKind::Down => self.manager.stop_unit(unit, "replace").await,
+            JobKind::DownUnordered => self.manager.stop_unit(unit, "ignore-dependencies").await,
         };
-        let job = begun.map_err(said)?;
+        let job = begun.map_err(systemd_error)?;
         loop {
             match ended.recv().await {
                 Ok((of, result)) if of == job => return Ok(result),
@@ -205,7 +206,7 @@ impl Bus {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Wanted {
+pub(super) enum JobKind {
     Up,
     Down,
     /// During a shutdown the queued stop job waits for pkgctl-shutdown.service, which waits for this stop.
@@ -215,30 +216,30 @@ pub(super) enum Wanted {
 /// Receives all job results for the connection's lifetime. Subscribing per job would take milliseconds.
 struct Jobs {
     ended: Receiver<(OwnedObjectPath, String)>,
-    hears: JoinHandle<()>,
+    listener: JoinHandle<()>,
 }
 
 impl Jobs {
     async fn of(manager: &UnitsProxy<'static>) -> UnitResult<Self> {
-        let mut removed = manager.receive_job_removed().await.map_err(said)?;
-        let (tell, ended) = broadcast::channel(JOBS_MAX);
-        let hears = tokio::spawn(async move {
+        let mut removed = manager.receive_job_removed().await.map_err(systemd_error)?;
+        let (sender, ended) = broadcast::channel(JOBS_MAX);
+        let listener = tokio::spawn(async move {
             while let Some(signal) = removed.next().await {
                 if let Ok(end) = signal.args() {
-                    let _ = tell.send((end.job().clone(), end.result().clone()));
+                    let _ = sender.send((end.job().clone(), end.result().clone()));
                 }
             }
         });
-        Ok(Self { ended, hears })
+        Ok(Self { ended, listener })
     }
 }
 
 impl Drop for Jobs {
     fn drop(&mut self) {
-        self.hears.abort();
+        self.listener.abort();
     }
 }
 
-pub(super) fn said(error: impl std::fmt::Display) -> String {
+pub(super) fn systemd_error(error: impl std::fmt::Display) -> String {
     format!("systemd: {error}")
 }

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_is_found_in_its_slice_with_what_lies_below_it() {
+    fn a_service_is_found_in_its_slice_with_its_child_cgroups() {
         let root = tempfile::tempdir().unwrap();
         let service = root.path().join("system-x.slice/system-x-y.slice/a@b.service");
         fs::create_dir_all(service.join("payload")).unwrap();

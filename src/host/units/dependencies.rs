@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::bond;
-use super::bus::{Bus, Loaded, UnitResult, said};
+use super::bus::{Bus, Loaded, UnitResult, systemd_error};
 use crate::resource::launch::can_start_service;
 
 /// Limit on the units visited from one root.
@@ -24,13 +24,14 @@ pub(super) async fn private_services(bus: &Bus, root: &str) -> UnitResult<Vec<De
     let (mut pending, mut found) = (vec![bus.peek(root).await?.unit], Vec::new());
     while let Some(unit) = pending.pop().filter(|_| family.len() < VISITED_MAX) {
         let (wants, requires, binds_to, triggers) =
-            futures::try_join!(unit.wants(), unit.requires(), unit.binds_to(), unit.triggers()).map_err(said)?;
+            futures::try_join!(unit.wants(), unit.requires(), unit.binds_to(), unit.triggers())
+                .map_err(systemd_error)?;
         for name in [wants, requires, binds_to, triggers].concat().into_iter().filter(|name| may_be_private(name)) {
             let loaded = bus.peek(&name).await?;
             let of = &loaded.unit;
             let (part_of, binds_to, wanted_by, required_by, triggered_by) =
                 futures::try_join!(of.part_of(), of.binds_to(), of.wanted_by(), of.required_by(), of.triggered_by())
-                    .map_err(said)?;
+                    .map_err(systemd_error)?;
             let is_part = part_of.iter().chain(&binds_to).any(|other| family.contains(other));
             let is_shared = [wanted_by, required_by, triggered_by].concat().iter().any(|other| !family.contains(other));
             if binds_to.contains(&bond::lease_of(&name)) || (is_shared && !is_part) || !family.insert(name.clone()) {

@@ -5,9 +5,9 @@ use std::sync::PoisonError;
 
 use nix::unistd::Pid;
 
-use super::bus::{Bus, Loaded, UnitResult, said};
+use super::bus::{Bus, Loaded, UnitResult, systemd_error};
 use super::dependencies::private_services;
-use super::{Services, bond, can_be_held};
+use super::{Services, bond, check_loadable};
 use crate::host::units::cgroup;
 use crate::package::Millis;
 use crate::resource::launch::{Launch, daemon_problem};
@@ -36,7 +36,7 @@ pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Prefl
         }
     }
     if let Some(first) = parts.first() {
-        let remedy = match loaded.service.service_type().await.map_err(said)?.as_str() {
+        let remedy = match loaded.service.service_type().await.map_err(systemd_error)?.as_str() {
             "oneshot" => format!("set unit = \"{}\" instead", first.trim_end_matches(".service")),
             _ => format!("add a systemd resource for {first}"),
         };
@@ -60,11 +60,11 @@ impl Loaded {
     }
 
     async fn started_since(&self, since_us: u64) -> UnitResult<bool> {
-        Ok(self.unit.inactive_exit_timestamp_monotonic().await.map_err(said)? >= since_us)
+        Ok(self.unit.inactive_exit_timestamp_monotonic().await.map_err(systemd_error)? >= since_us)
     }
 
     async fn stopped_since(&self, since_us: u64) -> UnitResult<bool> {
-        Ok(self.unit.active_exit_timestamp_monotonic().await.map_err(said)? >= since_us)
+        Ok(self.unit.active_exit_timestamp_monotonic().await.map_err(systemd_error)? >= since_us)
     }
 }
 
@@ -72,13 +72,14 @@ impl Services {
     /// The main process of an active unit, or pid 0 if it has none. None if the unit is not active.
     pub(crate) async fn main_process(&self, unit: &str) -> UnitResult<Option<Pid>> {
         let loaded = self.bus().await?.unit(unit).await?;
-        let (state, pid) = futures::try_join!(loaded.unit.active_state(), loaded.service.main_pid()).map_err(said)?;
+        let (state, pid) =
+            futures::try_join!(loaded.unit.active_state(), loaded.service.main_pid()).map_err(systemd_error)?;
         Ok(super::is_healthy(&state).then(|| Pid::from_raw(pid.cast_signed())))
     }
 
     /// Whether the unit's last run ended with a signal.
     pub(crate) async fn was_killed(&self, unit: &str) -> UnitResult<bool> {
-        Ok(self.bus().await?.unit(unit).await?.service.result().await.map_err(said)? == "signal")
+        Ok(self.bus().await?.unit(unit).await?.service.result().await.map_err(systemd_error)? == "signal")
     }
 
     /// The services that run outside any lease because `unit` was started at or after `since_us`.
@@ -108,7 +109,7 @@ impl Services {
     async fn started_with(&self, unit: &str, since_us: u64, is_own: bool) -> UnitResult<BTreeSet<String>> {
         let bus = self.bus().await?;
         let root = bus.peek(unit).await?;
-        let name = root.unit.id().await.map_err(said)?;
+        let name = root.unit.id().await.map_err(systemd_error)?;
         let mut found = BTreeSet::new();
         // Starting a target or an umbrella unit that is already active still starts its dependencies.
         let is_new = root.started_since(since_us).await?;
@@ -160,7 +161,7 @@ impl Services {
     pub(crate) async fn drift(&self, unit: &str) -> UnitResult<Vec<String>> {
         let bus = self.bus().await?;
         let loaded = bus.unit(unit).await?;
-        if let Err((problem, remedy)) = can_be_held(&loaded, unit).await?
+        if let Err((problem, remedy)) = check_loadable(&loaded, unit).await?
             && !super::container::is_generated(unit)
         {
             return Ok(vec![format!("the package cannot start because {problem}: {remedy}")]);
@@ -175,7 +176,7 @@ impl Services {
                  may start it: run `systemctl disable {unit}`"
             ));
         }
-        let restart = loaded.service.restart().await.map_err(said)?;
+        let restart = loaded.service.restart().await.map_err(systemd_error)?;
         if restart != "no" {
             found.push(format!(
                 "a drop-in sets Restart={restart} for {unit}, which can hide failures from pkgctl: remove the setting \
@@ -196,7 +197,7 @@ impl Services {
 
 /// A socket, timer or path unit that starts the service regardless of the package, as a problem and its remedy.
 pub(super) async fn active_trigger(bus: &Bus, unit: &str) -> UnitResult<Option<(String, String)>> {
-    for trigger in bus.peek(unit).await?.unit.triggered_by().await.map_err(said)? {
+    for trigger in bus.peek(unit).await?.unit.triggered_by().await.map_err(systemd_error)? {
         if bus.peek(&trigger).await?.is_active().await? {
             let problem = format!("{trigger} activates {unit} and is not controlled by the package");
             return Ok(Some((

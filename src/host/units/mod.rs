@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
-use self::bus::{Bus, Loaded, UnitResult, Wanted, said};
+use self::bus::{Bus, JobKind, Loaded, UnitResult, systemd_error};
 use crate::resource::Trouble;
 use crate::resource::unit::describe;
 
@@ -52,12 +52,12 @@ impl Services {
 
     /// The connection to systemd, which is reopened if it was lost.
     async fn bus(&self) -> UnitResult<Bus> {
-        let mut kept = self.bus.lock().await;
-        if let Some(bus) = kept.as_ref().filter(|bus| bus.is_open()) {
+        let mut cached = self.bus.lock().await;
+        if let Some(bus) = cached.as_ref().filter(|bus| bus.is_open()) {
             return Ok(bus.clone());
         }
         let bus = Bus::open().await?;
-        *kept = Some(bus.clone());
+        *cached = Some(bus.clone());
         Ok(bus)
     }
 
@@ -72,15 +72,15 @@ impl Services {
         within: Duration,
     ) -> Result<String, Trouble> {
         let late = |_| Err(format!("the unit did not start within {within:?}; see `systemctl status {unit}`"));
-        let (say, open) = oneshot::channel();
-        let leash = async { leash.await.map(|()| say.send(())) };
+        let (notify_open, open) = oneshot::channel();
+        let leash = async { leash.await.map(|()| notify_open.send(())) };
         // Prepare the unit concurrently, because that takes about as long as opening the leash.
         let begin = async {
             let bus = self.bus().await?;
             let loaded = bus.unit(unit).await?;
             // Binding a container's unit also creates it.
             if !container::is_generated(unit) {
-                can_be_held(&loaded, unit).await?.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
+                check_loadable(&loaded, unit).await?.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
             }
             self.bind(&bus, &loaded, unit).await?;
             open.await.map_err(|_| "the unit's supervisor process (leash) did not start".to_owned())?;
@@ -97,11 +97,11 @@ impl Services {
     pub async fn ask(&self, unit: &str, within: Duration) -> Result<(), String> {
         let asked = async {
             let loaded = self.bus().await?.unit(unit).await?;
-            let state = loaded.unit.active_state().await.map_err(said)?;
+            let state = loaded.unit.active_state().await.map_err(systemd_error)?;
             if is_healthy(&state) {
                 return UnitResult::Ok(Ok(()));
             }
-            Ok(Err(format!("{} ({})", describe(&state), how(&loaded, "it was stopped or has exited").await)))
+            Ok(Err(format!("{} ({})", describe(&state), failure_reason(&loaded, "it was stopped or has exited").await)))
         };
         let answer = timeout(within, asked).await.unwrap_or_else(|_| Err("systemd did not answer".to_owned()));
         // An outage of D-Bus is not a failure of the service. Its lease unit runs for exactly as long as it does.
@@ -120,22 +120,25 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 }
 
 async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
-    let result = bus.job(unit, Wanted::Up).await?;
+    let result = bus.job(unit, JobKind::Up).await?;
     if result == "done" && loaded.is_active().await? {
         // No pid: the detail is reported once, and a reload or a restart during maintenance can replace the main process.
         return Ok("active".to_owned());
     }
-    let how = match result.as_str() {
+    let failure_reason = match result.as_str() {
         // The start job succeeded, but the service has already exited.
         "done" => {
-            how(loaded, "it exited immediately with exit code 0, but a package needs a service that keeps running")
-                .await
+            failure_reason(
+                loaded,
+                "it exited immediately with exit code 0, but a package needs a service that keeps running",
+            )
+            .await
         }
-        other => how(loaded, &format!("job result: {other}")).await,
+        other => failure_reason(loaded, &format!("job result: {other}")).await,
     };
     match container::is_generated(unit) {
-        true => Err(format!("`podman run` failed ({how}); `pkgctl logs` shows its message")),
-        false => Err(format!("the unit did not start ({how}); see `journalctl -u {unit}`")),
+        true => Err(format!("`podman run` failed ({failure_reason}); `pkgctl logs` shows its message")),
+        false => Err(format!("the unit did not start ({failure_reason}); see `journalctl -u {unit}`")),
     }
 }
 
@@ -147,7 +150,7 @@ pub async fn examine(unit: &str) -> Result<(), (String, String)> {
     let asked = |why: String| (why, "run the agent on a host with systemd".to_owned());
     let bus = Bus::open().await.map_err(asked)?;
     let loaded = bus.unit(unit).await.map_err(asked)?;
-    can_be_held(&loaded, unit).await.map_err(asked)??;
+    check_loadable(&loaded, unit).await.map_err(asked)??;
     if bus.is_enabled(unit).await {
         let remedy = format!("run `systemctl disable --now {unit}` on every node of the package");
         return Err((format!("{unit} is enabled, so systemd also starts it at boot"), remedy));
@@ -164,12 +167,16 @@ pub async fn examine(unit: &str) -> Result<(), (String, String)> {
 /// The problem and its remedy if the unit is missing or masked. `None` if systemd does not answer.
 pub(crate) async fn unavailable(unit: &str) -> Option<(String, String)> {
     let loaded = Bus::open().await.ok()?.unit(unit).await.ok()?;
-    if loaded.unit.load_state().await.ok()? == "loaded" { None } else { can_be_held(&loaded, unit).await.ok()?.err() }
+    if loaded.unit.load_state().await.ok()? == "loaded" {
+        None
+    } else {
+        check_loadable(&loaded, unit).await.ok()?.err()
+    }
 }
 
 /// The outer error means that systemd did not answer; the inner one is a problem and its remedy.
-async fn can_be_held(loaded: &Loaded, unit: &str) -> UnitResult<Result<(), (String, String)>> {
-    let (id, load_state) = futures::try_join!(loaded.unit.id(), loaded.unit.load_state()).map_err(said)?;
+async fn check_loadable(loaded: &Loaded, unit: &str) -> UnitResult<Result<(), (String, String)>> {
+    let (id, load_state) = futures::try_join!(loaded.unit.id(), loaded.unit.load_state()).map_err(systemd_error)?;
     let id = match load_state.as_str() {
         "not-found" => blocking(move || unit_with_alias(&id).unwrap_or(id)).await?,
         _ => id,
@@ -200,7 +207,7 @@ fn unit_with_alias(alias: &str) -> Option<String> {
 }
 
 /// Why the service failed according to systemd, or `otherwise`.
-async fn how(loaded: &Loaded, otherwise: &str) -> String {
+async fn failure_reason(loaded: &Loaded, otherwise: &str) -> String {
     match (loaded.service.result().await, loaded.service.exec_main_status().await) {
         (Ok(result), Ok(status)) if result == "exit-code" => format!("exit code {status}"),
         (Ok(result), _) if result != "success" => result,

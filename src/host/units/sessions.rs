@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use zbus::Variant;
 
 use super::Services;
-use super::bus::{UnitResult, said};
+use super::bus::{UnitResult, systemd_error};
 
 /// The session scope that `su` or `runuser` created for this process.
 pub(crate) fn of(pid: Pid) -> Option<String> {
@@ -37,7 +37,7 @@ impl Services {
             ("ExecStart", Variant::from(vec![("/bin/true", vec!["true"], false)])),
         ];
         match bus.manager.start_transient_unit(&name, "fail", &properties, &[]).await {
-            Err(error) if !error.to_string().contains("UnitExists") => Err(said(error)),
+            Err(error) if !error.to_string().contains("UnitExists") => Err(systemd_error(error)),
             _ => Ok(()),
         }
     }

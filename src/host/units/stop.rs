@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::bond::Binding;
-use super::bus::{Bus, UnitResult, Wanted, said};
+use super::bus::{Bus, JobKind, UnitResult, systemd_error};
 use super::{Services, blocking};
 use crate::engine::fence::call::FenceSaid;
 use crate::host::fence_agent::{self, Keep};
@@ -51,10 +51,10 @@ impl Services {
 async fn stop_by_bus(bus: &Bus, unit: &str) -> UnitResult<Result<(), String>> {
     let loaded = bus.peek(unit).await?;
     let (was_active, system) = futures::join!(loaded.is_active(), bus.manager.system_state());
-    let wanted = if system.map_err(said)? == "stopping" { Wanted::DownUnordered } else { Wanted::Down };
+    let wanted = if system.map_err(systemd_error)? == "stopping" { JobKind::DownUnordered } else { JobKind::Down };
     let result = bus.job(unit, wanted).await?;
     if result != "done" && loaded.is_active().await? {
-        return Ok(Err(format!("{unit} is {}", loaded.unit.active_state().await.map_err(said)?)));
+        return Ok(Err(format!("{unit} is {}", loaded.unit.active_state().await.map_err(systemd_error)?)));
     }
     if was_active? && loaded.service.result().await.is_ok_and(|result| result == "timeout") {
         return Ok(Err(format!("{unit} exceeded its TimeoutStopSec, and systemd killed it")));

@@ -92,14 +92,10 @@ pub enum Endpoint {
 pub enum HttpError {
     /// The request was not sent; nothing was changed.
     #[error("{why}")]
-    Unreachable {
-        why: String,
-    },
+    Unreachable { why: String },
     /// The request was sent, but no complete response arrived.
     #[error("{why}. The request may or may not have been carried out; check with `pkgctl status`")]
-    Lost {
-        why: String,
-    },
+    Lost { why: String },
 }
 
 /// A complete response.
@@ -165,7 +161,7 @@ impl Endpoint {
         let asking = self.exchange_within(call.connect_within, call.request()?);
         let answer = timeout(call.within, asking).await.map_err(late)??;
         let status = answer.status().as_u16();
-        Ok((status, Lines { body: answer.into_body(), have: Vec::new(), ended: false }))
+        Ok((status, Lines { body: answer.into_body(), buffer: Vec::new(), ended: false }))
     }
 
     /// Sends a request unchanged, except for a default `Host` header, and leaves the response body unread. Followers
@@ -261,7 +257,7 @@ fn no_socket(path: &std::path::Path, error: &io::Error) -> String {
 #[derive(Debug)]
 pub struct Lines {
     body: Incoming,
-    have: Vec<u8>,
+    buffer: Vec<u8>,
     ended: bool,
 }
 
@@ -273,21 +269,21 @@ impl Lines {
     /// [`HttpError::Lost`] if the response was interrupted or a line exceeds [`LINE_MAX_BYTES`].
     pub async fn next(&mut self) -> Result<Option<String>, HttpError> {
         loop {
-            if let Some(end) = self.have.iter().position(|b| *b == b'\n') {
-                let line: Vec<u8> = self.have.drain(..=end).collect();
+            if let Some(end) = self.buffer.iter().position(|b| *b == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 return Ok(Some(text(&line[..end])));
             }
             if self.ended {
-                let rest = std::mem::take(&mut self.have);
+                let rest = std::mem::take(&mut self.buffer);
                 return Ok((!rest.is_empty()).then(|| text(&rest)));
             }
-            if self.have.len() > LINE_MAX_BYTES {
+            if self.buffer.len() > LINE_MAX_BYTES {
                 return Err(HttpError::Lost {
                     why: format!("the agent sent a line of more than {LINE_MAX_BYTES} bytes"),
                 });
             }
             match self.body.frame().await {
-                Some(Ok(frame)) => self.have.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
+                Some(Ok(frame)) => self.buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
                 Some(Err(e)) => {
                     return Err(HttpError::Lost {
                         why: format!("the agent's response was interrupted: {}", cause(&e)),

@@ -37,9 +37,7 @@ pub enum Caller {
     /// A member or operator, authenticated by certificate.
     Remote(Subject),
     /// An unauthenticated client of a plain HTTP listener.
-    Plain {
-        from: SocketAddr,
-    },
+    Plain { from: SocketAddr },
 }
 
 impl fmt::Display for Caller {

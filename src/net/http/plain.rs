@@ -9,8 +9,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{Caller, serve_stream};
-use crate::net::crowd::{Crowd, Seat};
 use crate::net::sockets;
+use crate::net::source_limit::{SourceLimit, SourcePermit};
 
 const CONNECTIONS_MAX: usize = 512;
 /// Concurrent connections per source address.
@@ -23,15 +23,15 @@ const BIND_PAUSE: Duration = Duration::from_secs(5);
 /// Serves until the future is dropped, which closes every connection. A failed bind is retried and is not fatal,
 /// because packages do not depend on this port.
 pub async fn serve_plain(address: SocketAddr, router: axum::Router) {
-    let listener = bound(address).await;
-    let (mut open, sources) = (JoinSet::new(), Crowd::new(PER_SOURCE_MAX));
+    let listener = bind_with_retry(address).await;
+    let (mut open, sources) = (JoinSet::new(), SourceLimit::new(PER_SOURCE_MAX));
     loop {
         tokio::select! {
             accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, from)) => {
                     // Close the connection if its source is at the limit.
-                    let Some(seat) = sources.enter(from.ip()) else { continue };
-                    open.spawn(serve(stream, from, router.clone(), seat));
+                    let Some(permit) = sources.try_acquire(from.ip()) else { continue };
+                    open.spawn(serve(stream, from, router.clone(), permit));
                 }
                 Err(e) => {
                     tracing::warn!("cannot accept a plain HTTP connection: {e}; retrying");
@@ -43,8 +43,8 @@ pub async fn serve_plain(address: SocketAddr, router: axum::Router) {
     }
 }
 
-async fn bound(address: SocketAddr) -> TcpListener {
-    let mut told = false;
+async fn bind_with_retry(address: SocketAddr) -> TcpListener {
+    let mut is_logged = false;
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
@@ -55,7 +55,7 @@ async fn bound(address: SocketAddr) -> TcpListener {
                 return listener;
             }
             Err(e) => {
-                if !std::mem::replace(&mut told, true) {
+                if !std::mem::replace(&mut is_logged, true) {
                     tracing::error!(
                         "cannot listen on {address} (http_listen or status_listen): {e}; retrying every 5 s"
                     );
@@ -66,7 +66,7 @@ async fn bound(address: SocketAddr) -> TcpListener {
     }
 }
 
-async fn serve(stream: TcpStream, from: SocketAddr, router: axum::Router, _seat: Seat) {
+async fn serve(stream: TcpStream, from: SocketAddr, router: axum::Router, _permit: SourcePermit) {
     let tuned: io::Result<()> = sockets::tune(&stream);
     if tuned.is_ok() {
         serve_stream(router, stream, Caller::Plain { from }).await;

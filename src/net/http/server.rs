@@ -20,7 +20,7 @@ const HEAD_MAX_BYTES: usize = 64 << 10;
 /// Concurrent connections on the Unix socket.
 const LOCAL_MAX: usize = 256;
 /// How often to check that the socket file still exists.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The delay after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -45,9 +45,9 @@ pub async fn serve_stream(router: axum::Router, stream: impl AsyncRead + AsyncWr
 /// recreated, unless another process is listening at its path.
 pub async fn serve_unix(mut api_socket: ApiSocket, router: axum::Router) {
     let mut open = JoinSet::new();
-    let mut look = interval(LOOK_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut lost = None;
+    let mut path_check = interval(CHECK_EVERY);
+    path_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut last_error = None;
     loop {
         tokio::select! {
             accepted = api_socket.listener().accept(), if open.len() < LOCAL_MAX => {
@@ -63,15 +63,15 @@ pub async fn serve_unix(mut api_socket: ApiSocket, router: axum::Router) {
                 }
             }
             Some(_) = open.join_next() => {}
-            _ = look.tick() => api_socket = keep_name(api_socket, &mut lost),
+            _ = path_check.tick() => api_socket = rebind_if_removed(api_socket, &mut last_error),
         }
     }
 }
 
 /// Returns the socket, or a new one if its file was removed. Consecutive identical errors are logged once.
-fn keep_name(api_socket: ApiSocket, lost: &mut Option<String>) -> ApiSocket {
-    if api_socket.has_its_name() {
-        *lost = None;
+fn rebind_if_removed(api_socket: ApiSocket, last_error: &mut Option<String>) -> ApiSocket {
+    if api_socket.is_at_path() {
+        *last_error = None;
         return api_socket;
     }
     match api_socket.bind_again() {
@@ -80,17 +80,17 @@ fn keep_name(api_socket: ApiSocket, lost: &mut Option<String>) -> ApiSocket {
                 "{} was removed, which made this agent unreachable; the socket has been recreated",
                 api_socket.path().display()
             );
-            *lost = None;
+            *last_error = None;
             again
         }
         Err(why) => {
             let why = why.to_string();
-            if lost.as_ref() != Some(&why) {
+            if last_error.as_ref() != Some(&why) {
                 tracing::error!(
                     "cannot recreate the local socket, so local commands cannot reach this agent: {why}; retrying \
                      every second"
                 );
-                *lost = Some(why);
+                *last_error = Some(why);
             }
             api_socket
         }
@@ -105,7 +105,7 @@ mod tests {
     use crate::net::socket_path::{Found, SocketFile, look, until_dead};
 
     #[tokio::test]
-    async fn a_head_is_too_long_beyond_its_limit_also_when_it_arrives_at_once() {
+    async fn oversized_headers_are_rejected_even_if_they_arrive_in_one_read() {
         for (bytes, status) in [(HEAD_MAX_BYTES, "404"), (HEAD_MAX_BYTES + 1, "431"), (100_000, "431")] {
             let (mut client, server) = tokio::io::duplex(1 << 20);
             let frame = "GET / HTTP/1.1\r\nconnection: close\r\nx: \r\n\r\n";
@@ -119,24 +119,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_another_live_process_has_is_left_to_it_until_it_is_gone() {
+    async fn another_process_keeps_the_path_until_its_socket_is_stale() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
-        let (mut api_socket, mut lost) = (ApiSocket::bind(&path).unwrap(), None);
+        let (mut api_socket, mut last_error) = (ApiSocket::bind(&path).unwrap(), None);
         std::fs::remove_file(&path).unwrap();
         let other = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let theirs = SocketFile::at(&path).unwrap();
         for _ in 0..2 {
-            api_socket = keep_name(api_socket, &mut lost);
+            api_socket = rebind_if_removed(api_socket, &mut last_error);
             assert!(theirs.is_at(&path), "it was stolen");
-            assert!(lost.as_ref().is_some_and(|why| why.contains("in use by a running agent")), "{lost:?}");
+            assert!(last_error.as_ref().is_some_and(|why| why.contains("in use by a running agent")), "{last_error:?}");
         }
         other.set_nonblocking(true).unwrap();
         assert!(other.accept().is_err(), "it was disturbed");
         drop(other);
         until_dead(&path);
-        let _api_socket = keep_name(api_socket, &mut lost);
+        let _api_socket = rebind_if_removed(api_socket, &mut last_error);
         assert!(!theirs.is_at(&path) && look(&path).unwrap() == Found::Live, "what nobody serves is replaced");
-        assert_eq!(lost, None);
+        assert_eq!(last_error, None);
     }
 }

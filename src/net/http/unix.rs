@@ -25,13 +25,9 @@ const GROUP_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
     #[error("{path} is in use by a running agent; stop that agent first, or use a different --root")]
-    InUse {
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     #[error("{path} exists and is not a socket; move it away")]
-    NotASocket {
-        path: PathBuf,
-    },
+    NotASocket { path: PathBuf },
     #[error("cannot {what} {path}: {source}")]
     Io {
         /// The operation that failed.
@@ -94,7 +90,7 @@ impl ApiSocket {
     }
 
     /// Whether the path still refers to this socket. A cleanup of the directory may have removed it.
-    pub(super) fn has_its_name(&self) -> bool {
+    pub(super) fn is_at_path(&self) -> bool {
         self.file.is_at(&self.path)
     }
 

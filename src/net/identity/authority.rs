@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signed_certificate_says_who_and_in_which_cluster() {
+    fn a_signed_certificate_names_its_subject_and_cluster() {
         let (authority, key) = (authority(), PrivateKey::generate());
         let node = authority.sign(&key.request(), NodeId(7), &NodeName::new("n1").unwrap()).unwrap();
         let bearer = Bearer { cluster: ClusterId(0xabcd), subject: Subject::Node(NodeId(7)) };
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_request_asks_for_is_ignored() {
+    fn requested_names_and_extensions_are_ignored() {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::new(vec!["n1.000000000000abcd.pkgctl".to_string()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_comes_back_from_its_pem_and_still_signs() {
+    fn a_ca_loaded_from_pem_can_sign() {
         let made = authority();
         let loaded = Authority::load(ClusterId(0xabcd), made.certificate_pem(), &made.key_pem()).unwrap();
         let request = PrivateKey::generate().request();

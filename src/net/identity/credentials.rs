@@ -139,7 +139,7 @@ fn check_signature(
 ) -> Result<(), rustls::Error> {
     let mut roots = RootCertStore::empty();
     roots.add(authority.clone().into_owned())?;
-    let day = tls::first_day(certificate).map_err(rustls::Error::General)?;
+    let day = tls::valid_from(certificate).map_err(rustls::Error::General)?;
     match subject {
         Subject::Node(_) => {
             let parsed = ParsedCertificate::try_from(certificate)?;
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_no_identity() {
+    fn the_ca_certificate_is_not_a_valid_identity() {
         let ours = Authority::create(ClusterId(1), "a").unwrap();
         assert!(Credentials::parse(ours.certificate_pem(), &ours.key_pem(), ours.certificate_pem()).is_err());
     }

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_private_and_comes_back() {
+    fn a_stored_identity_is_private_and_can_be_loaded() {
         let dir = tempfile::tempdir().unwrap();
         let identity = joined(dir.path());
         assert_eq!(mode(&identity.dir), 0o700);

@@ -68,16 +68,10 @@ pub enum IdentityError {
         "{missing} is missing although {present} exists; restore the missing file. Otherwise move the state directory \
          away, run `pkgctl cluster remove` for this node on another member, and join this node again"
     )]
-    Incomplete {
-        present: PathBuf,
-        missing: PathBuf,
-    },
+    Incomplete { present: PathBuf, missing: PathBuf },
     /// A certificate is malformed or does not match the key or CA.
     #[error("the {which} is not usable: {why}")]
-    Certificate {
-        which: &'static str,
-        why: String,
-    },
+    Certificate { which: &'static str, why: String },
     /// A private key is malformed.
     #[error("the private key is not usable: {why}")]
     Key {
@@ -86,9 +80,7 @@ pub enum IdentityError {
     },
     /// A certificate request is not acceptable.
     #[error("the certificate request is not usable: {why}")]
-    Request {
-        why: String,
-    },
+    Request { why: String },
 }
 
 /// The node or operator that a certificate identifies.
@@ -165,7 +157,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn names_come_back(id in any::<u64>(), cluster in any::<u64>(), client in "[a-z0-9]([a-z0-9-]{0,40}[a-z0-9])?") {
+        fn names_round_trip(id in any::<u64>(), cluster in any::<u64>(), client in "[a-z0-9]([a-z0-9-]{0,40}[a-z0-9])?") {
             for subject in [Subject::Node(NodeId(id)), Subject::Client(ClientName::new(client.clone()).unwrap())] {
                 let bearer = Bearer { cluster: ClusterId(cluster), subject };
                 prop_assert_eq!(Bearer::parse(&bearer.dns_name()), Some(bearer));
@@ -179,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_read_only_as_it_is_written() {
+    fn non_canonical_names_are_rejected() {
         for name in [
             "n07.000000000000abcd.pkgctl",
             "n7.abcd.pkgctl",

@@ -10,10 +10,10 @@ use tokio::time::{sleep, timeout};
 
 use super::proof::{BYTES, Purpose, Side, Transcript};
 use super::{
-    IN_NO_CLUSTER, Invitation, JOIN_TIME_MAX, MESSAGE_MAX_BYTES, Newcomer, SharedSecret, TOKEN_TIME_MAX, ToCaller,
-    ToListener, VERSION, WORD_TIME_MAX, out_of_turn,
+    IN_NO_CLUSTER, Invitation, JOIN_TIME_MAX, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX, Newcomer, SharedSecret,
+    TOKEN_TIME_MAX, ToCaller, ToListener, VERSION, out_of_turn,
 };
-use crate::net::join::{ASK_AGAIN_AFTER, ASK_AGAIN_MAX, TalkError, hear, say};
+use crate::net::join::{BUSY_ATTEMPTS_MAX, BUSY_RETRY_DELAY, TalkError, receive_message, send_message};
 use crate::net::tls::{self, ClientStream, Service, TlsError};
 use crate::net::token::{BadToken, JoinToken};
 use crate::net::{random, sockets};
@@ -26,60 +26,35 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 pub enum IntroductionError {
     /// The connection failed, so the peer's state is unknown.
     #[error("cannot reach {address}: {why}")]
-    Unreachable {
-        address: SocketAddr,
-        why: String,
-    },
+    Unreachable { address: SocketAddr, why: String },
     /// The connection was refused.
     #[error("nothing is listening on {address}")]
-    NobodyListens {
-        address: SocketAddr,
-    },
+    NobodyListens { address: SocketAddr },
     /// The TCP connection succeeded, but the handshake timed out. The peer may be frozen.
     #[error("{address} is unresponsive: no handshake within {CONNECT_TIME_MAX:?}")]
-    Silent {
-        address: SocketAddr,
-    },
+    Silent { address: SocketAddr },
     /// The peer is a node that is not in a cluster.
     #[error("{address} refused: {IN_NO_CLUSTER}")]
-    InNoCluster {
-        address: SocketAddr,
-    },
+    InNoCluster { address: SocketAddr },
     /// Another service uses the port.
     #[error("{address} is not a pkgctl cluster port: {why}")]
-    NotOurs {
-        address: SocketAddr,
-        why: String,
-    },
+    NotOurs { address: SocketAddr, why: String },
     /// The peer has a different secret, or the connection is being intercepted.
     #[error(
         "the peer at {address} did not prove that it has this node's secret, so neither the secret nor a join token was sent to it: compare \
          the output of `pkgctl cluster secret` on both nodes; if it matches, another host is impersonating the peer"
     )]
-    Unproved {
-        address: SocketAddr,
-    },
+    Unproved { address: SocketAddr },
     /// The peer had no free slot on any attempt.
     #[error("{address} is busy with other joining nodes: try again in a moment")]
-    Busy {
-        address: SocketAddr,
-    },
+    Busy { address: SocketAddr },
     #[error("{address} refused: {why}")]
-    Refused {
-        address: SocketAddr,
-        why: String,
-    },
+    Refused { address: SocketAddr, why: String },
     /// The peer stopped responding or sent an invalid message.
     #[error("the exchange with {address} was interrupted: {why}")]
-    BrokeOff {
-        address: SocketAddr,
-        why: TalkError,
-    },
+    BrokeOff { address: SocketAddr, why: TalkError },
     #[error("{address} returned an invalid join token: {why}")]
-    Token {
-        address: SocketAddr,
-        why: BadToken,
-    },
+    Token { address: SocketAddr, why: BadToken },
 }
 
 /// The destination of an introduction, and optionally its source address.
@@ -96,9 +71,9 @@ pub struct Knock {
 /// # Errors
 /// [`IntroductionError`].
 pub async fn ask_for_token(knock: Knock, secret: &SharedSecret) -> Result<JoinToken, IntroductionError> {
-    for _ in 0..ASK_AGAIN_MAX {
+    for _ in 0..BUSY_ATTEMPTS_MAX {
         match ask_once(knock, secret).await {
-            Err(IntroductionError::Busy { .. }) => sleep(ASK_AGAIN_AFTER).await,
+            Err(IntroductionError::Busy { .. }) => sleep(BUSY_RETRY_DELAY).await,
             outcome => return outcome,
         }
     }
@@ -115,7 +90,7 @@ async fn ask_once(knock: Knock, secret: &SharedSecret) -> Result<JoinToken, Intr
             Proved::Refused(why) => return Ok(Err(refused(address, why))),
             Proved::Busy => return Ok(Err(IntroductionError::Busy { address })),
         }
-        match hear(&mut stream, MESSAGE_MAX_BYTES, TOKEN_TIME_MAX + WORD_TIME_MAX).await? {
+        match receive_message(&mut stream, MESSAGE_MAX_BYTES, TOKEN_TIME_MAX + MESSAGE_TIME_MAX).await? {
             ToCaller::Token { token } => Ok(token.parse().map_err(|why| IntroductionError::Token { address, why })),
             ToCaller::Refused { why } => Ok(Err(refused(address, why))),
             ToCaller::Challenge { .. } | ToCaller::Proof { .. } | ToCaller::Busy {} | ToCaller::Joined(_) => {
@@ -151,8 +126,8 @@ pub async fn invite<E>(
     }
     let message = ToListener::Invitation(invitation().await?);
     let talk = async {
-        say(&mut stream, &message).await?;
-        match hear(&mut stream, MESSAGE_MAX_BYTES, JOIN_TIME_MAX).await? {
+        send_message(&mut stream, &message).await?;
+        match receive_message(&mut stream, MESSAGE_MAX_BYTES, JOIN_TIME_MAX).await? {
             ToCaller::Joined(newcomer) => Ok(Ok(newcomer)),
             ToCaller::Refused { why } => Ok(Err(IntroductionError::Refused { address, why })),
             ToCaller::Challenge { .. } | ToCaller::Proof { .. } | ToCaller::Token { .. } | ToCaller::Busy {} => {
@@ -219,16 +194,16 @@ pub(super) async fn prove(
     secret: &SharedSecret,
 ) -> Result<Proved, TalkError> {
     let caller = random::bytes();
-    say(stream, &ToListener::Hello { version: VERSION, purpose, nonce: caller }).await?;
-    let listener = match hear(stream, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await? {
+    send_message(stream, &ToListener::Hello { version: VERSION, purpose, nonce: caller }).await?;
+    let listener = match receive_message(stream, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await? {
         ToCaller::Challenge { nonce } => nonce,
         ToCaller::Refused { why } => return Ok(Proved::Refused(why)),
         ToCaller::Busy {} => return Ok(Proved::Busy),
         ToCaller::Proof { .. } | ToCaller::Token { .. } | ToCaller::Joined(_) => return out_of_turn(),
     };
     let transcript = Transcript { purpose, channel, caller, listener };
-    say(stream, &ToListener::Proof { mac: transcript.prove(secret, Side::Caller) }).await?;
-    match hear(stream, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await? {
+    send_message(stream, &ToListener::Proof { mac: transcript.prove(secret, Side::Caller) }).await?;
+    match receive_message(stream, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await? {
         ToCaller::Proof { mac } if transcript.proves(secret, Side::Listener, &mac) => Ok(Proved::Both),
         ToCaller::Proof { .. } => Ok(Proved::Not),
         ToCaller::Refused { why } => Ok(Proved::Refused(why)),

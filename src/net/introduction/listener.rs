@@ -9,10 +9,10 @@ use tokio::time::timeout;
 
 use super::proof::{BYTES, Purpose, Side, Transcript};
 use super::{
-    IN_NO_CLUSTER, Invitation, MESSAGE_MAX_BYTES, Newcomer, OTHER_SECRET, SharedSecret, TOKEN_TIME_MAX, ToCaller,
-    ToListener, VERSION, WORD_TIME_MAX, out_of_turn,
+    IN_NO_CLUSTER, Invitation, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX, Newcomer, OTHER_SECRET, SharedSecret,
+    TOKEN_TIME_MAX, ToCaller, ToListener, VERSION, out_of_turn,
 };
-use crate::net::join::{TalkError, hear, say};
+use crate::net::join::{TalkError, receive_message, send_message};
 use crate::net::random;
 
 /// Supplies a member's shared secret and join tokens. The agent implements it.
@@ -49,14 +49,14 @@ pub async fn serve_asker<T: Tokens>(
         Ok(token) => (ToCaller::Token { token }, None),
         Err(why) => (ToCaller::Refused { why: why.clone() }, Some(why)),
     };
-    say(stream, &answer).await?;
+    send_message(stream, &answer).await?;
     Ok(refused)
 }
 
 /// Reads the caller's first message and replies `Busy`, so that it retries.
 pub async fn put_off(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), TalkError> {
-    hear::<ToListener>(stream, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await?;
-    say(stream, &ToCaller::Busy {}).await
+    receive_message::<ToListener>(stream, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await?;
+    send_message(stream, &ToCaller::Busy {}).await
 }
 
 /// The result of authenticating an inviter.
@@ -80,18 +80,18 @@ pub async fn serve_inviter(
     if let Some(why) = prove(stream, channel, Purpose::Invite, secret).await? {
         return Ok(Invited::Not(why));
     }
-    match hear(stream, MESSAGE_MAX_BYTES, TOKEN_TIME_MAX).await? {
+    match receive_message(stream, MESSAGE_MAX_BYTES, TOKEN_TIME_MAX).await? {
         ToListener::Invitation(invitation) => Ok(Invited::Here(invitation)),
         ToListener::Hello { .. } | ToListener::Proof { .. } => out_of_turn(),
     }
 }
 
 /// Sends the result of the join to the inviter.
-pub(super) async fn tell(
+pub(super) async fn send_outcome(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     outcome: Result<Newcomer, String>,
 ) -> Result<(), TalkError> {
-    say(stream, &outcome.map_or_else(|why| ToCaller::Refused { why }, ToCaller::Joined)).await
+    send_message(stream, &outcome.map_or_else(|why| ToCaller::Refused { why }, ToCaller::Joined)).await
 }
 
 /// Exchanges proofs, starting with the caller's. On failure, sends a refusal and returns the reason.
@@ -101,32 +101,33 @@ async fn prove(
     serves: Purpose,
     secret: Result<Option<SharedSecret>, String>,
 ) -> Result<Option<String>, TalkError> {
-    let ToListener::Hello { version, purpose, nonce: caller } = hear(stream, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await?
+    let ToListener::Hello { version, purpose, nonce: caller } =
+        receive_message(stream, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await?
     else {
         return out_of_turn();
     };
-    let secret = match usable(version, purpose, serves, secret) {
+    let secret = match check_hello(version, purpose, serves, secret) {
         Ok(secret) => secret,
-        Err((told, own)) => {
-            say(stream, &ToCaller::Refused { why: told }).await?;
-            return Ok(Some(own));
+        Err((for_caller, for_log)) => {
+            send_message(stream, &ToCaller::Refused { why: for_caller }).await?;
+            return Ok(Some(for_log));
         }
     };
     let transcript = Transcript { purpose, channel, caller, listener: random::bytes() };
-    say(stream, &ToCaller::Challenge { nonce: transcript.listener }).await?;
-    let ToListener::Proof { mac } = hear(stream, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await? else {
+    send_message(stream, &ToCaller::Challenge { nonce: transcript.listener }).await?;
+    let ToListener::Proof { mac } = receive_message(stream, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await? else {
         return out_of_turn();
     };
     if !transcript.proves(&secret, Side::Caller, &mac) {
-        say(stream, &ToCaller::Refused { why: OTHER_SECRET.to_owned() }).await?;
+        send_message(stream, &ToCaller::Refused { why: OTHER_SECRET.to_owned() }).await?;
         return Ok(Some("the peer does not have this node's secret".to_owned()));
     }
-    say(stream, &ToCaller::Proof { mac: transcript.prove(&secret, Side::Listener) }).await?;
+    send_message(stream, &ToCaller::Proof { mac: transcript.prove(&secret, Side::Listener) }).await?;
     Ok(None)
 }
 
 /// Validates the hello and returns the secret. An error has one message for the caller and one for the local log.
-fn usable(
+fn check_hello(
     version: u32,
     purpose: Purpose,
     serves: Purpose,

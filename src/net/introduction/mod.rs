@@ -45,7 +45,7 @@ pub const TIME_MIN: Duration = super::listener::JOIN_TIME_MIN;
 /// The message size limit. The largest message has a token and a name.
 const MESSAGE_MAX_BYTES: usize = 4 << 10;
 /// How long either side waits for the next message.
-const WORD_TIME_MAX: Duration = Duration::from_secs(5);
+const MESSAGE_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a member may take to put a token into the log.
 const TOKEN_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long an invited node may take to join.
@@ -63,9 +63,7 @@ pub enum ToListener {
         nonce: [u8; BYTES],
     },
     /// Proves that the caller has the secret.
-    Proof {
-        mac: [u8; BYTES],
-    },
+    Proof { mac: [u8; BYTES] },
     /// Join with this token.
     Invitation(Invitation),
 }
@@ -75,17 +73,11 @@ pub enum ToListener {
 #[serde(rename_all = "snake_case")]
 pub enum ToCaller {
     /// The listener's nonce, which the proofs must cover.
-    Challenge {
-        nonce: [u8; BYTES],
-    },
+    Challenge { nonce: [u8; BYTES] },
     /// Proves that the listener has the secret.
-    Proof {
-        mac: [u8; BYTES],
-    },
+    Proof { mac: [u8; BYTES] },
     /// The requested join token.
-    Token {
-        token: String,
-    },
+    Token { token: String },
     /// Too many introductions are in progress. The request was not examined.
     Busy {},
     /// The invited node has joined.

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_the_secret_proves_it() {
+    fn a_proof_with_the_same_secret_verifies() {
         for side in SIDES {
             assert!(transcript().proves(&secret(9), side, &transcript().prove(&secret(9), side)));
         }
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_that_is_sent_back_proves_nothing_for_either_purpose() {
+    fn a_proof_is_valid_only_for_its_purpose_and_side() {
         let made = |purpose, side| Transcript { purpose, ..transcript() }.prove(&secret(9), side);
         let all = [Purpose::Join, Purpose::Invite].map(|purpose| SIDES.map(|side| (purpose, side))).concat();
         for (at, (purpose, side)) in all.iter().enumerate() {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_from_another_connection_or_an_earlier_talk_proves_nothing() {
+    fn a_relayed_or_replayed_proof_is_rejected() {
         // A different certificate changes the handshake, and so the exported keying material.
         let others = [
             Transcript { channel: [7; BYTES], ..transcript() },
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_counts_whole_or_not_at_all() {
+    fn a_truncated_or_altered_proof_is_rejected() {
         let proof = transcript().prove(&secret(9), Side::Caller);
         for length in 0..BYTES {
             assert!(!transcript().proves(&secret(9), Side::Caller, &proof[..length]));

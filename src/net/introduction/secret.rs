@@ -40,17 +40,12 @@ pub enum SecretError {
          that runs pkgctl; if it may have been read, create a new one with `pkgctl cluster secret --renew` and copy it \
          to every node"
     )]
-    Exposed {
-        path: PathBuf,
-        why: String,
-    },
+    Exposed { path: PathBuf, why: String },
     #[error(
         "{path} does not contain a complete pkgctl secret: copy the file again from the node where `pkgctl cluster \
          secret` created it"
     )]
-    Damaged {
-        path: PathBuf,
-    },
+    Damaged { path: PathBuf },
     #[error("cannot {what} {path}: {source}")]
     Io {
         /// The operation that failed.
@@ -184,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_comes_back_from_its_file_which_nobody_else_can_read() {
+    fn a_secret_round_trips_through_a_private_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etc/pkgctl/secret");
         assert!(SharedSecret::read(&path).unwrap().is_none() && !is_there(&path));

@@ -11,7 +11,7 @@ use tokio_rustls::TlsAcceptor;
 use super::caller::{Proved, prove};
 use super::proof::{Side, Transcript};
 use super::*;
-use crate::net::join::{hear, say};
+use crate::net::join::{receive_message, send_message};
 use crate::net::tls::{self, Service};
 use crate::net::token::JoinToken;
 
@@ -67,7 +67,7 @@ async fn between(member: &Member, ours: SharedSecret, theirs: [u8; BYTES]) -> (P
 }
 
 #[tokio::test]
-async fn who_has_the_secret_is_proved_to_and_gets_a_token() {
+async fn a_caller_with_the_secret_gets_a_proof_and_a_token() {
     let member = Member::with(Some(secret()));
     let (proved, refused) = between(&member, secret(), HERE).await;
     assert!(matches!(proved, Proved::Both) && refused.is_none());
@@ -95,18 +95,21 @@ async fn a_listener_without_the_secret_learns_nothing_that_helps_it() {
     for reflected in [true, false] {
         let (mut caller, mut listener) = duplex(1 << 16);
         let listening = async {
-            let ToListener::Hello { nonce, .. } = hear(&mut listener, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await.unwrap()
+            let ToListener::Hello { nonce, .. } =
+                receive_message(&mut listener, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await.unwrap()
             else {
                 panic!("no hello")
             };
             // Even with identical nonces, the caller's proof is not valid for the listener.
-            say(&mut listener, &ToCaller::Challenge { nonce }).await.unwrap();
-            let ToListener::Proof { mac } = hear(&mut listener, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await.unwrap() else {
+            send_message(&mut listener, &ToCaller::Challenge { nonce }).await.unwrap();
+            let ToListener::Proof { mac } =
+                receive_message(&mut listener, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await.unwrap()
+            else {
                 panic!("no proof")
             };
             let earlier = Transcript { purpose: Purpose::Join, channel: HERE, caller: [4; BYTES], listener: nonce };
             let heard = earlier.prove(&secret(), Side::Listener);
-            say(&mut listener, &ToCaller::Proof { mac: if reflected { mac } else { heard } }).await.unwrap();
+            send_message(&mut listener, &ToCaller::Proof { mac: if reflected { mac } else { heard } }).await.unwrap();
         };
         let ours = secret();
         let (proved, ()) = tokio::join!(prove(&mut caller, HERE, Purpose::Join, &ours), listening);
@@ -115,21 +118,23 @@ async fn a_listener_without_the_secret_learns_nothing_that_helps_it() {
 }
 
 #[tokio::test]
-async fn a_proof_that_was_recorded_opens_nothing_later() {
+async fn a_replayed_proof_gets_no_token() {
     let member = Member::with(Some(secret()));
     let (mut caller, mut listener) = duplex(1 << 16);
     let replaying = async {
-        say(&mut caller, &ToListener::Hello { version: VERSION, purpose: Purpose::Join, nonce: [3; BYTES] })
+        send_message(&mut caller, &ToListener::Hello { version: VERSION, purpose: Purpose::Join, nonce: [3; BYTES] })
             .await
             .unwrap();
-        let ToCaller::Challenge { nonce } = hear(&mut caller, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await.unwrap() else {
+        let ToCaller::Challenge { nonce } =
+            receive_message(&mut caller, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await.unwrap()
+        else {
             panic!("no challenge")
         };
         let earlier = Transcript { purpose: Purpose::Join, channel: HERE, caller: [3; BYTES], listener: [5; BYTES] };
         assert_ne!(nonce, earlier.listener);
         let mac = earlier.prove(&secret(), Side::Caller);
-        say(&mut caller, &ToListener::Proof { mac }).await.unwrap();
-        hear::<ToCaller>(&mut caller, MESSAGE_MAX_BYTES, WORD_TIME_MAX).await.unwrap()
+        send_message(&mut caller, &ToListener::Proof { mac }).await.unwrap();
+        receive_message::<ToCaller>(&mut caller, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await.unwrap()
     };
     let (served, heard) = tokio::join!(serve_asker(&mut listener, HERE, there(), &member), replaying);
     assert!(served.unwrap().is_some() && matches!(heard, ToCaller::Refused { .. }));
@@ -137,7 +142,7 @@ async fn a_proof_that_was_recorded_opens_nothing_later() {
 }
 
 #[tokio::test]
-async fn words_out_of_turn_another_version_and_another_purpose_end_the_talk() {
+async fn a_wrong_version_purpose_or_message_ends_the_exchange() {
     let member = Member::with(Some(secret()));
     let hello = |version, purpose| ToListener::Hello { version, purpose, nonce: [3; BYTES] };
     for (first, words) in [
@@ -145,12 +150,12 @@ async fn words_out_of_turn_another_version_and_another_purpose_end_the_talk() {
         (hello(VERSION, Purpose::Invite), "already in a cluster"),
     ] {
         let (mut caller, mut listener) = duplex(1 << 16);
-        say(&mut caller, &first).await.unwrap();
+        send_message(&mut caller, &first).await.unwrap();
         let served = serve_asker(&mut listener, HERE, there(), &member).await.unwrap();
         assert!(served.is_some_and(|why| why.contains(words)), "{words}");
     }
     let (mut caller, mut listener) = duplex(1 << 16);
-    say(&mut caller, &ToListener::Proof { mac: [0; BYTES] }).await.unwrap();
+    send_message(&mut caller, &ToListener::Proof { mac: [0; BYTES] }).await.unwrap();
     assert!(matches!(serve_asker(&mut listener, HERE, there(), &member).await, Err(TalkError::OutOfTurn)));
     assert_eq!(member.given(), 0);
 }
@@ -162,7 +167,7 @@ async fn accept(listener: &TcpListener) -> tls::ServerStream {
 }
 
 #[tokio::test]
-async fn who_stands_in_between_with_a_certificate_of_its_own_gets_neither_proof_nor_token() {
+async fn a_man_in_the_middle_gets_neither_proof_nor_token() {
     let member = Member::with(Some(secret()));
     let (real, between) =
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
@@ -256,7 +261,7 @@ async fn guest(refuses: bool) -> Guest {
 }
 
 #[tokio::test]
-async fn an_invited_node_has_its_port_for_the_join_and_says_what_came_of_it() {
+async fn an_invited_node_frees_its_port_for_the_join_and_reports_the_result() {
     let guest = guest(false).await;
     assert_eq!(invited(guest.clone(), &secret()).await.unwrap(), newcomer());
     let refuses = self::guest(true).await;
@@ -266,7 +271,7 @@ async fn an_invited_node_has_its_port_for_the_join_and_says_what_came_of_it() {
 }
 
 #[tokio::test]
-async fn nobody_is_invited_by_another_secret() {
+async fn an_invitation_with_another_secret_is_refused() {
     let guest = guest(false).await;
     let refused = invited(guest.clone(), &SharedSecret::of([8; BYTES])).await.unwrap_err();
     assert!(matches!(refused, IntroductionError::Refused { .. }), "{refused}");
@@ -274,7 +279,7 @@ async fn nobody_is_invited_by_another_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn whoever_wants_the_port_has_it_however_often_and_whenever() {
+async fn the_listener_always_releases_the_port_for_a_join() {
     let guest = guest(false).await;
     let (waiting, address) = (guest.waiting.clone(), guest.address);
     let serving = tokio::spawn({
@@ -286,7 +291,7 @@ async fn whoever_wants_the_port_has_it_however_often_and_whenever() {
         for _ in 0..round % 7 {
             tokio::task::yield_now().await;
         }
-        let free = tokio::time::timeout(WORD_TIME_MAX, waiting.free()).await.expect("the listener gives way");
+        let free = tokio::time::timeout(MESSAGE_TIME_MAX, waiting.free()).await.expect("the listener gives way");
         TcpListener::bind(address).await.expect("nobody listens there");
         drop(free);
     }

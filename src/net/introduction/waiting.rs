@@ -14,16 +14,16 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::listener::{Invited, put_off, serve_inviter, tell};
+use super::listener::{Invited, put_off, send_outcome, serve_inviter};
 use super::{Invitation, Newcomer, SharedSecret, TIME_MIN, channel};
-use crate::net::crowd::{Crowd, Seat};
-use crate::net::listener::{HANDSHAKE_TIME_MAX, HANDSHAKES_PER_SOURCE, Places};
+use crate::net::listener::{HANDSHAKE_TIME_MAX, HANDSHAKES_PER_SOURCE, JoinSlots};
 use crate::net::refusals::{Refusals, TELL_EVERY};
 use crate::net::sockets;
+use crate::net::source_limit::{SourceLimit, SourcePermit};
 use crate::net::tls::{self, ServerStream};
 
 /// How often to check for the secret, and to retry a port that is in use.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CONNECTIONS_MAX: usize = 256;
 const BACKLOG: u32 = 16;
 
@@ -59,21 +59,21 @@ pub struct Waiting {
 /// Reserves the port for a join until it is dropped.
 #[derive(Debug)]
 pub struct Free {
-    _wanted: Wanted,
+    _wanted: PortRequest,
     _port: OwnedMutexGuard<()>,
 }
 
 #[derive(Debug)]
-struct Wanted(Arc<watch::Sender<usize>>);
+struct PortRequest(Arc<watch::Sender<usize>>);
 
-impl Wanted {
-    fn by_one_more(count: &Arc<watch::Sender<usize>>) -> Self {
+impl PortRequest {
+    fn register(count: &Arc<watch::Sender<usize>>) -> Self {
         count.send_modify(|wanted| *wanted += 1);
         Self(count.clone())
     }
 }
 
-impl Drop for Wanted {
+impl Drop for PortRequest {
     fn drop(&mut self) {
         self.0.send_modify(|wanted| *wanted -= 1);
     }
@@ -82,30 +82,30 @@ impl Drop for Wanted {
 impl Waiting {
     /// Waits for the listener to close, and keeps it closed until the result is dropped.
     pub async fn free(&self) -> Free {
-        let wanted = Wanted::by_one_more(&self.wanted);
+        let wanted = PortRequest::register(&self.wanted);
         Free { _wanted: wanted, _port: self.port.clone().lock_owned().await }
     }
 
     /// Listens whenever there is a secret, and joins when invited, until the future is dropped.
     pub async fn serve<I: Invitee>(&self, address: SocketAddr, invitee: I) {
-        let mut said = String::new();
+        let mut last_error = String::new();
         loop {
-            match self.turn(address, &invitee).await {
-                Ok(()) => said.clear(),
+            match self.listen_once(address, &invitee).await {
+                Ok(()) => last_error.clear(),
                 Err(why) => {
-                    if why != said {
+                    if why != last_error {
                         tracing::warn!("cannot accept invitations: {why}");
                     }
-                    said = why;
-                    sleep(LOOK_EVERY).await;
+                    last_error = why;
+                    sleep(CHECK_EVERY).await;
                 }
             }
         }
     }
 
-    async fn turn<I: Invitee>(&self, address: SocketAddr, invitee: &I) -> Result<(), String> {
+    async fn listen_once<I: Invitee>(&self, address: SocketAddr, invitee: &I) -> Result<(), String> {
         if invitee.secret()?.is_none() {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_EVERY).await;
             return Ok(());
         }
         let mut wanted = self.wanted.subscribe();
@@ -125,8 +125,8 @@ impl Waiting {
         let Some((mut stream, there, invitation)) = invited else { return Ok(()) };
         tracing::info!("invited by {there}");
         let outcome = invitee.join(invitation).await;
-        let told = outcome.as_ref().map(|(newcomer, _)| *newcomer).map_err(Clone::clone);
-        if let Err(e) = tell(&mut stream, told).await {
+        let reply = outcome.as_ref().map(|(newcomer, _)| *newcomer).map_err(Clone::clone);
+        if let Err(e) = send_outcome(&mut stream, reply).await {
             tracing::debug!("cannot report the result to the inviting node at {there}: {e}");
         }
         match outcome {
@@ -143,9 +143,9 @@ impl Waiting {
 }
 
 async fn until_no_secret<I: Invitee>(invitee: &I) {
-    let mut looks = interval(LOOK_EVERY);
+    let mut checks = interval(CHECK_EVERY);
     while matches!(invitee.secret(), Ok(Some(_))) {
-        looks.tick().await;
+        checks.tick().await;
     }
 }
 
@@ -155,20 +155,23 @@ async fn invitation<I: Invitee>(
     tls: Arc<ServerConfig>,
     invitee: &I,
 ) -> (ServerStream, SocketAddr, Invitation) {
-    let (entrance, places, refusals) = (Crowd::new(HANDSHAKES_PER_SOURCE), Places::default(), Refusals::default());
-    let mut tell = interval(TELL_EVERY);
+    let (handshakes, slots, refusals) =
+        (SourceLimit::new(HANDSHAKES_PER_SOURCE), JoinSlots::default(), Refusals::default());
+    let mut summary = interval(TELL_EVERY);
     let mut open = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                let Ok((stream, there)) = accepted else { sleep(LOOK_EVERY).await; continue };
-                let pass = entrance.enter(there.ip()).filter(|_| open.len() < CONNECTIONS_MAX);
-                let Some(pass) = pass else {
+                let Ok((stream, there)) = accepted else { sleep(CHECK_EVERY).await; continue };
+                let handshake_permit = handshakes.try_acquire(there.ip()).filter(|_| open.len() < CONNECTIONS_MAX);
+                let Some(handshake_permit) = handshake_permit else {
                     refusals.add(there, "connection dropped: too many connections are open");
                     continue;
                 };
-                let (tls, secret, places) = (tls.clone(), invitee.secret(), places.clone());
-                open.spawn(async move { (hear((stream, there, pass), tls, secret, &places).await, there) });
+                let (tls, secret, slots) = (tls.clone(), invitee.secret(), slots.clone());
+                open.spawn(async move {
+                    (serve_connection((stream, there, handshake_permit), tls, secret, &slots).await, there)
+                });
             }
             Some(ended) = open.join_next() => match ended {
                 Ok((Ok((stream, invitation)), there)) => return (stream, there, invitation),
@@ -176,27 +179,27 @@ async fn invitation<I: Invitee>(
                 // The panic hook has reported the panic, which affects only that connection.
                 Err(_) => {}
             },
-            _ = tell.tick() => refusals.tell(TELL_EVERY),
+            _ = summary.tick() => refusals.tell(TELL_EVERY),
         }
     }
 }
 
 /// Serves one connection. It counts against the handshake limit until it gets a join slot or is told to retry.
-async fn hear(
-    (stream, there, pass): (TcpStream, SocketAddr, Seat),
+async fn serve_connection(
+    (stream, there, handshake_permit): (TcpStream, SocketAddr, SourcePermit),
     tls: Arc<ServerConfig>,
     secret: Result<Option<SharedSecret>, String>,
-    places: &Places,
+    slots: &JoinSlots,
 ) -> Result<(ServerStream, Invitation), String> {
     sockets::tune(&stream).map_err(|e| e.to_string())?;
     let accepted = timeout(HANDSHAKE_TIME_MAX, TlsAcceptor::from(tls).accept(stream)).await;
     let accepted = accepted.map_err(|_| format!("no handshake within {HANDSHAKE_TIME_MAX:?}"))?;
     let mut stream = accepted.map_err(|e| tls::explain(&e))?;
-    let Some(_place) = places.take(there.ip()) else {
+    let Some(_slot) = slots.take(there.ip()) else {
         let _ = put_off(&mut stream).await;
         return Err("too many invitations are in progress".to_owned());
     };
-    drop(pass);
+    drop(handshake_permit);
     let channel = channel(stream.get_ref().1).map_err(|e| e.to_string())?;
     let why = match serve_inviter(&mut stream, channel, secret).await {
         Ok(Invited::Here(invitation)) => return Ok((stream, invitation)),

@@ -10,8 +10,8 @@ use tokio::time::{interval, sleep, timeout};
 
 use super::ports::{REPEAT_EVERY, answer_tcp, answer_udp};
 use super::{
-    ADMIT_TIME_MAX, ANSWER_MAX_BYTES, ASK_AGAIN_AFTER, ASK_AGAIN_MAX, JoinRequest, PROOF_TIME_MAX, TalkError, ToJoiner,
-    ToMember, Welcome, hear, say,
+    ADMIT_TIME_MAX, ANSWER_MAX_BYTES, BUSY_ATTEMPTS_MAX, BUSY_RETRY_DELAY, JoinRequest, PROOF_TIME_MAX, TalkError,
+    ToJoiner, ToMember, Welcome, receive_message, send_message,
 };
 use crate::engine::{Level, Nonce};
 use crate::net::identity::Subject;
@@ -47,24 +47,16 @@ pub enum JoinError {
          open between the two nodes",
         .address.port()
     )]
-    Member {
-        address: SocketAddr,
-        why: String,
-    },
+    Member { address: SocketAddr, why: String },
     /// The member stopped responding or sent an invalid message.
     #[error(
         "the exchange with the member at {address} was interrupted: {why}. Join again with the same token: if this \
          node was already added, it gets the same id"
     )]
-    BrokeOff {
-        address: SocketAddr,
-        why: TalkError,
-    },
+    BrokeOff { address: SocketAddr, why: TalkError },
     /// The member had no free join slot on any attempt.
     #[error("the member at {address} is busy with other joining nodes: join again with the same token")]
-    Busy {
-        address: SocketAddr,
-    },
+    Busy { address: SocketAddr },
     /// The member's reason for refusing.
     #[error("{0}")]
     Refused(String),
@@ -74,9 +66,9 @@ pub enum JoinError {
 }
 
 /// Why the member did not accept the request.
-enum No {
+enum Refusal {
     Busy,
-    Why(String),
+    Reason(String),
 }
 
 /// The parameters of a join.
@@ -103,9 +95,9 @@ pub struct Joiner {
 impl Joiner {
     /// Requests to join, and answers the member's probes meanwhile. Both ports are free again when it returns.
     pub async fn join(self) -> Result<Welcome, JoinError> {
-        for _ in 0..ASK_AGAIN_MAX {
+        for _ in 0..BUSY_ATTEMPTS_MAX {
             match self.join_once().await {
-                Err(JoinError::Busy { .. }) => sleep(ASK_AGAIN_AFTER).await,
+                Err(JoinError::Busy { .. }) => sleep(BUSY_RETRY_DELAY).await,
                 outcome => return outcome,
             }
         }
@@ -130,14 +122,14 @@ impl Joiner {
         let mut stream = connected.map_err(|why| JoinError::Member { address: member, why })?;
         let proof = random::nonce();
         let welcome = tokio::select! {
-            outcome = self.talk(&mut stream, &socket, proof) => {
+            outcome = self.exchange(&mut stream, &socket, proof) => {
                 outcome.map_err(|why| JoinError::BrokeOff { address: member, why })?
             }
             source = answer_tcp(&listener, proof) => return Err(taken("tcp")(source)),
         };
-        let welcome = welcome.map_err(|no| match no {
-            No::Busy => JoinError::Busy { address: member },
-            No::Why(why) => JoinError::Refused(why),
+        let welcome = welcome.map_err(|refusal| match refusal {
+            Refusal::Busy => JoinError::Busy { address: member },
+            Refusal::Reason(why) => JoinError::Refused(why),
         })?;
         self.check(&welcome, &stream).map_err(JoinError::Answer)?;
         Ok(welcome)
@@ -150,31 +142,31 @@ impl Joiner {
         tls::connect(tls, Service::Join, stream).await.map_err(|e| e.to_string())
     }
 
-    async fn talk(
+    async fn exchange(
         &self,
         stream: &mut ClientStream,
         socket: &Datagrams,
         proof: Nonce,
-    ) -> Result<Result<Welcome, No>, TalkError> {
-        say(stream, &ToMember::Ask(self.request(proof))).await?;
-        let (keeper, ping) = match hear(stream, ANSWER_MAX_BYTES, FIRST_ANSWER_TIME_MAX).await? {
+    ) -> Result<Result<Welcome, Refusal>, TalkError> {
+        send_message(stream, &ToMember::Ask(self.request(proof))).await?;
+        let (keeper, ping) = match receive_message(stream, ANSWER_MAX_BYTES, FIRST_ANSWER_TIME_MAX).await? {
             ToJoiner::Probe { keeper, ping } => (keeper, ping),
-            ToJoiner::Refused { why } => return Ok(Err(No::Why(why))),
-            ToJoiner::Busy {} => return Ok(Err(No::Busy)),
+            ToJoiner::Refused { why } => return Ok(Err(Refusal::Reason(why))),
+            ToJoiner::Busy {} => return Ok(Err(Refusal::Busy)),
             ToJoiner::Welcome(_) => return Err(TalkError::OutOfTurn),
         };
-        let pong = timeout(PROOF_TIME_MAX, ask_keeper(socket, keeper, &ping, proof)).await;
+        let pong = timeout(PROOF_TIME_MAX, ping_keeper(socket, keeper, &ping, proof)).await;
         let pong = pong.ok().and_then(Result::ok);
-        say(stream, &ToMember::Seen { pong }).await?;
+        send_message(stream, &ToMember::Seen { pong }).await?;
         // The member may still be probing the udp port.
         let within = PROOF_TIME_MAX + ADMIT_TIME_MAX;
         let answer = tokio::select! {
-            answer = hear(stream, ANSWER_MAX_BYTES, within) => answer?,
+            answer = receive_message(stream, ANSWER_MAX_BYTES, within) => answer?,
             Err(e) = answer_udp(socket, proof, None) => return Err(TalkError::Frame(e.into())),
         };
         match answer {
             ToJoiner::Welcome(welcome) => Ok(Ok(welcome)),
-            ToJoiner::Refused { why } => Ok(Err(No::Why(why))),
+            ToJoiner::Refused { why } => Ok(Err(Refusal::Reason(why))),
             ToJoiner::Probe { .. } | ToJoiner::Busy {} => Err(TalkError::OutOfTurn),
         }
     }
@@ -212,7 +204,7 @@ impl Joiner {
 }
 
 /// Sends the signed ping until the keeper replies, and answers the member's probes meanwhile.
-async fn ask_keeper(socket: &Datagrams, keeper: SocketAddr, ping: &[u8], proof: Nonce) -> io::Result<Vec<u8>> {
+async fn ping_keeper(socket: &Datagrams, keeper: SocketAddr, ping: &[u8], proof: Nonce) -> io::Result<Vec<u8>> {
     let mut repeat = interval(REPEAT_EVERY);
     let sending = async {
         loop {

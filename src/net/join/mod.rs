@@ -35,8 +35,8 @@ pub use client::{JoinError, Joiner};
 pub use server::{put_off, serve};
 
 /// The number of attempts while a member is busy, and the delay between them.
-pub(in crate::net) const ASK_AGAIN_MAX: u32 = 40;
-pub(in crate::net) const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
+pub(in crate::net) const BUSY_ATTEMPTS_MAX: u32 = 40;
+pub(in crate::net) const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Version of this protocol.
 pub const VERSION: u32 = 1;
@@ -215,19 +215,17 @@ pub enum TalkError {
     #[error("unexpected join protocol message")]
     OutOfTurn,
     #[error("no message received within {within:?}")]
-    Silent {
-        within: Duration,
-    },
+    Silent { within: Duration },
 }
 
-pub(in crate::net) async fn say<T: Serialize>(
+pub(in crate::net) async fn send_message<T: Serialize>(
     stream: &mut (impl tokio::io::AsyncWrite + Unpin),
     message: &T,
 ) -> Result<(), TalkError> {
     Ok(frame::write(stream, 0, &codec::encode(message)).await?)
 }
 
-pub(in crate::net) async fn hear<T: DeserializeOwned>(
+pub(in crate::net) async fn receive_message<T: DeserializeOwned>(
     stream: &mut (impl tokio::io::AsyncRead + Unpin),
     limit: usize,
     within: Duration,

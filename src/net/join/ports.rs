@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_service_that_hangs_up_is_no_joiner() {
+    async fn a_service_that_closes_the_connection_fails_the_probe() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let hang_up = async {

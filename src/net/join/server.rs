@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::ports::{prove_tcp, prove_udp};
 use super::{
     ADMIT_TIME_MAX, ASK_MAX_BYTES, JoinRequest, JoinService, KeeperPort, LINKS_MAX, PROOF_TIME_MAX, TalkError,
-    ToJoiner, ToMember, VERSION, Welcome, hear, say,
+    ToJoiner, ToMember, VERSION, Welcome, receive_message, send_message,
 };
 use crate::engine::lease::Message;
 use crate::net::datagram::{self, JOINER};
@@ -29,24 +29,24 @@ pub async fn serve<J: JoinService>(
     there: SocketAddr,
     service: &J,
 ) -> Result<(), TalkError> {
-    let ToMember::Ask(ask) = hear(stream, ASK_MAX_BYTES, ASK_TIME_MAX).await? else {
+    let ToMember::Ask(ask) = receive_message(stream, ASK_MAX_BYTES, ASK_TIME_MAX).await? else {
         return Err(TalkError::OutOfTurn);
     };
-    let answer = match consider(stream, here, there, service, ask).await? {
+    let answer = match process_request(stream, here, there, service, ask).await? {
         Ok(welcome) => ToJoiner::Welcome(welcome),
         Err(why) => ToJoiner::Refused { why },
     };
-    say(stream, &answer).await
+    send_message(stream, &answer).await
 }
 
 /// Replies `Busy`, so that the joiner retries. The request is read first, because closing with unread data would reset
 /// the connection before the reply arrives.
 pub async fn put_off(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), TalkError> {
-    hear::<ToMember>(stream, ASK_MAX_BYTES, ASK_TIME_MAX).await?;
-    say(stream, &ToJoiner::Busy {}).await
+    receive_message::<ToMember>(stream, ASK_MAX_BYTES, ASK_TIME_MAX).await?;
+    send_message(stream, &ToJoiner::Busy {}).await
 }
 
-async fn consider<J: JoinService>(
+async fn process_request<J: JoinService>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     here: SocketAddr,
     there: SocketAddr,
@@ -113,12 +113,12 @@ async fn prove(
 ) -> Result<Vec<String>, TalkError> {
     let nonce = random::nonce();
     let ping = datagram::seal(&keeper.keys, keeper.cluster, JOINER, keeper.node, &Message::Ping { nonce });
-    say(stream, &ToJoiner::Probe { keeper: keeper.address, ping }).await?;
+    send_message(stream, &ToJoiner::Probe { keeper: keeper.address, ping }).await?;
     let within = PROOF_TIME_MAX * 2;
     let (tcp, udp, seen) = tokio::join!(
         prove_tcp(here, ask.address, ask.proof),
         prove_udp(here, ask.address, ask.proof),
-        hear::<ToMember>(stream, ASK_MAX_BYTES, within),
+        receive_message::<ToMember>(stream, ASK_MAX_BYTES, within),
     );
     let ToMember::Seen { pong } = seen? else { return Err(TalkError::OutOfTurn) };
     let (name, port, there) = (&ask.name, ask.address.port(), ask.address.ip());
@@ -157,9 +157,9 @@ mod tests {
     use crate::package::NodeName;
 
     /// A member that accepts one secret, has an unresponsive keeper, and panics if asked to admit a node.
-    struct Deaf;
+    struct FakeMember;
 
-    impl JoinService for Deaf {
+    impl JoinService for FakeMember {
         async fn check(&self, token_digest: &str, _: &JoinRequest) -> Result<(), String> {
             let known = token_digest == Secret::digest_of("right");
             known.then_some(()).ok_or_else(|| "the join token is unknown".into())
@@ -200,16 +200,16 @@ mod tests {
     async fn answers_to(ask: JoinRequest, pong: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Vec<ToJoiner> {
         let (mut member, mut joiner): (DuplexStream, DuplexStream) = duplex(1 << 16);
         let there = "127.0.0.1:40000".parse().unwrap();
-        let serving = serve(&mut member, "127.0.0.1:7447".parse().unwrap(), there, &Deaf);
+        let serving = serve(&mut member, "127.0.0.1:7447".parse().unwrap(), there, &FakeMember);
         let joining = async {
-            say(&mut joiner, &ToMember::Ask(ask)).await.unwrap();
+            send_message(&mut joiner, &ToMember::Ask(ask)).await.unwrap();
             let mut heard = Vec::new();
             loop {
-                let answer = hear(&mut joiner, ANSWER_MAX_BYTES, PROOF_TIME_MAX * 3).await.unwrap();
+                let answer = receive_message(&mut joiner, ANSWER_MAX_BYTES, PROOF_TIME_MAX * 3).await.unwrap();
                 let ping = if let ToJoiner::Probe { ping, .. } = &answer { Some(ping.clone()) } else { None };
                 heard.push(answer);
                 let Some(ping) = ping else { return heard };
-                say(&mut joiner, &ToMember::Seen { pong: pong(&ping) }).await.unwrap();
+                send_message(&mut joiner, &ToMember::Seen { pong: pong(&ping) }).await.unwrap();
             }
         };
         let (served, heard) = tokio::join!(serving, joining);
@@ -238,7 +238,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_members_own_keeper_can_answer_the_sealed_ping() {
-        let keys = || Deaf.keeper().unwrap().keys;
+        let keys = || FakeMember.keeper().unwrap().keys;
         let pong = |ping: &[u8], from: NodeId, off: u64| {
             let opened = datagram::open(&keys(), ClusterId(1), NodeId(1), ping).unwrap();
             let (JOINER, Message::Ping { nonce }) = opened else { panic!("{opened:?}") };
@@ -282,10 +282,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_out_of_turn_ends_the_talk() {
+    async fn an_unexpected_message_ends_the_exchange() {
         let (mut member, mut joiner) = duplex(1 << 16);
-        say(&mut joiner, &ToMember::Seen { pong: None }).await.unwrap();
+        send_message(&mut joiner, &ToMember::Seen { pong: None }).await.unwrap();
         let here = "127.0.0.1:7447".parse().unwrap();
-        assert!(matches!(serve(&mut member, here, here, &Deaf).await, Err(TalkError::OutOfTurn)));
+        assert!(matches!(serve(&mut member, here, here, &FakeMember).await, Err(TalkError::OutOfTurn)));
     }
 }

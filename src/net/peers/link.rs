@@ -37,7 +37,7 @@ const WAITING_MAX: usize = 1024;
 #[derive(Debug)]
 struct Connection {
     stream: ClientStream,
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 impl Connection {
@@ -45,15 +45,21 @@ impl Connection {
     /// closed. This queries the kernel, because tokio's readiness may be stale.
     fn is_alive(&self) -> bool {
         let mut byte = [MaybeUninit::uninit()];
-        let looked = SockRef::from(self.stream.get_ref().0).peek(&mut byte);
-        looked.is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock)
+        let peeked = SockRef::from(self.stream.get_ref().0).peek(&mut byte);
+        peeked.is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock)
     }
 
-    async fn exchange(&mut self, call: PeerCall, body: &[u8], ear: &Ear, there: NodeId) -> Result<Vec<u8>, String> {
+    async fn exchange(
+        &mut self,
+        call: PeerCall,
+        body: &[u8],
+        removal: &RemovalWatch,
+        there: NodeId,
+    ) -> Result<Vec<u8>, String> {
         frame::write(&mut self.stream, call as u8, body).await.map_err(|e| e.to_string())?;
         match frame::read(&mut self.stream, BODY_MAX_BYTES).await {
             Ok((reply::OK, answer)) => Ok(answer),
-            Ok((kind, why)) => Err(format!("the peer refused: {}", ear.refused(there, kind, &why))),
+            Ok((kind, why)) => Err(format!("the peer refused: {}", removal.refused(there, kind, &why))),
             Err(FrameError::CutOff) => Err("the peer closed the connection without an answer".into()),
             Err(e) => Err(e.to_string()),
         }
@@ -62,13 +68,13 @@ impl Connection {
 
 /// Recognises refusals that announce this node's removal.
 #[derive(Debug)]
-pub(super) struct Ear {
+pub(super) struct RemovalWatch {
     pub(super) me: Bearer,
     /// Receives the removal notification.
     pub(super) told: Arc<Told>,
 }
 
-impl Ear {
+impl RemovalWatch {
     /// Returns the reason in a refusal from the authenticated node `by`, and records it if it announces removal.
     fn refused(&self, by: NodeId, kind: u8, body: &[u8]) -> String {
         match (kind == reply::REMOVED).then(|| Removed::about(&self.me, body)).flatten() {
@@ -97,8 +103,8 @@ pub(super) struct Link {
     address: SocketAddr,
     tls: Arc<ClientConfig>,
     patience: Patience,
-    ear: Ear,
-    places: Arc<Semaphore>,
+    removal: RemovalWatch,
+    slots: Arc<Semaphore>,
     state: Mutex<State>,
 }
 
@@ -109,10 +115,10 @@ impl Link {
         tls: Arc<ClientConfig>,
         patience: Patience,
         open_max: usize,
-        ear: Ear,
+        removal: RemovalWatch,
     ) -> Self {
-        let places = Arc::new(Semaphore::new(open_max));
-        Self { node, address, tls, patience, ear, places, state: Mutex::default() }
+        let slots = Arc::new(Semaphore::new(open_max));
+        Self { node, address, tls, patience, removal, slots, state: Mutex::default() }
     }
 
     pub(super) fn address(&self) -> SocketAddr {
@@ -152,7 +158,7 @@ impl Link {
         give_up: Duration,
         answer: oneshot::Sender<Result<Vec<u8>, String>>,
     ) {
-        let outcome = timeout(give_up, connection.exchange(call, &body, &self.ear, self.node)).await;
+        let outcome = timeout(give_up, connection.exchange(call, &body, &self.removal, self.node)).await;
         match outcome {
             Ok(Ok(bytes)) => {
                 self.offer(connection);
@@ -161,15 +167,15 @@ impl Link {
             }
             Ok(Err(why)) => {
                 drop(connection);
-                self.distrust();
+                self.close_idle();
                 let _ = answer.send(Err(why));
             }
             Err(_) => {
                 drop(connection);
-                self.distrust();
+                self.close_idle();
             }
         }
-        self.pump();
+        self.connect_for_waiters();
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -192,35 +198,35 @@ impl Link {
             state.waiting.push_back(waiting);
             turn
         };
-        self.pump();
+        self.connect_for_waiters();
         turn.await.unwrap_or_else(|_| Err("the agent is stopping".into()))
     }
 
     /// Opens connections for waiting calls, within the limits.
-    fn pump(self: &Arc<Self>) {
+    fn connect_for_waiters(self: &Arc<Self>) {
         let mut state = self.state();
         state.waiting.retain(|waiting| !waiting.is_closed());
         while state.connecting < CONNECTING_MAX.min(state.waiting.len()) {
-            let Ok(place) = self.places.clone().try_acquire_owned() else { break };
+            let Ok(slot) = self.slots.clone().try_acquire_owned() else { break };
             state.connecting += 1;
-            tokio::spawn(self.clone().connect(place));
+            tokio::spawn(self.clone().connect(slot));
         }
     }
 
-    async fn connect(self: Arc<Self>, place: OwnedSemaphorePermit) {
+    async fn connect(self: Arc<Self>, slot: OwnedSemaphorePermit) {
         let dialled = self.dial().await;
         self.state().connecting -= 1;
         match dialled {
-            Ok(stream) => self.offer(Connection { stream, _place: place }),
+            Ok(stream) => self.offer(Connection { stream, _slot: slot }),
             Err(why) => {
-                drop(place);
+                drop(slot);
                 let waiting = std::mem::take(&mut self.state().waiting);
                 for waiting in waiting {
                     let _ = waiting.send(Err(why.clone()));
                 }
             }
         }
-        self.pump();
+        self.connect_for_waiters();
     }
 
     async fn dial(&self) -> Result<ClientStream, String> {
@@ -236,7 +242,7 @@ impl Link {
         let mut stream = tls::connect(&self.tls, Service::Peer, stream).await.map_err(|e| e.to_string())?;
         match frame::read(&mut stream, REFUSAL_MAX_BYTES).await {
             Ok((reply::OK, _)) => Ok(stream),
-            Ok((kind, why)) => Err(self.ear.refused(self.node, kind, &why)),
+            Ok((kind, why)) => Err(self.removal.refused(self.node, kind, &why)),
             Err(e) => Err(e.to_string()),
         }
     }
@@ -257,7 +263,7 @@ impl Link {
         }
     }
 
-    fn distrust(&self) {
+    fn close_idle(&self) {
         self.state().idle.clear();
     }
 }

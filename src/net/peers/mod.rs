@@ -23,7 +23,7 @@ use super::removed::{Removed, Told};
 use super::tls::{self, Expect, Service};
 use crate::engine::{NodeId, Profile};
 use crate::raft::peers::{PeerCall, PeerError, Peers};
-use link::{Ear, Link};
+use link::{Link, RemovalWatch};
 
 mod link;
 mod serve;
@@ -132,8 +132,8 @@ impl TlsPeers {
         }
         let cluster = self.0.credentials.bearer().cluster;
         let tls = tls::client(&self.0.credentials, Service::Peer, Expect::Node(cluster, to))?;
-        let ear = Ear { me: self.0.credentials.bearer().clone(), told: self.0.told.clone() };
-        let link = Arc::new(Link::new(to, address, tls, self.0.patience, lane.open_max(), ear));
+        let removal = RemovalWatch { me: self.0.credentials.bearer().clone(), told: self.0.told.clone() };
+        let link = Arc::new(Link::new(to, address, tls, self.0.patience, lane.open_max(), removal));
         links.insert((to, lane), link.clone());
         Ok(link)
     }

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_tls_is_told_at_once() {
+    fn other_protocols_are_detected_immediately() {
         for bytes in [&b"GET / HTTP/1.1\r\n"[..], b"PKGJ0123456789012345", &[0; 64]] {
             assert_eq!(Hello::read(bytes), Hello::Other);
         }

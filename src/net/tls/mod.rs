@@ -75,14 +75,10 @@ pub enum TlsError {
     Unproved(#[from] IdentityError),
     /// The client's certificate does not permit this service.
     #[error("{who} of cluster {} may not use this service", .who.cluster)]
-    NotForYou {
-        who: Bearer,
-    },
+    NotForYou { who: Bearer },
     /// The other side speaks TLS but not our protocol.
     #[error("the server does not support the protocol {}: is it a pkgctl agent of this version?", String::from_utf8_lossy(.wanted.alpn()))]
-    NotSpoken {
-        wanted: Service,
-    },
+    NotSpoken { wanted: Service },
 }
 
 impl std::fmt::Display for Bearer {
@@ -97,7 +93,7 @@ pub(in crate::net) fn provider() -> CryptoProvider {
 }
 
 /// The first moment at which a certificate is valid.
-pub(super) fn first_day(certificate: &CertificateDer<'_>) -> Result<UnixTime, String> {
+pub(super) fn valid_from(certificate: &CertificateDer<'_>) -> Result<UnixTime, String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|e| e.to_string())?;
     let seconds = u64::try_from(parsed.validity().not_before.timestamp()).unwrap_or(0);
     Ok(UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds)))
@@ -176,12 +172,12 @@ impl ServerTls {
             }
         };
         match bearer {
-            Some(who) if !self.opens(service, &who) => Err(TlsError::NotForYou { who }),
+            Some(who) if !self.permits(service, &who) => Err(TlsError::NotForYou { who }),
             bearer => Ok(Accepted { service, bearer, stream }),
         }
     }
 
-    fn opens(&self, service: Service, who: &Bearer) -> bool {
+    fn permits(&self, service: Service, who: &Bearer) -> bool {
         let subject = match (&who.subject, service) {
             (Subject::Node(_), _) => true,
             (Subject::Client(_), service) => service == Service::Http,
@@ -215,12 +211,14 @@ pub fn introduction_server() -> Result<Arc<ServerConfig>, TlsError> {
 /// # Errors
 /// [`TlsError::Setup`].
 pub fn introduction_client() -> Result<Arc<ClientConfig>, TlsError> {
-    nameless(verifier::MemberVerifier::whoever(), Service::Introduction, None)
+    anonymous_client(verifier::MemberVerifier::any_server(), Service::Introduction, None)
 }
 
 /// Whether a server is a node without a cluster. Unlike members, such a node does not offer [`Service::Join`].
 pub async fn is_in_no_cluster(stream: TcpStream) -> bool {
-    let Ok(config) = nameless(verifier::MemberVerifier::whoever(), Service::Join, None) else { return false };
+    let Ok(config) = anonymous_client(verifier::MemberVerifier::any_server(), Service::Join, None) else {
+        return false;
+    };
     let Ok(address) = stream.peer_addr() else { return false };
     let name = ServerName::IpAddress(address.ip().into());
     let refused = TlsConnector::from(config).connect(name, stream).await.err();
@@ -229,7 +227,7 @@ pub async fn is_in_no_cluster(stream: TcpStream) -> bool {
 }
 
 /// A client configuration without a client certificate.
-fn nameless(
+fn anonymous_client(
     verifier: verifier::MemberVerifier,
     service: Service,
     authority: Option<&[u8; 32]>,
@@ -259,7 +257,7 @@ pub fn client(credentials: &Credentials, service: Service, expect: Expect) -> Re
 /// [`TlsError::Setup`].
 pub fn join_client(authority_fingerprint: [u8; 32]) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = verifier::MemberVerifier::fingerprinted(authority_fingerprint);
-    nameless(verifier, Service::Join, Some(&authority_fingerprint))
+    anonymous_client(verifier, Service::Join, Some(&authority_fingerprint))
 }
 
 /// Offers the service and then the cluster's name in ALPN. Servers never select the latter, which only routes
@@ -280,7 +278,8 @@ fn finish(mut config: ClientConfig, service: Service, authority: Option<&[u8; 32
 pub async fn connect(config: &Arc<ClientConfig>, wanted: Service, stream: TcpStream) -> Result<ClientStream, TlsError> {
     let address = stream.peer_addr().map_err(handshake)?.ip();
     let name = ServerName::IpAddress(address.into());
-    let stream = TlsConnector::from(config.clone()).connect(name, stream).await.map_err(|e| no_handshake(&e))?;
+    let stream =
+        TlsConnector::from(config.clone()).connect(name, stream).await.map_err(|e| client_handshake_error(&e))?;
     match stream.get_ref().1.alpn_protocol() {
         Some(spoken) if spoken == wanted.alpn() => Ok(stream),
         Some(_) | None => Err(TlsError::NotSpoken { wanted }),
@@ -296,7 +295,7 @@ fn handshake(e: io::Error) -> TlsError {
 }
 
 /// Explains a failed client handshake.
-fn no_handshake(e: &io::Error) -> TlsError {
+fn client_handshake_error(e: &io::Error) -> TlsError {
     let other = e
         .get_ref()
         .and_then(|e| e.downcast_ref::<rustls::Error>())
@@ -349,8 +348,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_that_does_not_speak_tls_is_taken_for_the_one_of_plain_http() {
-        let said = |e: rustls::Error| no_handshake(&io::Error::new(io::ErrorKind::InvalidData, e)).to_string();
+    fn a_non_tls_reply_suggests_the_plain_http_port() {
+        let said =
+            |e: rustls::Error| client_handshake_error(&io::Error::new(io::ErrorKind::InvalidData, e)).to_string();
         let plain = said(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType));
         assert!(plain.contains("plain HTTP port") && plain.contains("cluster port"), "{plain}");
         assert!(!said(rustls::Error::NoCertificatesPresented).contains("plain HTTP"));

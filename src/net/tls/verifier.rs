@@ -32,7 +32,7 @@ enum Trust {
     /// Only the CA's SHA-256 is known, and the server sends the CA in its chain. Any member is accepted.
     Fingerprint([u8; 32]),
     /// Any server that has its certificate's key. It must be authenticated by other means on the same connection.
-    Whoever,
+    AnyServer,
 }
 
 #[derive(Debug)]
@@ -51,8 +51,8 @@ impl MemberVerifier {
         Self { trust: Trust::Fingerprint(authority), algorithms: algorithms() }
     }
 
-    pub(super) fn whoever() -> Self {
-        Self { trust: Trust::Whoever, algorithms: algorithms() }
+    pub(super) fn any_server() -> Self {
+        Self { trust: Trust::AnyServer, algorithms: algorithms() }
     }
 }
 
@@ -111,7 +111,7 @@ impl ServerCertVerifier for MemberVerifier {
                 check(&store(shown)?)?;
                 None
             }
-            Trust::Whoever => return Ok(ServerCertVerified::assertion()),
+            Trust::AnyServer => return Ok(ServerCertVerified::assertion()),
         };
         let bearer =
             Bearer::of(end_entity).map_err(|_| Error::InvalidCertificate(CertificateError::NotValidForName))?;

@@ -59,7 +59,7 @@ impl<T> Histogram<T> {
             seen = seen.saturating_add(*count);
             seen >= rank
         });
-        reached.map_or(0, least_of)
+        reached.map_or(0, lower_bound)
     }
 
     #[must_use]
@@ -146,7 +146,7 @@ fn bucket_of(value: u64) -> usize {
 }
 
 /// The lower bound of a bucket.
-fn least_of(bucket: usize) -> u64 {
+fn lower_bound(bucket: usize) -> u64 {
     let Some(shift) = (bucket / STEPS).checked_sub(1) else { return bucket as u64 };
     ((STEPS + bucket % STEPS) as u64) << shift
 }
@@ -156,18 +156,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_falls_into_the_bucket_between_whose_ends_it_lies() {
+    fn every_value_is_within_the_bounds_of_its_bucket() {
         let near = |bit: u32| [-2_i64, -1, 0, 1, 2].map(|off| (1_u64 << bit).wrapping_add_signed(off));
         for value in (0..5000).chain((4..64).flat_map(near)).chain([u64::MAX]) {
             let bucket = bucket_of(value);
-            assert!(least_of(bucket) <= value, "{value}");
-            assert!(bucket + 1 == BUCKETS || value < least_of(bucket + 1), "{value}");
+            assert!(lower_bound(bucket) <= value, "{value}");
+            assert!(bucket + 1 == BUCKETS || value < lower_bound(bucket + 1), "{value}");
         }
         assert_eq!(bucket_of(u64::MAX), BUCKETS - 1);
     }
 
     #[test]
-    fn percentiles_are_right_to_a_quarter() {
+    fn percentiles_are_accurate_to_25_percent() {
         let mut sizes = Histogram::<()>::new();
         (1..=1000).for_each(|value| sizes.record(value));
         let all = sizes.percentile_stats();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_recorded_is_nothing_and_counts_add_up() {
+    fn an_empty_histogram_reports_zero_and_counts_add_up() {
         assert_eq!(Histogram::<()>::new().percentile_stats().p99, 0);
         let mut sizes = Histogram::<()>::new();
         sizes.record_n(7, 3);

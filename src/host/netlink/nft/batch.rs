@@ -75,7 +75,7 @@ impl Batch {
             from = to;
             let wanted = |step: &&Step| {
                 let family = step.message.header.family;
-                if step.for_all { kernel.knows(family) } else { kernel.guards(family) }
+                if step.for_all { kernel.supports(family) } else { kernel.guards(family) }
             };
             steps.iter().filter(wanted).map(Encoded::of).collect()
         });
@@ -142,7 +142,7 @@ pub struct Nft {
     pub(super) socket: Socket,
     pub(super) kernel: Kernel,
     /// The handles of the tables created through this socket, by family. The kernel never reuses a handle.
-    pub(super) made: BTreeMap<u8, u64>,
+    pub(super) own_handles: BTreeMap<u8, u64>,
 }
 
 impl Nft {
@@ -152,8 +152,8 @@ impl Nft {
     /// The socket cannot be opened, or the kernel lacks nftables support for the `inet` family.
     pub fn open() -> Result<Self, NetlinkError> {
         let socket = Socket::open(Protocol::Netfilter)?;
-        let mut nft = Self { socket, kernel: Kernel::default(), made: BTreeMap::new() };
-        nft.kernel = family::explore(&mut nft)?;
+        let mut nft = Self { socket, kernel: Kernel::default(), own_handles: BTreeMap::new() };
+        nft.kernel = family::detect(&mut nft)?;
         Ok(nft)
     }
 
@@ -185,12 +185,12 @@ impl Nft {
     /// # Errors
     /// See [`BatchError`].
     pub fn commit_and(&mut self, batch: &Batch, mut each: impl FnMut()) -> Result<(), BatchError> {
-        let room = TRANSACTION_BYTES.min(self.socket.longest_message());
+        let max_bytes = TRANSACTION_BYTES.min(self.socket.longest_message());
         let mut waiting: Vec<Encoded> = Vec::new();
         let mut length = 0;
         for part in batch.parts(self.kernel) {
             let more = part.iter().map(|message| message.bytes.len()).sum::<usize>();
-            if length > 0 && length + more > room {
+            if length > 0 && length + more > max_bytes {
                 self.transact(&mut waiting)?;
                 each();
                 waiting.clear();
@@ -209,7 +209,7 @@ impl Nft {
     fn transact(&mut self, steps: &mut [Encoded]) -> Result<(), BatchError> {
         let count = u32::try_from(steps.len()).unwrap_or(u32::MAX - 2);
         let first = self.socket.take_seqs(count + 2);
-        let mut bytes = edge(ControlMessage::BatchBegin, first);
+        let mut bytes = delimiter(ControlMessage::BatchBegin, first);
         // The kernel always reports errors, so only the last change needs an acknowledgement.
         if let Some(last) = steps.last_mut() {
             let flags = last.bytes[FLAGS].try_into().map_or(0, u16::from_ne_bytes);
@@ -219,7 +219,7 @@ impl Nft {
             step.bytes[SEQ].copy_from_slice(&first.wrapping_add(seq).to_ne_bytes());
             bytes.extend(&step.bytes);
         }
-        bytes.extend(edge(ControlMessage::BatchEnd, first.wrapping_add(count + 1)));
+        bytes.extend(delimiter(ControlMessage::BatchEnd, first.wrapping_add(count + 1)));
         self.socket.send("commit", &bytes).map_err(|e| match e {
             NetlinkError::Transport { errno, .. } => BatchError::RefusedWhole(errno),
             other => BatchError::Unknown(other),
@@ -230,12 +230,12 @@ impl Nft {
     fn outcome(&mut self, steps: &[Encoded], first: u32) -> Result<(), BatchError> {
         let count = steps.len();
         let (mut refused, mut whole, mut done, mut lost) = (Vec::new(), None, false, None);
-        let made = &mut self.made;
+        let own_handles = &mut self.own_handles;
         loop {
             let read = self.socket.next_datagram("commit", |message| {
                 let position = message.seq.wrapping_sub(first) as usize;
                 match (message.acknowledgement(), position) {
-                    (None, p) if p <= count => made.extend(table_made(&message)),
+                    (None, p) if p <= count => own_handles.extend(created_table(&message)),
                     (Some(answer), 0) => whole = answer.or(whole),
                     (Some(None), p) if p <= count => done |= p == count,
                     (Some(Some(errno)), p) if p <= count => refused.push((steps[p - 1].what, errno)),
@@ -265,7 +265,7 @@ impl Nft {
 }
 
 /// The family and handle in a new-table notification.
-fn table_made(message: &KernelMessage<'_>) -> Option<(u8, u64)> {
+fn created_table(message: &KernelMessage<'_>) -> Option<(u8, u64)> {
     let message = message.value::<NetfilterMessage>()?;
     let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = &message.inner else { return None };
     let handle = table.attributes.iter().find_map(|attribute| match attribute {
@@ -276,7 +276,7 @@ fn table_made(message: &KernelMessage<'_>) -> Option<(u8, u64)> {
 }
 
 /// The first or last message of a transaction.
-fn edge(message: ControlMessage, seq: u32) -> Vec<u8> {
+fn delimiter(message: ControlMessage, seq: u32) -> Vec<u8> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, NFTABLES_SUBSYSTEM);
     encode(NetfilterMessage::new(header, message), NLM_F_REQUEST, seq)
 }
@@ -287,21 +287,21 @@ mod tests {
     use crate::host::netlink::nft::{Shape, element};
 
     #[test]
-    fn a_kernel_is_told_of_arp_in_one_family_only() {
+    fn arp_rules_are_sent_for_one_family_only() {
         let mut shape = Shape::default();
         shape.devices.insert(2, "eth0".into());
         for batch in [shape.build(), element::renew(std::time::Duration::from_secs(1))] {
-            for (lacks_arp, told, left_out) in [
+            for (lacks_arp, used, left_out) in [
                 (false, NetfilterProtoFamily::ARP, NetfilterProtoFamily::NetDev),
                 (true, NetfilterProtoFamily::NetDev, NetfilterProtoFamily::ARP),
             ] {
                 // The family is the first byte after the netlink header.
-                let told_of = |family: NetfilterProtoFamily| {
+                let is_sent = |family: NetfilterProtoFamily| {
                     let parts = batch.parts(Kernel { lacks_arp, lacks_netdev: false });
                     let about = |m: &&Encoded| m.what != "clear a table" && m.bytes[16] == u8::from(family);
                     parts.iter().flatten().any(|message| about(&message))
                 };
-                assert!(told_of(NetfilterProtoFamily::Inet) && told_of(told) && !told_of(left_out));
+                assert!(is_sent(NetfilterProtoFamily::Inet) && is_sent(used) && !is_sent(left_out));
             }
         }
     }

@@ -34,7 +34,7 @@ impl Kernel {
     }
 
     /// Whether the kernel supports `family`.
-    pub fn knows(self, family: NetfilterProtoFamily) -> bool {
+    pub fn supports(self, family: NetfilterProtoFamily) -> bool {
         match family {
             NetfilterProtoFamily::ARP => !self.lacks_arp,
             NetfilterProtoFamily::NetDev => !self.lacks_netdev,
@@ -44,15 +44,15 @@ impl Kernel {
 }
 
 /// Tests each family with a trial transaction.
-pub(super) fn explore(nft: &mut Nft) -> Result<Kernel, NetlinkError> {
+pub(super) fn detect(nft: &mut Nft) -> Result<Kernel, NetlinkError> {
     let input = HookNumber::Inet(InetHookNumber::LocalIn);
-    if let Some(errno) = unknown(&nft.commit(&trial("filter IP", NetfilterProtoFamily::Inet, Some(input)))) {
+    if let Some(errno) = unsupported(&nft.commit(&trial("filter IP", NetfilterProtoFamily::Inet, Some(input)))) {
         let what = "nftables, which this kernel lacks (family inet, CONFIG_NF_TABLES_INET)";
         return Err(NetlinkError::Open { what, errno });
     }
     let arp = nft.commit(&trial("filter ARP", NetfilterProtoFamily::ARP, Some(HookNumber::Other(0))));
     let netdev = nft.commit(&trial("filter on a device", NetfilterProtoFamily::NetDev, None));
-    Ok(Kernel { lacks_arp: unknown(&arp).is_some(), lacks_netdev: unknown(&netdev).is_some() })
+    Ok(Kernel { lacks_arp: unsupported(&arp).is_some(), lacks_netdev: unsupported(&netdev).is_some() })
 }
 
 /// Adds and deletes a table in one transaction, leaving no trace.
@@ -75,10 +75,12 @@ fn trial(what: &'static str, family: NetfilterProtoFamily, hook: Option<HookNumb
 }
 
 /// The errno, if it shows that the family is unsupported. Other errors, such as EPERM, are inconclusive.
-fn unknown(outcome: &Result<(), BatchError>) -> Option<Errno> {
-    let unknown = |errno: &Errno| matches!(errno, Errno::EOPNOTSUPP | Errno::EAFNOSUPPORT | Errno::ENOENT);
+fn unsupported(outcome: &Result<(), BatchError>) -> Option<Errno> {
+    let unsupported = |errno: &Errno| matches!(errno, Errno::EOPNOTSUPP | Errno::EAFNOSUPPORT | Errno::ENOENT);
     match outcome {
-        Err(BatchError::Refused(all)) if all.iter().all(|(_, errno)| unknown(errno)) => all.first().map(|(_, e)| *e),
+        Err(BatchError::Refused(all)) if all.iter().all(|(_, errno)| unsupported(errno)) => {
+            all.first().map(|(_, e)| *e)
+        }
         Err(BatchError::RefusedWhole(errno @ Errno::EOPNOTSUPP)) => Some(*errno),
         Ok(()) | Err(BatchError::Refused(_) | BatchError::RefusedWhole(_) | BatchError::Unknown(_)) => None,
     }
@@ -89,9 +91,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_kernel_that_does_not_know_the_family_lacks_it() {
+    fn unrelated_errors_do_not_mark_a_family_as_unsupported() {
         let refused = |errnos: &[Errno]| Err(BatchError::Refused(errnos.iter().map(|e| ("filter ARP", *e)).collect()));
-        let is_unknown = |outcome| unknown(&outcome).is_some();
+        let is_unknown = |outcome| unsupported(&outcome).is_some();
         assert!(is_unknown(refused(&[Errno::EOPNOTSUPP, Errno::ENOENT, Errno::ENOENT])));
         assert!(is_unknown(refused(&[Errno::EAFNOSUPPORT])));
         assert!(is_unknown(refused(&[Errno::ENOENT])), "the table is known, its chain type is not");

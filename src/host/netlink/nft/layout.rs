@@ -146,13 +146,13 @@ pub(super) fn chains() -> Vec<Chain> {
         [head, &lease, &[expr::judge(&Judgement::Return)]].concat()
     };
     let out = || vec![jump_if(&from4, GUARDED4, LEAVING), jump_if(&from6, GUARDED6, LEAVING)];
-    let asked = [expr::payload(Base::Network, ARP_TARGET, 4)];
-    let asking = [expr::payload(Base::Network, ARP_SENDER, 4)];
+    let arp_target = [expr::payload(Base::Network, ARP_TARGET, 4)];
+    let arp_sender = [expr::payload(Base::Network, ARP_SENDER, 4)];
     let arp_leased = || [expr::meta(MetaKey::EtherTypeProtocol), expr::is_in(LEASE), expr::judge(&Judgement::Return)];
-    let answered = expr::payload_is(Base::Network, ARP_OPERATION, &ARP_REPLY);
+    let is_arp_reply = expr::payload_is(Base::Network, ARP_OPERATION, &ARP_REPLY);
     // Linux answers ARP for all its addresses on every interface. The requester would see replies with two hardware
     // addresses as a conflict.
-    let at_home = [expr::meta_behind_four_bytes(MetaKey::Iifname), expr::is_in(HOMES)];
+    let on_own_interface = [expr::meta_behind_four_bytes(MetaKey::Iifname), expr::is_in(HOMES)];
     vec![
         inet(ENTERING, None, vec![while_leased(&to4, OPEN4), while_leased(&to6, OPEN6), drop()]),
         inet(LEAVING, None, vec![while_leased(&from4, OPEN4), while_leased(&from6, OPEN6), drop()]),
@@ -170,14 +170,14 @@ pub(super) fn chains() -> Vec<Chain> {
             ENTERING,
             None,
             vec![
-                [&asked[..], &at_home, &arp_leased()].concat(),
-                [&answered[..], &asked, &[expr::is_in(OPEN)], &arp_leased()].concat(),
+                [&arp_target[..], &on_own_interface, &arp_leased()].concat(),
+                [&is_arp_reply[..], &arp_target, &[expr::is_in(OPEN)], &arp_leased()].concat(),
                 drop(),
             ],
         ),
-        arp(LEAVING, None, vec![[&asking[..], &[expr::is_in(OPEN)], &arp_leased()].concat(), drop()]),
-        arp("input", Some((ARP_IN, FIRST)), vec![jump_if(&asked, GUARDED, ENTERING)]),
-        arp("output", Some((ARP_OUT, FIRST)), vec![jump_if(&asking, GUARDED, LEAVING)]),
+        arp(LEAVING, None, vec![[&arp_sender[..], &[expr::is_in(OPEN)], &arp_leased()].concat(), drop()]),
+        arp("input", Some((ARP_IN, FIRST)), vec![jump_if(&arp_target, GUARDED, ENTERING)]),
+        arp("output", Some((ARP_OUT, FIRST)), vec![jump_if(&arp_sender, GUARDED, LEAVING)]),
         chain(
             Family::NetDev,
             ENTERING,

@@ -6,14 +6,14 @@
 //! to an interface. A kernel without the `arp` family gets `netdev pkgctl` instead, with a hook on each interface that
 //! has a guarded address.
 //!
-//! - [`batch`]: transactions.
+//! - [`batch`]: commits changes in transactions.
 //! - [`expr`]: the few expressions the rules are made of.
 //! - `family`: what this kernel can filter.
 //! - `layout`: the chains, their rules, and the sets.
 //! - [`shape`]: the guarded addresses, and the batch that turns one shape into another.
 //! - [`element`]: the lease element and its permit.
 //! - [`watch`]: detects changes to the tables by other programs.
-//! - `look`: compares the kernel's tables with the expected ones.
+//! - `verify`: compares the kernel's tables with the expected ones.
 //!
 //! Addresses are set elements, so their number is unlimited and a saved ruleset can be reloaded. One element per table
 //! represents the lease, so renewal has a constant cost.
@@ -24,8 +24,8 @@ pub mod element;
 pub mod expr;
 mod family;
 mod layout;
-mod look;
 pub mod shape;
+mod verify;
 pub mod watch;
 
 use netlink_packet_netfilter::NetfilterProtoFamily;

@@ -59,8 +59,8 @@ impl Shape {
         let mut batch = Batch::default();
         clear(&mut batch);
         if !self.is_empty() {
-            base(&mut batch);
-            self.follow(&Shape::default(), &mut batch);
+            create_tables(&mut batch);
+            self.push_changes(&Shape::default(), &mut batch);
         }
         batch
     }
@@ -71,11 +71,11 @@ impl Shape {
             return if self == next { Batch::default() } else { next.build() };
         }
         let mut batch = Batch::default();
-        next.follow(self, &mut batch);
+        next.push_changes(self, &mut batch);
         batch
     }
 
-    fn follow(&self, old: &Shape, batch: &mut Batch) {
+    fn push_changes(&self, old: &Shape, batch: &mut Batch) {
         for (index, name) in old.devices.iter().filter(|(index, name)| self.devices.get(index) != Some(name)) {
             unhook(batch, *index, name);
         }
@@ -84,7 +84,7 @@ impl Shape {
         }
         batch.seam();
         let all: BTreeSet<&IpAddr> = old.addresses.keys().chain(self.addresses.keys()).collect();
-        let changed: Vec<&IpAddr> = all.into_iter().filter(|ip| self.place_of(ip) != old.place_of(ip)).collect();
+        let changed: Vec<&IpAddr> = all.into_iter().filter(|ip| self.state_of(ip) != old.state_of(ip)).collect();
         for part in changed.chunks(ADDRESSES_PER_PART) {
             for set in &ADDRESS_SETS {
                 let keys = |shape: &Shape, other: &Shape| -> Vec<Vec<u8>> {
@@ -100,13 +100,13 @@ impl Shape {
     }
 
     /// The state and interface name, which determine an address's set elements.
-    fn place_of(&self, ip: &IpAddr) -> Option<(Path, &str)> {
+    fn state_of(&self, ip: &IpAddr) -> Option<(Path, &str)> {
         self.addresses.get(ip).map(|seat| (seat.path, self.devices.get(&seat.device).map_or("", String::as_str)))
     }
 
     /// The address's key in `set`, if it belongs there.
     fn key_in(&self, set: &AddressSet, ip: &IpAddr) -> Option<Vec<u8>> {
-        let (path, device) = self.place_of(ip).filter(|_| set.ipv4 == ip.is_ipv4())?;
+        let (path, device) = self.state_of(ip).filter(|_| set.ipv4 == ip.is_ipv4())?;
         let mut key = match ip {
             IpAddr::V4(ip) => ip.octets().to_vec(),
             IpAddr::V6(ip) => ip.octets().to_vec(),
@@ -139,7 +139,7 @@ fn clear(batch: &mut Batch) {
 
 /// Creates the tables, sets and chains. The kernel echoes the table handles, which distinguish these tables from copies
 /// loaded by another program.
-fn base(batch: &mut Batch) {
+fn create_tables(batch: &mut Batch) {
     let table = TableMessage { attributes: vec![TableAttribute::Name(TABLE.into())] };
     for family in FAMILIES {
         batch.push("add a table", family, NLM_F_CREATE | NLM_F_ECHO, NfTablesMessage::NewTable(table.clone()));

@@ -80,10 +80,10 @@ impl RulesetWatch {
             let read = socket.next_datagram("watch the ruleset", |message| {
                 if concerns_us(&message) {
                     (*touched, *unfinished) = (true, true);
-                } else if let Some(maker) = maker(&message)
+                } else if let Some(committer) = committer(&message)
                     && std::mem::take(unfinished)
                 {
-                    *by = Some(maker);
+                    *by = Some(committer);
                 }
                 Ok(())
             });
@@ -109,7 +109,7 @@ pub fn concerns_us(message: &KernelMessage<'_>) -> bool {
 }
 
 /// The name and PID of the committing process, from a transaction's last message.
-fn maker(message: &KernelMessage<'_>) -> Option<String> {
+fn committer(message: &KernelMessage<'_>) -> Option<String> {
     if message.kind != NFTABLES_SUBSYSTEM << 8 | NEW_GENERATION {
         return None;
     }

@@ -26,7 +26,7 @@ const KEY: u16 = 1;
 const VALUE: u16 = 1;
 
 /// A set must differ in this many listings, because the kernel omits elements while it resizes a large set.
-const LOOKS_MAX: u32 = 3;
+const LISTINGS_MAX: u32 = 3;
 
 /// Rules by chain, in order.
 type Rules = BTreeMap<String, Vec<Vec<Expression>>>;
@@ -38,8 +38,8 @@ impl Nft {
     }
 
     fn tables_and_handles(&mut self) -> Result<Vec<(Family, Option<u64>)>, NetlinkError> {
-        let ask = NfTablesMessage::GetTable(TableMessage { attributes: Vec::new() });
-        let found = self.list("list tables", Family::Unspec, ask)?;
+        let request = NfTablesMessage::GetTable(TableMessage { attributes: Vec::new() });
+        let found = self.list("list tables", Family::Unspec, request)?;
         let ours = found.into_iter().filter_map(|(family, message)| {
             let NfTablesMessage::NewTable(table) = message else { return None };
             let named = table.attributes.contains(&TableAttribute::Name(TABLE.into()));
@@ -61,7 +61,7 @@ impl Nft {
     /// As [`Nft::holds`].
     pub fn inherit(&mut self, shape: &Shape) -> Result<bool, NetlinkError> {
         let found = self.tables_and_handles()?;
-        self.made = found.into_iter().filter_map(|(family, handle)| Some((u8::from(family), handle?))).collect();
+        self.own_handles = found.into_iter().filter_map(|(family, handle)| Some((u8::from(family), handle?))).collect();
         self.holds(shape)
     }
 
@@ -74,8 +74,9 @@ impl Nft {
         let found = self.tables_and_handles()?;
         let kernel = self.kernel;
         for family in FAMILIES.into_iter().filter(|family| kernel.guards(*family)) {
-            let made = self.made.get(&u8::from(family)).copied();
-            let there = found.iter().any(|(other, handle)| *other == family && *handle == made && made.is_some());
+            let own_handle = self.own_handles.get(&u8::from(family)).copied();
+            let there =
+                found.iter().any(|(other, handle)| *other == family && *handle == own_handle && own_handle.is_some());
             if !there || !self.has_rules(family, shape)? || !self.has_elements(family, shape)? {
                 return Ok(false);
             }
@@ -84,9 +85,9 @@ impl Nft {
     }
 
     fn has_rules(&mut self, family: Family, shape: &Shape) -> Result<bool, NetlinkError> {
-        let ask = NfTablesMessage::GetRule(RuleMessage { attributes: vec![RuleAttribute::Table(TABLE.into())] });
+        let request = NfTablesMessage::GetRule(RuleMessage { attributes: vec![RuleAttribute::Table(TABLE.into())] });
         let mut found = Rules::new();
-        for (_, message) in self.list("list rules", family, ask)? {
+        for (_, message) in self.list("list rules", family, request)? {
             let NfTablesMessage::NewRule(rule) = message else { continue };
             if !rule.attributes.contains(&RuleAttribute::Table(TABLE.into())) {
                 continue;
@@ -109,7 +110,7 @@ impl Nft {
             wanted.extend(hooks);
         }
         let same = |(a, b): (&Vec<Vec<Expression>>, &Vec<Vec<Expression>>)| {
-            a.len() == b.len() && a.iter().zip(b).all(|(wanted, found)| is_rule(wanted, found))
+            a.len() == b.len() && a.iter().zip(b).all(|(wanted, found)| rule_matches(wanted, found))
         };
         Ok(wanted.keys().eq(found.keys()) && wanted.values().zip(found.values()).all(same))
     }
@@ -117,10 +118,10 @@ impl Nft {
     fn has_elements(&mut self, family: Family, shape: &Shape) -> Result<bool, NetlinkError> {
         for set in layout::ADDRESS_SETS.iter().filter(|set| set.family == family) {
             let wanted = shape.keys_in(set);
-            let mut looks = 0;
+            let mut listings = 0;
             while self.elements(family, set.name)? != wanted {
-                looks += 1;
-                if looks == LOOKS_MAX {
+                listings += 1;
+                if listings == LISTINGS_MAX {
                     return Ok(false);
                 }
             }
@@ -129,18 +130,18 @@ impl Nft {
     }
 
     fn elements(&mut self, family: Family, set: &str) -> Result<BTreeSet<Vec<u8>>, NetlinkError> {
-        let ask = NfTablesMessage::GetSetElement(SetElementMessage { attributes: element::of(set) });
-        let ask = NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), ask);
-        Ok(self.socket.dump_as("list elements", &ask, keys)?.into_iter().collect())
+        let request = NfTablesMessage::GetSetElement(SetElementMessage { attributes: element::of(set) });
+        let request = NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), request);
+        Ok(self.socket.dump_as("list elements", &request, keys)?.into_iter().collect())
     }
 
     fn list(
         &mut self,
         what: &str,
         family: Family,
-        ask: NfTablesMessage,
+        request: NfTablesMessage,
     ) -> Result<Vec<(Family, NfTablesMessage)>, NetlinkError> {
-        let found = self.socket.dump(what, &NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), ask))?;
+        let found = self.socket.dump(what, &NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), request))?;
         let inner = found.into_iter().filter_map(|message| match message.inner {
             NetfilterMessageInner::NfTables(inner) => Some((message.header.family, inner)),
             _ => None,
@@ -175,15 +176,15 @@ fn within(mut rest: &[u8], kind: u16) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Whether the kernel's rule matches the wanted one, ignoring default attributes that the kernel added.
-fn is_rule(wanted: &[Expression], found: &[Expression]) -> bool {
-    wanted.len() == found.len() && wanted.iter().zip(found).all(|(wanted, found)| is_expression(wanted, found))
+fn rule_matches(wanted: &[Expression], found: &[Expression]) -> bool {
+    wanted.len() == found.len() && wanted.iter().zip(found).all(|(wanted, found)| expression_matches(wanted, found))
 }
 
-fn is_expression(wanted: &Expression, found: &Expression) -> bool {
+fn expression_matches(wanted: &Expression, found: &Expression) -> bool {
     fn within<T: PartialEq>(wanted: &[T], found: &[T]) -> bool {
         wanted.iter().all(|attribute| found.contains(attribute))
     }
-    let (Some(wanted), Some(found)) = (told(wanted), told(found)) else { return false };
+    let (Some(wanted), Some(found)) = (content(wanted), content(found)) else { return false };
     match (wanted, found) {
         (Expressions::Cmp(a), Expressions::Cmp(b)) => within::<Cmp>(a, b),
         (Expressions::Immediate(a), Expressions::Immediate(b)) => within::<Immediate>(a, b),
@@ -198,10 +199,10 @@ fn is_expression(wanted: &Expression, found: &Expression) -> bool {
 }
 
 /// An expression's content, without its name.
-fn told(expression: &Expression) -> Option<&Expressions> {
+fn content(expression: &Expression) -> Option<&Expressions> {
     let ListAttribute::Element(attributes) = expression else { return None };
     attributes.iter().find_map(|attribute| match attribute {
-        ExpressionAttribute::Data(told) => Some(told),
+        ExpressionAttribute::Data(content) => Some(content),
         _ => None,
     })
 }
