@@ -1,12 +1,13 @@
 //! Parses and classifies the command lines in other cluster managers' configurations.
 
 /// Shell metacharacters.
-const SHELL: &[char] = &['|', '&', ';', '<', '>', '(', ')', '$', '`', '"', '\'', '*', '?', '[', '~', '=', '\\', '\n'];
+const SHELL_METACHARACTERS: &[char] =
+    &['|', '&', ';', '<', '>', '(', ')', '$', '`', '"', '\'', '*', '?', '[', '~', '=', '\\', '\n'];
 
 /// Converts a command line to an argument vector, using `/bin/sh -c` if it needs a shell.
 pub fn words(line: &str) -> Vec<String> {
     let line = line.trim();
-    if line.starts_with('/') && !line.contains(SHELL) {
+    if line.starts_with('/') && !line.contains(SHELL_METACHARACTERS) {
         return line.split_whitespace().map(str::to_owned).collect();
     }
     ["/bin/sh", "-c", line].map(str::to_owned).to_vec()
@@ -23,7 +24,7 @@ pub fn program_of(path: &str) -> &str {
 }
 
 /// The service name, if the line only tests whether that service is running.
-pub fn looks_for_process(line: &str) -> Option<&str> {
+pub fn probed_service(line: &str) -> Option<&str> {
     let mut words = line.split_whitespace().filter(|word| !word.contains("/dev/null"));
     let program = words.next()?;
     let wanted = match program_of(program) {
@@ -46,7 +47,7 @@ pub fn looks_for_process(line: &str) -> Option<&str> {
 }
 
 fn shell_words(line: &str) -> impl Iterator<Item = &str> {
-    line.split(|c: char| c.is_whitespace() || SHELL.contains(&c)).filter(|word| !word.is_empty())
+    line.split(|c: char| c.is_whitespace() || SHELL_METACHARACTERS.contains(&c)).filter(|word| !word.is_empty())
 }
 
 /// Whether any part of a line runs a program that lists processes.
@@ -55,7 +56,7 @@ pub fn lists_processes(line: &str) -> bool {
 }
 
 /// The opening words of a warning, if the line does or might inspect the process list.
-pub fn looks_for_some_process(line: &str) -> Option<&'static str> {
+pub fn process_list_warning(line: &str) -> Option<&'static str> {
     if lists_processes(line) {
         return Some("the script looks for processes, so");
     }
@@ -69,8 +70,8 @@ pub fn looks_for_some_process(line: &str) -> Option<&'static str> {
 }
 
 /// Whether a line tests the host or its network, such as a gateway, file or link, rather than a service.
-pub fn asks_machine(line: &str) -> bool {
-    const OF_MACHINES: &[&str] = &[
+pub fn tests_host(line: &str) -> bool {
+    const HOST_TESTS: &[&str] = &[
         "[",
         "arping",
         "cat",
@@ -89,7 +90,7 @@ pub fn asks_machine(line: &str) -> bool {
     ];
     let mut words = line.split_whitespace().filter(|word| !matches!(*word, "!" | "timeout"));
     let program = words.find(|word| !word.starts_with(|c: char| c.is_ascii_digit())).map(program_of);
-    program.is_some_and(|program| OF_MACHINES.contains(&program))
+    program.is_some_and(|program| HOST_TESTS.contains(&program))
 }
 
 /// The effect of a takeover command on a service.
@@ -102,8 +103,8 @@ pub enum ServiceAction<'l> {
 }
 
 /// The action, if the line only starts or restarts one service.
-pub fn takes_over(line: &str) -> Option<ServiceAction<'_>> {
-    match does_to_service(line)? {
+pub fn service_action(line: &str) -> Option<ServiceAction<'_>> {
+    match parse_service_command(line)? {
         ("start", unit) => Some(ServiceAction::Starts(unit)),
         ("restart" | "reload" | "try-restart" | "reload-or-restart", unit) => Some(ServiceAction::Restarts(unit)),
         _ => None,
@@ -112,11 +113,11 @@ pub fn takes_over(line: &str) -> Option<ServiceAction<'_>> {
 
 /// The service name, if the line only stops that service.
 pub fn stops(line: &str) -> Option<&str> {
-    does_to_service(line).filter(|(verb, _)| *verb == "stop").map(|(_, unit)| unit)
+    parse_service_command(line).filter(|(verb, _)| *verb == "stop").map(|(_, unit)| unit)
 }
 
 /// Parses a plain `systemctl`, `service` or init script call into its action and service.
-fn does_to_service(line: &str) -> Option<(&str, &str)> {
+fn parse_service_command(line: &str) -> Option<(&str, &str)> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let (verb, unit) = match words.as_slice() {
         [program, verb, unit] if program_of(program) == "systemctl" => (*verb, *unit),
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plain_command_is_taken_apart_and_any_other_goes_to_a_shell() {
+    fn plain_command_is_split_and_others_use_a_shell() {
         assert_eq!(words(" /usr/bin/check -p  80 "), ["/usr/bin/check", "-p", "80"]);
         for line in ["ss -ltn | grep :80", "/bin/a && /bin/b", "/bin/a \"b c\"", "curl localhost"] {
             assert_eq!(words(line), ["/bin/sh", "-c", line]);
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_for_a_process_names_its_service() {
+    fn process_probe_yields_its_service_name() {
         let looks = [
             "killall -0 haproxy",
             "/usr/bin/killall -0 haproxy",
@@ -157,38 +158,38 @@ mod tests {
             "pidof haproxy >/dev/null",
         ];
         for line in looks {
-            assert_eq!(looks_for_process(line), Some("haproxy"), "{line}");
+            assert_eq!(probed_service(line), Some("haproxy"), "{line}");
         }
         for line in ["killall haproxy", "pidof haproxy || exit 1", "/etc/keepalived/check.sh", "", "curl -f localhost"]
         {
-            assert_eq!(looks_for_process(line), None, "{line}");
+            assert_eq!(probed_service(line), None, "{line}");
         }
     }
 
     #[test]
     fn a_line_that_starts_or_restarts_a_service_names_it() {
-        assert_eq!(takes_over("/bin/systemctl start nginx"), Some(ServiceAction::Starts("nginx")));
-        assert_eq!(takes_over("service nginx restart"), Some(ServiceAction::Restarts("nginx")));
-        assert_eq!(takes_over("/etc/init.d/nginx start"), Some(ServiceAction::Starts("nginx")));
-        assert_eq!(takes_over("systemctl start nginx.service"), Some(ServiceAction::Starts("nginx")));
+        assert_eq!(service_action("/bin/systemctl start nginx"), Some(ServiceAction::Starts("nginx")));
+        assert_eq!(service_action("service nginx restart"), Some(ServiceAction::Restarts("nginx")));
+        assert_eq!(service_action("/etc/init.d/nginx start"), Some(ServiceAction::Starts("nginx")));
+        assert_eq!(service_action("systemctl start nginx.service"), Some(ServiceAction::Starts("nginx")));
         for line in ["/etc/keepalived/master.sh", "systemctl stop nginx", "systemctl start nginx php-fpm"] {
-            assert_eq!(takes_over(line), None, "{line}");
+            assert_eq!(service_action(line), None, "{line}");
         }
     }
 
     #[test]
-    fn a_question_about_the_machine_is_none_about_a_service() {
+    fn host_tests_are_distinguished_from_service_tests() {
         for line in ["/bin/ping -c1 10.0.0.1", "test -e /etc/maintenance", "! test -e /x", "timeout 2 ping -c1 gw"] {
-            assert!(asks_machine(line), "{line}");
+            assert!(tests_host(line), "{line}");
         }
         for line in ["curl -f localhost", "/usr/bin/nc -z localhost 80", "/etc/keepalived/check.sh", ""] {
-            assert!(!asks_machine(line), "{line}");
+            assert!(!tests_host(line), "{line}");
         }
     }
 
     #[test]
-    fn only_who_may_look_for_processes_is_warned_of_it() {
-        let sees = looks_for_some_process;
+    fn only_commands_that_may_list_processes_get_a_warning() {
+        let sees = process_list_warning;
         assert_eq!(sees("ps aux | grep -q [h]aproxy"), Some("the script looks for processes, so"));
         assert_eq!(sees("/usr/bin/pidof haproxy || exit 1"), Some("the script looks for processes, so"));
         assert_eq!(sees("/etc/keepalived/check.sh 80"), Some("if the script looks for processes,"));

@@ -14,7 +14,7 @@ use crate::package::parse;
 
 /// No package has this key, so it makes `init` refuse the file.
 const MISSING: &str = "missing_resource";
-const ADD_IT: &str = "supply a replacement or verify that the package works without it, then delete this line";
+const MISSING_REMEDY: &str = "supply a replacement or verify that the package works without it, then delete this line";
 /// Begins the option file of a node's further fence devices.
 const LEVEL_COMMENT: &str = "# level ";
 /// The subject and the text of the note for a cluster of two.
@@ -82,12 +82,12 @@ pub struct Draft {
     /// The contents of the file.
     pub text: String,
     #[serde(skip)]
-    pub(super) made_of: Made,
+    pub(super) spec: DraftSpec,
 }
 
 /// The settings from which a package file is rendered.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Made {
+pub(super) struct DraftSpec {
     pub description: String,
     pub nodes: Vec<String>,
     /// The package keys that constrain its placement.
@@ -113,7 +113,7 @@ pub(super) struct Part {
 
 impl Part {
     pub fn new(kind: &'static str, name: &str) -> Self {
-        Self { kind, name: name_of(name), ..Self::default() }
+        Self { kind, name: sanitize_name(name), ..Self::default() }
     }
 
     pub fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
@@ -182,8 +182,8 @@ impl FenceDraft {
 }
 
 impl Draft {
-    pub(super) fn new(name: &str, made_of: Made) -> Self {
-        Self { name: name_of(name), text: String::new(), made_of }
+    pub(super) fn new(name: &str, spec: DraftSpec) -> Self {
+        Self { name: sanitize_name(name), text: String::new(), spec }
     }
 
     /// Whether its file appears to contain a password.
@@ -193,11 +193,11 @@ impl Draft {
 
     /// Whether the package contains this systemd unit.
     pub(super) fn has_unit(&self, unit: &str) -> bool {
-        self.made_of.resources.iter().any(|resource| resource.text("unit") == Some(unit))
+        self.spec.resources.iter().any(|resource| resource.text("unit") == Some(unit))
     }
 
     fn write(&mut self) {
-        let Made { description, nodes, placement, resources, lacks } = &self.made_of;
+        let DraftSpec { description, nodes, placement, resources, lacks } = &self.spec;
         let mut text = String::new();
         line(&mut text, "name", self.name.as_str());
         if !description.is_empty() {
@@ -232,10 +232,10 @@ impl Draft {
         let Err(problems) = parse(&format!("{}.toml", self.name), &self.text) else { return Vec::new() };
         let is_marker =
             |line: usize| self.text.lines().nth(line.saturating_sub(1)).is_some_and(|it| it.starts_with(MISSING));
-        let lacks = self.made_of.lacks.join(", ");
+        let lacks = self.spec.lacks.join(", ");
         let notes = problems.problems.into_iter().map(|problem| {
             let (what, why) = match is_marker(problem.line) {
-                true => (format!("{} needs {lacks}, which is not imported", self.name), ADD_IT.to_owned()),
+                true => (format!("{} needs {lacks}, which is not imported", self.name), MISSING_REMEDY.to_owned()),
                 false => (problem.what, self.remedy(problem.line).map_or(problem.remedy, str::to_owned)),
             };
             Note { file: problems.file.clone(), line: problem.line, outcome: ImportOutcome::ToFillIn, what, why }
@@ -248,7 +248,7 @@ impl Draft {
         let above: Vec<&str> = self.text.lines().take(line).collect();
         let resource = above.iter().filter(|line| **line == "[[resource]]").count().checked_sub(1)?;
         let (key, _) = above.last()?.split_once(" = ")?;
-        let remedies = &self.made_of.resources.get(resource)?.remedies;
+        let remedies = &self.spec.resources.get(resource)?.remedies;
         remedies.iter().find(|(known, _)| *known == key).map(|(_, remedy)| *remedy)
     }
 }
@@ -263,7 +263,7 @@ impl Imported {
     pub(super) fn finished(mut self) -> Self {
         let mut taken = BTreeSet::new();
         for draft in &mut self.packages {
-            let name = unlike(&draft.name, &taken);
+            let name = unique_name(&draft.name, &taken);
             if name != draft.name {
                 let why = format!(
                     "an earlier package has this name, so this one was renamed to {name}: check `after`, `with` and \
@@ -273,9 +273,9 @@ impl Imported {
             }
             taken.insert(name.clone());
             draft.name = name;
-            draft.made_of.lacks.sort();
-            draft.made_of.lacks.dedup();
-            name_apart(&mut draft.made_of.resources);
+            draft.spec.lacks.sort();
+            draft.spec.lacks.dedup();
+            make_names_unique(&mut draft.spec.resources);
             draft.write();
             self.notes.extend(draft.problems());
         }
@@ -304,16 +304,16 @@ impl Imported {
 }
 
 /// Makes the resource names of a package unique.
-fn name_apart(resources: &mut [Part]) {
+fn make_names_unique(resources: &mut [Part]) {
     let mut taken = BTreeSet::new();
     for resource in resources {
-        resource.name = unlike(&resource.name, &taken);
+        resource.name = unique_name(&resource.name, &taken);
         taken.insert(resource.name.clone());
     }
 }
 
 /// The name, or the first of `name-2`, `name-3` … that is free.
-pub(super) fn unlike(name: &str, taken: &BTreeSet<String>) -> String {
+pub(super) fn unique_name(name: &str, taken: &BTreeSet<String>) -> String {
     let mut free = name.to_owned();
     let mut number = 2;
     while taken.contains(&free) {
@@ -325,7 +325,7 @@ pub(super) fn unlike(name: &str, taken: &BTreeSet<String>) -> String {
 }
 
 /// Converts an arbitrary string to a valid pkgctl name.
-pub(super) fn name_of(given: &str) -> String {
+pub(super) fn sanitize_name(given: &str) -> String {
     let mut name: String = given
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' })

@@ -91,21 +91,22 @@ fn agent(place: &LabNode) -> Vec<String> {
 }
 
 fn clock(facts: &Facts, bench: &Bench, prometheus: &Prometheus) {
-    let well = || prometheus.number("pkgctl_clock_skew_ratio") == Some(0.0) && !prometheus.firing().contains_key(CLOCK);
-    bench.until("the clock runs evenly", well);
+    let is_healthy =
+        || prometheus.number("pkgctl_clock_skew_ratio") == Some(0.0) && !prometheus.firing().contains_key(CLOCK);
+    bench.until("the clock runs evenly", is_healthy);
     for tick in SLEWED {
-        run_at(tick);
-        let told = Cell::default();
-        bench.until(CLOCK, || prometheus.firing().remove(CLOCK).map(|said| told.set(said)).is_some());
-        facts.shown(format_args!("with a tick of {tick} µs in place of {TICK} {CLOCK} fires: {}", told.take()));
-        run_at(TICK);
-        bench.until("the clock runs evenly again", well);
+        set_tick(tick);
+        let summary = Cell::default();
+        bench.until(CLOCK, || prometheus.firing().remove(CLOCK).map(|said| summary.set(said)).is_some());
+        facts.shown(format_args!("with a tick of {tick} µs in place of {TICK} {CLOCK} fires: {}", summary.take()));
+        set_tick(TICK);
+        bench.until("the clock runs evenly again", is_healthy);
     }
     facts.shown(format_args!("{CLOCK} ends once the clock runs evenly"));
 }
 
 /// Slews this machine's clock as ntpd and chronyd do.
-fn run_at(tick: u32) {
+fn set_tick(tick: u32) {
     let done = Command::new("/bin/busybox").args(["adjtimex", "-q", "-t", &tick.to_string()]).status().unwrap();
     assert!(done.success(), "adjtimex: {done}");
 }
@@ -117,23 +118,23 @@ fn slow_disk(facts: &Facts, bench: &Bench, prometheus: &Prometheus) {
         assert_eq!(bench.request("n1", "PUT", "/v1/kv/key", &written.get().to_string()), Some(200));
     };
     let slowest = || prometheus.number("histogram_quantile(0.99,rate(pkgctl_store_sync_seconds_bucket[5m]))");
-    let well = || slowest().is_some() && !prometheus.firing().contains_key(DISK);
+    let is_healthy = || slowest().is_some() && !prometheus.firing().contains_key(DISK);
     bench.until("writes are kept in time", || {
         write();
-        well()
+        is_healthy()
     });
     delay(DELAY_MS);
-    let told = Cell::default();
+    let summary = Cell::default();
     bench.until(DISK, || {
         write();
-        prometheus.firing().remove(DISK).map(|said| told.set(said)).is_some()
+        prometheus.firing().remove(DISK).map(|said| summary.set(said)).is_some()
     });
-    facts.shown(format_args!("with {DELAY_MS} ms more for each block written {DISK} fires: {}", told.take()));
+    facts.shown(format_args!("with {DELAY_MS} ms more for each block written {DISK} fires: {}", summary.take()));
     delay(0);
     // The rule allows for one slow write in a hundred.
     bench.until("writes are kept in time again", || {
         (0..100).for_each(|_| write());
-        well()
+        is_healthy()
     });
     facts.shown(format_args!("{DISK} ends once writes are kept in time again"));
 }

@@ -12,10 +12,10 @@ use pkgctl::lab::Moment;
 use crate::bench::words_of;
 
 /// The serial port that `tests/guests/run` reads.
-const LINE: &str = "/dev/ttyS1";
+const SERIAL_PORT: &str = "/dev/ttyS1";
 
 /// A scenario's name and entry point.
-pub type Named = (&'static str, fn(&Facts));
+pub type Scenario = (&'static str, fn(&Facts));
 
 /// Writes results to the host.
 pub struct Facts {
@@ -45,10 +45,12 @@ fn uptime() -> f64 {
 }
 
 /// Runs the named scenarios. A panic fails its scenario, and the remaining ones still run.
-pub fn run_all(scenarios: &[Named], wanted: &[String]) -> ExitCode {
+pub fn run_all(scenarios: &[Scenario], wanted: &[String]) -> ExitCode {
     let mut failed = false;
-    let mut facts =
-        Facts { scenario: "", out: RefCell::new(OpenOptions::new().write(true).open(LINE).expect("a second line")) };
+    let mut facts = Facts {
+        scenario: "",
+        out: RefCell::new(OpenOptions::new().write(true).open(SERIAL_PORT).expect("a second line")),
+    };
     for name in wanted {
         let since = Moment::now();
         let Some((scenario, run)) = scenarios.iter().find(|(known, _)| known == name) else {

@@ -34,7 +34,7 @@ impl Lun {
     }
 
     fn numbered(number: u8) -> Self {
-        Self { first: Way::to(number, 1).disk, second: Way::to(number, 2).disk }
+        Self { first: LunPath::to(number, 1).disk, second: LunPath::to(number, 2).disk }
     }
 
     /// The main LUN's backing file.
@@ -44,14 +44,14 @@ impl Lun {
 }
 
 /// One path to a LUN: an emulated host bus adapter and its block device.
-pub struct Way {
+pub struct LunPath {
     pub disk: PathBuf,
     portal: PathBuf,
 }
 
-impl Way {
+impl LunPath {
     /// Returns one path to the LUN with this number. Both are created on first use.
-    pub fn to(number: u8, way: u8) -> Self {
+    pub fn to(number: u8, path: u8) -> Self {
         let target = Path::new(CONFIGFS).join("target");
         if !target.exists() {
             ["target_core_mod", "target_core_file", "tcm_loop", "sd_mod"].iter().for_each(|module| load(module, &[]));
@@ -60,10 +60,10 @@ impl Way {
             fs::create_dir_all("/var/target/pr").unwrap();
         }
         let backstore = backstore(&target, number);
-        let portal = target.join(format!("loopback/naa.60014050000{number:02x}{way:02x}0/tpgt_1"));
+        let portal = target.join(format!("loopback/naa.60014050000{number:02x}{path:02x}0/tpgt_1"));
         if !portal.exists() {
             fs::create_dir_all(&portal).unwrap();
-            write(&portal.join("nexus"), &format!("naa.60014050000{number:02x}{way:02x}1"));
+            write(&portal.join("nexus"), &format!("naa.60014050000{number:02x}{path:02x}1"));
             let lun = portal.join("lun/lun_0");
             fs::create_dir(&lun).unwrap();
             symlink(backstore, lun.join("backstore")).unwrap();

@@ -12,7 +12,7 @@ use nix::sys::wait::waitpid;
 const PARAMETER: &str = "pkgctl.scenarios=";
 /// If the image contains this command server, it runs instead of the scenarios, and a script on the host drives the
 /// guest.
-const ERRANDS: &str = "/errands";
+const COMMAND_SERVER: &str = "/errands";
 
 /// Filesystem types and mount points, in mount order.
 const MOUNTS: &[(&str, &str)] = &[
@@ -41,7 +41,8 @@ pub fn boot() -> ExitCode {
     MODULES.iter().for_each(|module| load(module, &[]));
     let line = fs::read_to_string("/proc/cmdline").unwrap();
     let wanted = line.split_whitespace().find_map(|word| word.strip_prefix(PARAMETER)).unwrap_or_default();
-    let mut command = if Path::new(ERRANDS).exists() { Command::new(ERRANDS) } else { Command::new("/proc/self/exe") };
+    let mut command =
+        if Path::new(COMMAND_SERVER).exists() { Command::new(COMMAND_SERVER) } else { Command::new("/proc/self/exe") };
     #[expect(clippy::zombie_processes, reason = "the waitpid loop below reaps every child")]
     let child = command
         .arg("scenarios")

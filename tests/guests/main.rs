@@ -20,10 +20,10 @@ mod writers;
 
 use std::process::ExitCode;
 
-use facts::Named;
+use facts::Scenario;
 
 /// The scenarios, by the names that `tests/guests/run` uses.
-const SCENARIOS: &[Named] = &[
+const SCENARIOS: &[Scenario] = &[
     ("rig", rig::run),
     ("multipath", multipath::run),
     ("reservation", reservation::run),

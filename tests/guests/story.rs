@@ -26,7 +26,7 @@ const REFUSALS: usize = 20;
 /// The exit code of a subcommand that found no leader and changed nothing.
 const NO_LEADER: i32 = 3;
 /// The exit code of a subcommand whose change is still in progress.
-const UNDER_WAY: i32 = 5;
+const IN_PROGRESS: i32 = 5;
 /// The errors of a rejected raw write: EBADE, or EIO if it was in flight when the writer was frozen.
 const RAW_REFUSED: &[&str] = &["error 52 ", "error 5 "];
 
@@ -64,10 +64,10 @@ impl<'a> Story<'a> {
         story.attach("n2", &story.lun.second);
         let file = story.bench.lab.scratch().join("testpkg1.toml");
         fs::write(&file, story.definition()).unwrap();
-        story.ask("n1", &["init", "testpkg1", "-f", file.to_str().unwrap()]);
-        story.ask("n1", &["run", "testpkg1"]);
+        story.ctl_with_retry("n1", &["init", "testpkg1", "-f", file.to_str().unwrap()]);
+        story.ctl_with_retry("n1", &["run", "testpkg1"]);
         story.grows("n1");
-        let said = story.ask("n1", &["status", "testpkg1"]);
+        let said = story.ctl_with_retry("n1", &["status", "testpkg1"]);
         let kept = |kind: &str| said.lines().any(|line| line.contains(kind) && line.contains("storage"));
         assert!(kept(" lun ") && kept(" filesystem "), "{said}");
         let other = Disk::open(&story.lun.second);
@@ -78,7 +78,7 @@ impl<'a> Story<'a> {
 
     /// Runs a subcommand that must succeed. Retries on `NO_LEADER`, because elections are slow in an emulated machine
     /// on a loaded host.
-    fn ask(&self, node: &str, words: &[&str]) -> String {
+    fn ctl_with_retry(&self, node: &str, words: &[&str]) -> String {
         let answered = wait_until(PATIENCE, || {
             let (code, said) = self.bench.try_ctl(node, words);
             assert!(code == 0 || code == NO_LEADER, "pkgctl {words:?} on {node}: {code}: {said}");
@@ -90,9 +90,9 @@ impl<'a> Story<'a> {
     /// Joins a node and waits until it is a voter, even if the subcommand stops waiting earlier.
     fn join(&self, node: &str) {
         self.bench.agent_up(node);
-        let token = self.ask("n1", &["cluster", "token"]).lines().next().unwrap().to_owned();
+        let token = self.ctl_with_retry("n1", &["cluster", "token"]).lines().next().unwrap().to_owned();
         let (code, said) = self.bench.try_ctl(node, &["cluster", "join", &token]);
-        assert!(code == 0 || code == UNDER_WAY, "pkgctl cluster join on {node}: {code}: {said}");
+        assert!(code == 0 || code == IN_PROGRESS, "pkgctl cluster join on {node}: {code}: {said}");
         self.bench.until("it votes", || {
             let nodes = self.bench.cluster()["cluster"]["nodes"].take();
             nodes.as_array().is_some_and(|nodes| nodes.iter().any(|n| n["name"] == node && n["voter"] == true))
@@ -151,8 +151,8 @@ impl<'a> Story<'a> {
             last = next;
         }
         let record = fs::read_to_string(&self.record).unwrap();
-        let (there, told): (BTreeSet<&str>, BTreeSet<&str>) = (text.lines().collect(), record.lines().collect());
-        let missing: Vec<_> = told.difference(&there).collect();
+        let (there, recorded): (BTreeSet<&str>, BTreeSet<&str>) = (text.lines().collect(), record.lines().collect());
+        let missing: Vec<_> = recorded.difference(&there).collect();
         assert!(missing.is_empty(), "recorded and not in the file: {missing:?}");
         there.len()
     }
@@ -182,7 +182,7 @@ impl<'a> Story<'a> {
             .shown("thawed, a raw write of the old owner's node is refused (EBADE) and nothing of it is on the LUN");
         self.all_refused(&file, &["error 52 ", "error 5 ", "error 30 "]);
         let rogue = fs::read_to_string(self.on("n2", "/srv/testpkg1/rogue")).unwrap_or_default();
-        let acked = file.told().iter().filter(|line| line.starts_with("ok ")).count();
+        let acked = file.results().iter().filter(|line| line.starts_with("ok ")).count();
         assert!(rogue.lines().count() <= acked + 1, "more on the disk than was acknowledged");
         self.facts.shown("a write through its still mounted filesystem is refused too (EBADE, EIO or EROFS)");
 
@@ -200,11 +200,13 @@ impl<'a> Story<'a> {
     /// `errors`.
     fn all_refused(&self, rogue: &Rogue, errors: &[&str]) {
         let is_error = |line: &String| line.starts_with("error ");
-        rogue.until("its writes are refused", |told| told.iter().filter(|line| is_error(line)).count() >= REFUSALS);
-        let told = rogue.told();
-        let mut after = told.iter().skip_while(|line| !is_error(line));
+        rogue.until("its writes are refused", |results| {
+            results.iter().filter(|line| is_error(line)).count() >= REFUSALS
+        });
+        let results = rogue.results();
+        let mut after = results.iter().skip_while(|line| !is_error(line));
         let other = after.find(|line| !errors.iter().any(|error| line.starts_with(error)));
-        assert_eq!(other, None, "of {told:?}");
+        assert_eq!(other, None, "of {results:?}");
     }
 
     /// Starts a switchover from n3, which is neither its source nor its target.
@@ -259,7 +261,7 @@ impl<'a> Story<'a> {
         let token = bench.token();
         let rogue = Rogue::start(&bench.lab, "n1", "file", "/srv/testpkg1/rogue-2");
         let mut moving = self.start_move("n2");
-        let says = || self.ask("n2", &["status", "testpkg1"]);
+        let says = || self.ctl_with_retry("n2", &["status", "testpkg1"]);
         let held = wait_until(PATIENCE, || {
             if moving.try_wait().unwrap().is_some_and(|ended| ended.code() == Some(NO_LEADER)) {
                 moving = self.start_move("n2");
@@ -288,7 +290,7 @@ impl<'a> Story<'a> {
         lab.freeze(&rogues).unwrap();
         let (_, ours) = lab.freeze_ours("n2").unwrap();
         bench.until("it runs on n1", || bench.owner() == "n1" && self.mounted("n1"));
-        self.ask("n3", &["stop", "testpkg1", "--everywhere"]);
+        self.ctl_with_retry("n3", &["stop", "testpkg1", "--everywhere"]);
         assert!(!self.mounted("n1"));
         let left = Disk::open(&self.lun.first).read(RAW_BLOCK);
         lab.thaw(&rogues).unwrap();

@@ -58,7 +58,7 @@ fn armed() -> bool {
 }
 
 /// Waits long enough for an armed watchdog without keepalives to reset the machine.
-fn outlive() {
+fn wait_past_timeout() {
     assert_eq!(wait_until(TIMEOUT * 3 / 2, || None::<()>), None);
 }
 
@@ -74,7 +74,7 @@ fn orderly(facts: &Facts) -> Bench {
     bench.kill_role("n1", "agent");
     bench.signal_role("n1", "keeper", Signal::SIGTERM);
     bench.until("the watchdog is stopped", || !armed());
-    outlive();
+    wait_past_timeout();
     facts.shown("a keeper that is told to end disarms it (magic close): the machine runs on");
 
     kill(init, Signal::SIGCONT).unwrap();

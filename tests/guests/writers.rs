@@ -111,12 +111,12 @@ impl Rogue {
         let words = [own.to_str().unwrap(), "writer", kind, target, record.to_str().unwrap()];
         let child = lab.command_in(node, &words).unwrap().stdin(Stdio::null()).spawn().unwrap();
         let rogue = Self { child, record, kind };
-        rogue.until("it writes", |told| told.iter().any(|line| line.starts_with("ok ")));
+        rogue.until("it writes", |results| results.iter().any(|line| line.starts_with("ok ")));
         rogue
     }
 
     /// The results recorded so far.
-    pub fn told(&self) -> Vec<String> {
+    pub fn results(&self) -> Vec<String> {
         let text = fs::read_to_string(&self.record).unwrap_or_default();
         // The last line may be incomplete.
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -125,12 +125,12 @@ impl Rogue {
 
     /// Waits until the results satisfy `condition`.
     pub fn until(&self, what: &str, condition: impl Fn(&[String]) -> bool) {
-        let came = wait_until(crate::bench::PATIENCE * 2, || condition(&self.told()).then_some(()));
+        let came = wait_until(crate::bench::PATIENCE * 2, || condition(&self.results()).then_some(()));
         assert!(
             came.is_some(),
             "waited in vain for the {} writer: {what}; it was told {:?}",
             self.kind,
-            self.told().last()
+            self.results().last()
         );
     }
 

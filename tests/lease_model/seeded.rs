@@ -65,7 +65,7 @@ fn the_same_seed_gives_the_same_log_and_another_seed_another_one() {
 }
 
 #[test]
-fn anything_at_any_time_leaves_one_actor_and_heals() {
+fn random_faults_leave_one_actor_and_heal() {
     let sum = all_hold(Plot::Chaos, 60);
     assert!(sum.expired > 0 && sum.taken_over > 0 && sum.moved > 0 && sum.sets > 60, "too little happened: {sum:?}");
 }
@@ -77,7 +77,7 @@ fn a_collector_against_every_session_leaves_one_actor_and_heals() {
 }
 
 #[test]
-fn a_lost_owner_is_followed_by_a_standby() {
+fn standby_takes_over_from_a_lost_owner() {
     for plot in [Plot::CutOwner, Plot::Drift, Plot::LateAcks, Plot::RestartVoters] {
         let sum = all_hold(plot, 8);
         assert!(sum.taken_over > 0, "{plot:?}: {sum:?}");
@@ -85,12 +85,12 @@ fn a_lost_owner_is_followed_by_a_standby() {
 }
 
 #[test]
-fn an_owner_that_hears_nothing_is_followed_by_a_standby_while_it_still_hears_nothing() {
+fn standby_takes_over_from_an_owner_that_cannot_receive() {
     assert!(all_hold(Plot::Deaf, 8).expired >= 8);
 }
 
 #[test]
-fn an_owner_whose_datagrams_are_sent_again_is_followed_by_a_standby_all_the_same() {
+fn standby_takes_over_despite_replayed_datagrams() {
     for plot in [Plot::Replays, Plot::RestartReplays] {
         assert!(all_hold(plot, 8).expired >= 8, "{plot:?}");
     }
@@ -135,16 +135,16 @@ macro_rules! needed {
 
 needed! {
     the_lease_must_be_shorter_by_both_clocks_errors: TwoClocksErr in Drift breaks "I1";
-    t0_must_be_the_send: SendTime in LateAcks breaks "I1";
-    voters_must_refuse_what_the_log_has_ended: LogRefuse in StaleHost breaks "I1";
+    t0_must_be_the_send_time: SendTime in LateAcks breaks "I1";
+    voters_must_refuse_an_expired_session: LogRefuse in StaleHost breaks "I1";
     a_voter_must_take_each_renewal_once: TakenOnce in Replays breaks "I4";
-    a_voter_must_take_only_what_was_for_its_life: ThisLife in RestartReplays breaks "I4";
+    a_voter_must_refuse_renewals_for_its_predecessor: ThisLife in RestartReplays breaks "I4";
     the_newest_set_must_count: NewestSet in GrowThenCut breaks "I1";
-    a_holder_that_hears_nobody_must_not_renew: QueryMode in Deaf breaks "I4";
+    a_holder_without_acks_must_not_renew: QueryMode in Deaf breaks "I4";
     a_voter_must_be_up_in_the_log_before_it_acks: VoterUpFirst in MuteDance breaks "I1";
     a_voter_must_keep_its_promise: PromiseLapsed in CutOwner breaks "I1";
     a_voter_must_be_up_for_ttl_before_it_agrees: UpForTtl in RestartVoters breaks "I1";
-    a_voter_must_refuse_what_it_agreed_to_end: Fence in Dance breaks "I1";
+    a_voter_must_refuse_a_session_it_agreed_to_expire: Fence in Dance breaks "I1";
     only_current_incarnations_must_count: CurrentIncarnation in RestartDance breaks "I1";
     every_unretired_set_must_agree: EverySet in GrowUnheard breaks "I1";
     an_old_set_must_wait_for_its_retirement: RetireWait in GrowUnheard breaks "I1";
@@ -152,7 +152,7 @@ needed! {
 }
 
 #[test]
-fn nothing_that_ships_drops_a_rule() {
+fn production_code_drops_no_rule() {
     let mut sources = vec![std::path::PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/src"))];
     let mut read = 0;
     while let Some(path) = sources.pop() {

@@ -41,7 +41,7 @@ enum Due {
     /// A majority of voters agrees to expire an unresponsive session.
     Agreed(SessionId),
     /// An owner notices its current duty for a package.
-    Look(PackageName, Token),
+    NoticeDuty(PackageName, Token),
     /// The owner's package reaches this phase.
     Reached(PackageName, Token, Phase),
     /// The owner has stopped the package.
@@ -53,12 +53,12 @@ struct World {
     state: State,
     seen: Observations,
     now: u64,
-    born: u64,
+    next_sequence: u64,
     due: BTreeMap<(u64, u64), Due>,
     /// Proposals in flight. As in the agent, a proposal is not repeated while it is pending.
-    flying: BTreeSet<String>,
+    in_flight: BTreeSet<String>,
     /// The last duty delivered to each package's owner: the token, and whether to stop.
-    told: BTreeMap<PackageName, (Token, bool)>,
+    delivered_duties: BTreeMap<PackageName, (Token, bool)>,
     /// Ownerships whose stop has begun and cannot be cancelled.
     stopping: BTreeSet<(PackageName, Token)>,
     /// The packages and nodes for which a start fails.
@@ -93,12 +93,25 @@ impl World {
         state.lease_sets.insert(SetId(1), state.raft_voters.clone());
         state.applied = LogIndex(100);
         let seen = Observations { wall: WallMillis(BEGINNING), me: Some(NodeId(1)), ..Observations::default() };
-        let (flying, told, stopping) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
+        let (in_flight, delivered_duties, stopping) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
         let (broken, starts) = (BTreeSet::new(), BTreeMap::new());
-        Self { chance, state, seen, now: 0, born: 0, due: BTreeMap::new(), flying, told, stopping, broken, starts, log }
+        Self {
+            chance,
+            state,
+            seen,
+            now: 0,
+            next_sequence: 0,
+            due: BTreeMap::new(),
+            in_flight,
+            delivered_duties,
+            stopping,
+            broken,
+            starts,
+            log,
+        }
     }
 
-    fn say(&mut self, command: Command) -> Reply {
+    fn commit(&mut self, command: Command) -> Reply {
         let index = LogIndex(self.state.applied.0 + 1);
         let entry = Entry { wall: self.seen.wall, by: "root".to_owned(), command };
         let reply = apply(&mut self.state, index, &entry).reply;
@@ -108,9 +121,9 @@ impl World {
         reply
     }
 
-    fn later(&mut self, low: u64, high: u64, due: Due) {
-        self.born += 1;
-        self.due.insert((self.now + self.chance.between(low, high), self.born), due);
+    fn schedule(&mut self, low: u64, high: u64, due: Due) {
+        self.next_sequence += 1;
+        self.due.insert((self.now + self.chance.between(low, high), self.next_sequence), due);
     }
 
     /// The ownership with this token, if it is current and its node is responsive.
@@ -124,34 +137,34 @@ impl World {
     }
 
     /// Lets the owners and the planner react to the current state.
-    fn look(&mut self) {
+    fn react(&mut self) {
         let owned =
             self.state.packages.iter().filter_map(|(name, entry)| Some((name.clone(), entry.owner.as_ref()?.token)));
         for (name, token) in owned.collect::<Vec<_>>() {
             let Some(owner) = self.owner(&name, token) else { continue };
             let wanted = (token, self.must_stop(&name, &owner));
-            if self.told.insert(name.clone(), wanted) != Some(wanted) {
-                self.later(1, 4, Due::Look(name, token));
+            if self.delivered_duties.insert(name.clone(), wanted) != Some(wanted) {
+                self.schedule(1, 4, Due::NoticeDuty(name, token));
             }
         }
         for decision in planner::plan(&self.state, &self.seen).decisions {
             let key = decision.step.to_string();
             match decision.step {
                 // A fixed delay preserves the order of the decisions in one plan.
-                Step::Propose(command) if self.flying.insert(key) => self.later(4, 4, Due::Entry(command)),
-                Step::Collect(session) if self.flying.insert(session.to_string()) => {
-                    self.later(1000, 1200, Due::Agreed(session));
+                Step::Propose(command) if self.in_flight.insert(key) => self.schedule(4, 4, Due::Entry(command)),
+                Step::Collect(session) if self.in_flight.insert(session.to_string()) => {
+                    self.schedule(1000, 1200, Due::Agreed(session));
                 }
                 _ => {}
             }
         }
     }
 
-    fn happen(&mut self, due: Due) {
+    fn handle(&mut self, due: Due) {
         match due {
             Due::Entry(command) => {
-                self.flying.remove(&Step::Propose(command.clone()).to_string());
-                self.say(command);
+                self.in_flight.remove(&Step::Propose(command.clone()).to_string());
+                self.commit(command);
             }
             Due::Agreed(session) => {
                 let present = self.state.present(&self.seen.silent);
@@ -159,17 +172,17 @@ impl World {
                 let agreed = lives.map(|(voter, life)| (*voter, life.incarnation)).collect();
                 self.seen.agreed.insert(session, Agreement { agreed, timeline: Timeline::default() });
             }
-            Due::Look(package, token) => {
+            Due::NoticeDuty(package, token) => {
                 let Some(owner) = self.owner(&package, token) else { return };
                 if self.stopping.contains(&(package.clone(), token)) {
                     return;
                 }
                 if self.must_stop(&package, &owner) {
                     self.stopping.insert((package.clone(), token));
-                    self.later(1, 3, Due::Reached(package.clone(), token, Phase::Stopping));
-                    self.later(5, 1000, Due::Stopped(package, token));
+                    self.schedule(1, 3, Due::Reached(package.clone(), token, Phase::Stopping));
+                    self.schedule(5, 1000, Due::Stopped(package, token));
                 } else if self.state.packages[&package].report.is_none() {
-                    self.later(5, 1000, Due::Reached(package, token, Phase::Running));
+                    self.schedule(5, 1000, Due::Reached(package, token, Phase::Running));
                 }
             }
             Due::Reached(package, token, phase) => {
@@ -179,27 +192,27 @@ impl World {
                 };
                 if phase == Phase::Running && self.broken.contains(&(package.clone(), node)) {
                     let outcome = ReleaseOutcome::Failed { reason: "broken".to_owned() };
-                    self.say(Command::Release { package, token, session, outcome, steps: Vec::new() });
+                    self.commit(Command::Release { package, token, session, outcome, steps: Vec::new() });
                 } else {
                     *self.starts.entry(package.clone()).or_default() += usize::from(phase == Phase::Running);
                     let (resources, steps, note) = (Vec::new(), Vec::new(), String::new());
-                    self.say(Command::Report { package, token, phase, resources, after: Millis(0), note, steps });
+                    self.commit(Command::Report { package, token, phase, resources, after: Millis(0), note, steps });
                 }
             }
             Due::Stopped(package, token) => {
                 if let Some(Ownership { session, .. }) = self.owner(&package, token) {
                     let (outcome, steps) = (ReleaseOutcome::Stopped, Vec::new());
-                    self.say(Command::Release { package, token, session, outcome, steps });
+                    self.commit(Command::Release { package, token, session, outcome, steps });
                 }
             }
         }
     }
 
     /// Processes events until the cluster has settled.
-    fn rest(&mut self) -> Result<(), String> {
+    fn settle(&mut self) -> Result<(), String> {
         let mut is_quiet = false;
         for _ in 0..STEPS_MAX {
-            self.look();
+            self.react();
             let next = self.due.pop_first();
             if next.is_none() && is_quiet {
                 return Ok(());
@@ -208,7 +221,7 @@ impl World {
             is_quiet = next.is_none();
             self.now = next.as_ref().map_or(self.now + QUIET, |((at, _), _)| *at);
             self.seen.wall = WallMillis(BEGINNING + self.now);
-            next.into_iter().for_each(|(_, due)| self.happen(due));
+            next.into_iter().for_each(|(_, due)| self.handle(due));
         }
         Err("it does not come to rest".to_owned())
     }
@@ -268,16 +281,16 @@ impl World {
     }
 
     /// Applies the forecast event for real. Returns whether there is an outcome to compare.
-    fn carry_out(&mut self, supposed: &Supposition, foreseen: &Result<Forecast, String>) -> Result<bool, String> {
-        match (supposed, foreseen) {
-            (Supposition::NodeLost(name), Ok(foreseen)) => {
+    fn carry_out(&mut self, supposed: &Supposition, predicted: &Result<Forecast, String>) -> Result<bool, String> {
+        match (supposed, predicted) {
+            (Supposition::NodeLost(name), Ok(predicted)) => {
                 let session = self.state.node_named(name).and_then(|node| self.state.session_of(node));
-                let lost = session.filter(|_| foreseen.majority);
+                let lost = session.filter(|_| predicted.majority);
                 self.seen.silent.extend(lost);
                 Ok(lost.is_some())
             }
             (Supposition::NodeLost(_), Err(why)) => Err(format!("it was refused: {why}")),
-            (Supposition::Said(command), foreseen) => match (self.say(command.clone()), foreseen) {
+            (Supposition::Said(command), predicted) => match (self.commit(command.clone()), predicted) {
                 (Reply::Rejected(why), Err(said)) if why.to_string() == *said => Ok(false),
                 (Reply::Rejected(_), _) | (_, Err(_)) => {
                     Err("it was refused, and was to be taken, or otherwise".to_owned())
@@ -305,23 +318,24 @@ fn run(seed: u64, log: bool) -> Result<(), String> {
         let others: Vec<u64> = (1..number).collect();
         // Retry with new constraints until the definition is accepted.
         while let definition = world.package(number, &others)
-            && matches!(world.say(Command::DefinePackage { definition, replaces: None }), Reply::Rejected(_))
-        {}
-        world.say(Command::RunPackage { package: name(number), node: None });
+            && matches!(world.commit(Command::DefinePackage { definition, replaces: None }), Reply::Rejected(_))
+        {
+        }
+        world.commit(Command::RunPackage { package: name(number), node: None });
     }
-    world.rest()?;
+    world.settle()?;
     for _ in 0..EVENTS {
         let (before, supposed) = (world.owners(), world.event(packages));
         // Any node can serve a forecast, but only the leader has the agreements.
         let seen = Observations { agreed: BTreeMap::new(), ..world.seen.clone() };
-        let foreseen = forecast(&world.state, &seen, &supposed, "root").map_err(|why| why.to_string());
+        let predicted = forecast(&world.state, &seen, &supposed, "root").map_err(|why| why.to_string());
         if log {
-            println!("{supposed:?}\nforeseen: {foreseen:?}");
+            println!("{supposed:?}\nforeseen: {predicted:?}");
         }
-        let lied = |what: String| format!("{supposed:?}: {what}");
-        if world.carry_out(&supposed, &foreseen).map_err(lied)? {
-            world.rest().map_err(lied)?;
-            compare(&before, &foreseen?, &world.owners()).map_err(lied)?;
+        let with_event = |what: String| format!("{supposed:?}: {what}");
+        if world.carry_out(&supposed, &predicted).map_err(with_event)? {
+            world.settle().map_err(with_event)?;
+            compare(&before, &predicted?, &world.owners()).map_err(with_event)?;
         }
     }
     Ok(())
@@ -330,9 +344,9 @@ fn run(seed: u64, log: bool) -> Result<(), String> {
 type Owners = BTreeMap<PackageName, Option<(NodeName, Token)>>;
 
 /// Checks that each package is on its forecast node, and that unmentioned packages have kept their token.
-fn compare(before: &Owners, foreseen: &Forecast, then: &Owners) -> Result<(), String> {
+fn compare(before: &Owners, predicted: &Forecast, then: &Owners) -> Result<(), String> {
     for (name, is) in then {
-        let (was, named) = (&before[name], foreseen.packages.iter().find(|package| package.package == *name));
+        let (was, named) = (&before[name], predicted.packages.iter().find(|package| package.package == *name));
         match named {
             Some(named) if named.to.as_ref() != is.as_ref().map(|(node, _)| node) => {
                 return Err(format!("'{name}' was to come to {:?} and has {is:?}", named.to));
@@ -345,7 +359,7 @@ fn compare(before: &Owners, foreseen: &Forecast, then: &Owners) -> Result<(), St
 }
 
 #[test]
-fn what_plan_foresees_is_what_happens() {
+fn forecast_matches_the_outcome() {
     if let Some(seed) = std::env::var(SEED_VARIABLE).ok().and_then(|seed| seed.parse().ok()) {
         return run(seed, true).unwrap();
     }

@@ -47,15 +47,19 @@ fn every_dependency_is_listed_once_with_its_purpose() {
 }
 
 #[test]
-fn every_key_of_a_package_file_has_its_row_and_no_row_is_of_a_key_unknown() {
+fn documented_package_keys_match_the_parser() {
     let fields = KINDS.iter().flat_map(|kind| kind.fields).chain(check::FIELDS);
     let keys = parse::KEYS.iter().chain(resource::KEYS).copied().chain(fields.map(|field| field.key));
     let known: BTreeSet<String> = keys.map(|key| format!("`{key}`")).collect();
     // Only the tables of keys have four columns.
-    let told: BTreeSet<String> =
+    let documented: BTreeSet<String> =
         rows(PACKAGE_FILE).into_iter().filter(|row| row.len() == 4).map(|row| row[0].clone()).collect();
-    let (unknown, untold): (Vec<_>, Vec<_>) = (told.difference(&known).collect(), known.difference(&told).collect());
-    assert!(unknown.is_empty() && untold.is_empty(), "rows of no key: {unknown:?}; keys without a row: {untold:?}");
+    let (unknown, undocumented): (Vec<_>, Vec<_>) =
+        (documented.difference(&known).collect(), known.difference(&documented).collect());
+    assert!(
+        unknown.is_empty() && undocumented.is_empty(),
+        "rows of no key: {unknown:?}; keys without a row: {undocumented:?}"
+    );
 }
 
 /// The rows that several kinds share. The manual lists them only for `program`.
@@ -68,7 +72,7 @@ const SERVICE_ROWS: &str = "\
 ";
 
 #[test]
-fn each_table_is_of_the_code() {
+fn field_tables_match_the_code() {
     let kinds = KINDS.iter().map(|kind| (format!("`kind = \"{}\"`", kind.word), kind.fields));
     let mut sharing = vec![];
     for (title, fields) in kinds.chain([("`check`".to_owned(), check::FIELDS)]) {
@@ -81,9 +85,9 @@ fn each_table_is_of_the_code() {
         let rows = rows.replace(SERVICE_ROWS, "");
         let table = format!("| key | type | default | meaning |\n|---|---|---|---|\n{rows}");
         let chapter = PACKAGE_FILE.split_once(&heading).and_then(|(_, rest)| rest.split("\n## ").next());
-        let is_told = chapter.is_some_and(|chapter| chapter.contains(&table));
+        let is_documented = chapter.is_some_and(|chapter| chapter.contains(&table));
         assert!(
-            is_told,
+            is_documented,
             "docs/reference/package-file.md has no chapter with the code's fields, which is{heading}\n{table}"
         );
     }
@@ -114,7 +118,7 @@ fn every_kind_has_its_row_with_its_timeouts() {
 }
 
 #[test]
-fn the_defaults_are_the_ones_told() {
+fn documented_defaults_match_the_code() {
     let millis = |text: &str| text.trim_matches(['`', '"']).parse::<Millis>().unwrap();
     assert_eq!(millis(&row_of("restart_window", 0)[2]), program::RESTART_WINDOW_DEFAULT);
     assert_eq!(row_of("restarts", 0)[2], format!("`{}`", program::RESTARTS_DEFAULT));
@@ -174,11 +178,11 @@ const SEED_LINES: &[&str] = &[
 ];
 
 #[test]
-fn every_line_of_the_peers_has_its_row() {
-    let told: Vec<String> =
+fn every_command_of_the_compared_projects_has_its_row() {
+    let documented: Vec<String> =
         rows(include_str!("../cluster/raft_stores.md")).into_iter().map(|row| row[0].clone()).collect();
     for line in SEED_LINES {
-        let there = told.iter().any(|cell| cell.trim_start_matches('`').starts_with(line));
+        let there = documented.iter().any(|cell| cell.trim_start_matches('`').starts_with(line));
         assert!(there, "tests/cluster/raft_stores.md has no row for: {line}");
     }
 }
@@ -188,13 +192,13 @@ fn agents() -> BTreeMap<String, (String, String)> {
     let text = include_str!("../../docs/reference/ocf-agents.md");
     let chapters = text.split("\n## `").skip(1).filter_map(|chapter| chapter.split_once(":…`"));
     let plain = |cell: &str| cell.replace('`', "");
-    let told = chapters.flat_map(|(provider, chapter)| {
+    let documented = chapters.flat_map(|(provider, chapter)| {
         rows(chapter).into_iter().flat_map(move |row| {
             let entry = |name| (format!("{provider}:{}", plain(name)), (row[1].clone(), plain(&row[2])));
             row[0].split(", ").map(entry).collect::<Vec<_>>()
         })
     });
-    told.collect()
+    documented.collect()
 }
 
 #[test]
@@ -233,7 +237,7 @@ fn every_agent_that_is_installed_here_has_its_row() {
 }
 
 #[test]
-fn the_first_example_is_a_good_package_file_of_ten_lines() {
+fn the_first_example_is_a_valid_package_file_of_ten_lines() {
     let example = PACKAGE_FILE.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let package: Package = parse::parse("docs/reference/package-file.md", example).unwrap_or_else(|p| panic!("{p}"));
     assert_eq!(package.resources.len(), 2);
@@ -270,7 +274,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn every_link_leads_somewhere_and_the_readme_to_every_page() {
+fn links_resolve_and_the_readme_links_to_every_page() {
     let (pages, root) = (pages(), Path::new(env!("CARGO_MANIFEST_DIR")).canonicalize().unwrap());
     for (name, text) in &pages {
         let dir = Path::new(name).parent().unwrap();
@@ -288,11 +292,11 @@ fn every_link_leads_somewhere_and_the_readme_to_every_page() {
 }
 
 #[test]
-fn every_setting_of_the_agent_has_its_row_and_stands_in_the_file_that_is_installed() {
+fn agent_settings_are_documented_and_in_the_sample_file() {
     let known: BTreeSet<String> = config::KEYS.iter().map(|key| (*key).to_owned()).collect();
     let rows = rows(include_str!("../../docs/reference/configuration.md")).into_iter().filter(|row| row.len() == 3);
-    let told: BTreeSet<String> = rows.map(|row| row[0].trim_matches('`').to_owned()).collect();
-    assert!(known.is_subset(&told), "docs/reference/configuration.md lacks {:?}", known.difference(&told));
+    let documented: BTreeSet<String> = rows.map(|row| row[0].trim_matches('`').to_owned()).collect();
+    assert!(known.is_subset(&documented), "docs/reference/configuration.md lacks {:?}", known.difference(&documented));
     let lines = include_str!("../../conf/agent.toml").lines().map(|line| line.trim_start_matches("#= "));
     let shown = lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(" = "));
     assert_eq!(shown.map(|(key, _)| key.to_owned()).collect::<BTreeSet<_>>(), known, "conf/agent.toml");

@@ -13,40 +13,48 @@ fn run(script: &str, arguments: &[&str]) -> Output {
     Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script)).args(arguments).output().unwrap()
 }
 
-fn said(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned()).concat()
 }
 
 #[test]
-fn help_says_how_a_script_is_used_and_what_there_is() {
+fn help_shows_usage_and_choices() {
     let fuzz = run("tests/fuzz/run", &["--help"]);
     let wanted = ["[SECONDS PER TARGET] [TARGET...]", "60 s each", "cargo install cargo-fuzz", "datagram", "leash"];
     assert_eq!(fuzz.status.code(), Some(0));
-    wanted.iter().for_each(|part| assert!(said(&fuzz).contains(part), "{part}: {}", said(&fuzz)));
+    wanted.iter().for_each(|part| assert!(combined_output(&fuzz).contains(part), "{part}: {}", combined_output(&fuzz)));
     let guests = run("tests/guests/run", &["--help"]);
     let wanted = ["every guest", "ACCEL=tcg", "exits 77", "watchdog"];
     assert_eq!(guests.status.code(), Some(0));
-    wanted.iter().for_each(|part| assert!(said(&guests).contains(part), "{part}: {}", said(&guests)));
+    wanted
+        .iter()
+        .for_each(|part| assert!(combined_output(&guests).contains(part), "{part}: {}", combined_output(&guests)));
     let volumes = run("tests/guests/volumes", &["--help"]);
     let wanted = ["A volume group", "ACCEL=tcg", "exits 77", "lvm2"];
     assert_eq!(volumes.status.code(), Some(0));
-    wanted.iter().for_each(|part| assert!(said(&volumes).contains(part), "{part}: {}", said(&volumes)));
+    wanted
+        .iter()
+        .for_each(|part| assert!(combined_output(&volumes).contains(part), "{part}: {}", combined_output(&volumes)));
 }
 
 #[test]
-fn what_there_is_not_is_refused_with_what_there_is() {
+fn unknown_target_is_rejected_with_the_valid_choices() {
     for (script, arguments) in
         [("tests/fuzz/run", &["5", "leash", "zzz"][..]), ("tests/fuzz/run", &["zzz"]), ("tests/guests/run", &["zzz"])]
     {
         let output = run(script, arguments);
         assert_eq!(output.status.code(), Some(2), "{script}");
         let known = if script.contains("fuzz") { "datagram" } else { "story" };
-        assert!(said(&output).contains("'zzz'") && said(&output).contains(known), "{}", said(&output));
+        assert!(
+            combined_output(&output).contains("'zzz'") && combined_output(&output).contains(known),
+            "{}",
+            combined_output(&output)
+        );
     }
 }
 
 #[test]
-fn where_nothing_can_be_written_the_guests_are_skipped_with_the_reason() {
+fn guest_scripts_skip_in_a_read_only_checkout() {
     let checkout = tempfile::tempdir().unwrap();
     let place = checkout.path().join("tests/guests");
     std::fs::create_dir_all(&place).unwrap();
@@ -66,8 +74,8 @@ fn where_nothing_can_be_written_the_guests_are_skipped_with_the_reason() {
             script.uid(NOBODY).gid(NOBODY);
         }
         let output = script.current_dir("/").output().unwrap();
-        assert_eq!(output.status.code(), Some(77), "{name}: {}", said(&output));
-        assert!(said(&output).contains("cannot write"), "{name}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(77), "{name}: {}", combined_output(&output));
+        assert!(combined_output(&output).contains("cannot write"), "{name}: {}", combined_output(&output));
     }
 }
 
@@ -77,7 +85,7 @@ fn checked(program: &str, arguments: &[&str], install: &str) -> bool {
     match Command::new(program).args(arguments).current_dir(root).output() {
         Ok(output) if output.status.code() == Some(127) => {}
         Ok(output) => {
-            assert!(output.status.success(), "{}", said(&output));
+            assert!(output.status.success(), "{}", combined_output(&output));
             return true;
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
@@ -88,14 +96,14 @@ fn checked(program: &str, arguments: &[&str], install: &str) -> bool {
 }
 
 #[test]
-fn the_alert_rules_are_silent_while_all_is_well_and_each_is_raised_by_its_figures() {
+fn alert_rules_pass_their_promtool_tests() {
     if checked("promtool", &["check", "rules", "conf/alerts.yml"], "install prometheus") {
         checked("promtool", &["test", "rules", "tests/support/alerts/rules.yml"], "install prometheus");
     }
 }
 
 #[test]
-fn the_pages_scripts_have_types_and_no_known_mistakes() {
+fn web_ui_scripts_pass_type_checks_and_lints() {
     let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/page/node_modules");
     if installed.exists() {
         checked("npm", &["--prefix", "tests/support/page", "run", "--silent", "check"], "install Node.js");

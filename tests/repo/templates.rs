@@ -3,7 +3,7 @@
 use pkgctl::package::parse;
 
 #[test]
-fn every_template_is_a_good_package_file() {
+fn every_template_is_a_valid_package_file() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/pkg-templates");
     let mut seen = 0;
     for file in std::fs::read_dir(folder).unwrap() {

@@ -80,7 +80,7 @@ fn systemd_accepts_every_unit() {
 }
 
 #[test]
-fn neither_unit_is_ever_given_up_and_the_pause_between_restarts_stays_within_the_agents_grace() {
+fn units_always_restart_within_agent_grace() {
     for name in UNITS {
         let text = text(name);
         let (head, service) = text.split_once("[Service]").unwrap();
@@ -94,7 +94,7 @@ fn neither_unit_is_ever_given_up_and_the_pause_between_restarts_stays_within_the
 }
 
 #[test]
-fn packages_stop_before_what_their_storage_needs_and_none_of_that_is_pulled_in() {
+fn units_are_ordered_after_storage_without_pulling_it_in() {
     let (keeper, agent) = (text(UNITS[0]), text(UNITS[1]));
     let after = words(&keeper, "After");
     let missing: Vec<&str> = NEEDED_BY_STORAGE.into_iter().filter(|unit| !after.contains(*unit)).collect();

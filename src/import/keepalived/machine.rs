@@ -4,7 +4,7 @@ use super::address::{self, Virtual};
 use super::syntax::Directive;
 use super::tracked::{self, Tracked};
 use super::vocabulary;
-use crate::import::command::{ServiceAction, stops, takes_over};
+use crate::import::command::{ServiceAction, service_action, stops};
 use crate::import::draft::{ImportOutcome, Imported, mail_target};
 use crate::import::route::Route;
 use crate::import::{ITEMS_MAX, Unread, limit};
@@ -17,18 +17,18 @@ const ENTRIES_MAX: usize = 2 * ITEMS_MAX;
 pub struct Machine {
     pub file: String,
     /// The name that selects this machine in the file's `@HOST` conditions.
-    pub called: Option<String>,
+    pub host_condition: Option<String>,
     /// Its `router_id`.
     pub id: Option<String>,
     pub instances: Vec<Instance>,
     /// Keywords that only configure the VRRP protocol, with their line numbers.
     pub protocol: Vec<(usize, String)>,
-    together: Vec<Together>,
+    together: Vec<SyncGroup>,
 }
 
 /// A `vrrp_sync_group`.
 #[derive(Debug)]
-struct Together {
+struct SyncGroup {
     name: String,
     members: Vec<String>,
     tracked: Vec<Tracked>,
@@ -73,11 +73,11 @@ impl Group<'_> {
 impl Machine {
     pub fn read(
         file: &str,
-        called: Option<String>,
+        host_condition: Option<String>,
         directives: &[Directive],
         imported: &mut Imported,
     ) -> Result<Self, Unread> {
-        let mut machine = Self { file: file.to_owned(), called, ..Self::default() };
+        let mut machine = Self { file: file.to_owned(), host_condition, ..Self::default() };
         let mut entries = 0;
         for directive in directives.iter().filter(|directive| directive.keyword().starts_with("vrrp_")) {
             let own = directive.all("notify_master").count();
@@ -105,7 +105,7 @@ impl Machine {
                     }
                     let own: Vec<&str> = members.iter().filter_map(|name| instance(name)?.word("interface")).collect();
                     interfaces(file, directive, &own, imported);
-                    machine.together.push(Together {
+                    machine.together.push(SyncGroup {
                         name: directive.consume(2).value().to_owned(),
                         members,
                         tracked: tracked::read(file, directive, directives, imported),
@@ -115,7 +115,7 @@ impl Machine {
                 _ => {}
             }
         }
-        let protocol = vocabulary::tell(file, directives, imported);
+        let protocol = vocabulary::report_unconsumed(file, directives, imported);
         machine.protocol = protocol.iter().map(|line| (line.line, line.keyword().to_owned())).collect();
         Ok(machine)
     }
@@ -198,7 +198,8 @@ fn interfaces(file: &str, directive: &Directive, own: &[&str], imported: &mut Im
 fn on_master(directive: &Directive) -> Vec<(usize, String)> {
     let scripts: Vec<_> =
         directive.all("notify_master").map(|line| (line.line, line.consume(2).value().to_owned())).collect();
-    let is_started = |unit| scripts.iter().any(|(_, script)| takes_over(script) == Some(ServiceAction::Starts(unit)));
+    let is_started =
+        |unit| scripts.iter().any(|(_, script)| service_action(script) == Some(ServiceAction::Starts(unit)));
     for line in directive.block.iter().filter(|line| line.keyword().starts_with("notify_")) {
         line.consume(if stops(line.value()).is_some_and(is_started) { 2 } else { 0 });
     }

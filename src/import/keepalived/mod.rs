@@ -8,7 +8,7 @@
 //! - `vocabulary`: known keywords, and notes for those without an equivalent.
 
 mod address;
-mod apart;
+mod differences;
 mod expand;
 mod machine;
 mod syntax;
@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 pub use self::expand::uncommented;
 use self::machine::{Group, Instance, Machine};
 use self::tracked::Tracked;
-use super::command::{ServiceAction, takes_over};
-use super::draft::{Draft, ImportOutcome, Imported, Made, Part, name_of, unlike};
+use super::command::{ServiceAction, service_action};
+use super::draft::{Draft, DraftSpec, ImportOutcome, Imported, Part, sanitize_name, unique_name};
 use super::route::Route;
 use super::{ImportOptions, Source, Unread, limit};
 use crate::package::{Millis, NodeName};
@@ -51,14 +51,14 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
             syntax::HOSTS_MAX,
             "@HOST names",
         )?;
-        for host in read_for(&hosts, index, sources, options) {
+        for host in hosts_to_evaluate(&hosts, index, sources, options) {
             let directives = syntax::read(&source.name, &source.text, &host)?;
-            let called = hosts.iter().any(|(_, known)| *known == host).then_some(host);
-            machines.push(Machine::read(&source.name, called, &directives, &mut imported)?);
+            let host_condition = hosts.iter().any(|(_, known)| *known == host).then_some(host);
+            machines.push(Machine::read(&source.name, host_condition, &directives, &mut imported)?);
         }
     }
-    vocabulary::tell_protocol(&machines, &mut imported);
-    strangers(sources, &machines, &mut imported);
+    vocabulary::report_protocol(&machines, &mut imported);
+    report_unknown_hosts(sources, &machines, &mut imported);
     if machines.iter().all(|machine| machine.instances.is_empty()) {
         return Ok(imported);
     }
@@ -71,16 +71,16 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
                 known.addresses().any(|(_, known)| group.addresses().any(|(_, address)| address.is_same(known)))
             };
             if let Some((first, known)) = done.iter().find(is_same) {
-                apart::note((first, known), (machine, &group), &mut imported);
+                differences::note((first, known), (machine, &group), &mut imported);
                 continue;
             }
             let ranked = ranked(&machines, &names, &group);
-            let made = Made {
+            let spec = DraftSpec {
                 nodes: order(&ranked, &names, options),
                 placement: failback(&ranked, &mut imported),
-                ..Made::default()
+                ..DraftSpec::default()
             };
-            package(machine, &group, made, options, &mut imported);
+            package(machine, &group, spec, options, &mut imported);
             done.push((machine, group));
         }
     }
@@ -88,23 +88,30 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
 }
 
 /// The hosts for which a file is evaluated: its own host or, for a single file with `@HOST` conditions, each host.
-fn read_for(hosts: &[(usize, &str)], index: usize, sources: &[Source], options: &ImportOptions) -> Vec<String> {
-    let own = options.nodes.get(index).map_or_else(|| of_file(&sources[index].name).to_owned(), ToString::to_string);
+fn hosts_to_evaluate(
+    hosts: &[(usize, &str)],
+    index: usize,
+    sources: &[Source],
+    options: &ImportOptions,
+) -> Vec<String> {
+    let own =
+        options.nodes.get(index).map_or_else(|| host_from_path(&sources[index].name).to_owned(), ToString::to_string);
     if hosts.is_empty() || sources.len() > 1 {
         return vec![own];
     }
-    let wished: Vec<String> = options.nodes.iter().map(ToString::to_string).collect();
-    let named: Vec<String> = wished.iter().filter(|node| hosts.iter().any(|(_, host)| host == node)).cloned().collect();
-    match (named.len(), wished.is_empty()) {
+    let requested: Vec<String> = options.nodes.iter().map(ToString::to_string).collect();
+    let named: Vec<String> =
+        requested.iter().filter(|node| hosts.iter().any(|(_, host)| host == node)).cloned().collect();
+    match (named.len(), requested.is_empty()) {
         (_, true) => hosts.iter().map(|(_, host)| (*host).to_owned()).collect(),
-        (0 | 1, false) => wished,
+        (0 | 1, false) => requested,
         (_, false) => named,
     }
 }
 
 /// Notes `@HOST` conditions that match none of the machines.
-fn strangers(sources: &[Source], machines: &[Machine], imported: &mut Imported) {
-    let is_known = |host: &str| machines.iter().any(|machine| machine.called.as_deref() == Some(host));
+fn report_unknown_hosts(sources: &[Source], machines: &[Machine], imported: &mut Imported) {
+    let is_known = |host: &str| machines.iter().any(|machine| machine.host_condition.as_deref() == Some(host));
     for source in sources {
         let hosts = syntax::hosts(&source.text);
         let all = hosts.iter().map(|(_, host)| *host).collect::<Vec<_>>().join(",");
@@ -125,17 +132,17 @@ fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Imported)
     for (index, machine) in machines.iter().enumerate() {
         let is_one = |id: &&str| ids.iter().filter(|other| **other == Some(*id)).count() == 1;
         let id = ids[index].filter(|id| *id != SAMPLE_ID && NodeName::new(*id).is_ok()).filter(is_one);
-        let wished = options.nodes.get(index).map(ToString::to_string);
+        let requested = options.nodes.get(index).map(ToString::to_string);
         let taken = names.iter().cloned().collect();
-        names.push(match (&machine.called, wished, id) {
-            (Some(name), _, _) => unlike(&name_of(name), &taken),
+        names.push(match (&machine.host_condition, requested, id) {
+            (Some(name), _, _) => unique_name(&sanitize_name(name), &taken),
             (None, Some(name), _) => name,
             (None, None, Some(id)) => id.to_owned(),
-            (None, None, None) => unlike(&name_of(of_file(&machine.file)), &taken),
+            (None, None, None) => unique_name(&sanitize_name(host_from_path(&machine.file)), &taken),
         });
     }
-    let is_wished = |name: &str| options.nodes.iter().any(|node| node.to_string() == name);
-    for (machine, name) in machines.iter().zip(&names).filter(|(_, name)| !is_wished(name)) {
+    let is_requested = |name: &str| options.nodes.iter().any(|node| node.to_string() == name);
+    for (machine, name) in machines.iter().zip(&names).filter(|(_, name)| !is_requested(name)) {
         let why = format!(
             "assumed to be this node's name; if it is wrong, import again with corrected names in --nodes {}",
             names.join(",")
@@ -143,13 +150,13 @@ fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Imported)
         imported.note((&machine.file, 1), ImportOutcome::Differs, name, why);
     }
     let known = names.len().max(options.nodes.len());
-    let speaking =
-        machines.iter().flat_map(|machine| &machine.instances).map(|one| speaking(machines, &one.name)).max();
+    let peer_count =
+        machines.iter().flat_map(|machine| &machine.instances).map(|one| peer_count(machines, &one.name)).max();
     let at = (machines[0].file.as_str(), 1);
-    match speaking.filter(|speaking| *speaking > known.max(2)) {
-        Some(speaking) => {
+    match peer_count.filter(|peer_count| *peer_count > known.max(2)) {
+        Some(peer_count) => {
             let why = format!("only {known} of them known: pass each machine's file, or list all nodes with --nodes");
-            imported.note(at, ImportOutcome::ToFillIn, &format!("unicast_peer: {speaking} machines"), why);
+            imported.note(at, ImportOutcome::ToFillIn, &format!("unicast_peer: {peer_count} machines"), why);
         }
         None if known == 2 => imported.two_machines(at),
         None => {}
@@ -162,7 +169,7 @@ fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Imported)
 }
 
 /// The number of machines in an instance, according to the `unicast_peer` lists.
-fn speaking(machines: &[Machine], instance: &str) -> usize {
+fn peer_count(machines: &[Machine], instance: &str) -> usize {
     let same = || machines.iter().flat_map(|machine| &machine.instances).filter(|one| one.name == instance);
     let named: BTreeSet<&String> = same().flat_map(|one| &one.peers).collect();
     // A single machine's list does not include that machine.
@@ -170,7 +177,7 @@ fn speaking(machines: &[Machine], instance: &str) -> usize {
 }
 
 /// Derives a host name from a path such as `lb1.conf` or `lb1/keepalived.conf`.
-fn of_file(path: &str) -> &str {
+fn host_from_path(path: &str) -> &str {
     let mut parts = path.rsplit('/').map(|part| part.split('.').next().unwrap_or_default());
     parts.find(|part| !matches!(*part, "" | "keepalived")).unwrap_or("node")
 }
@@ -252,7 +259,7 @@ fn add_addresses(
 
 /// The translation of a group's tracked scripts and processes.
 #[derive(Default)]
-struct Asked<'t> {
+struct TrackedChecks<'t> {
     resources: Vec<Part>,
     /// Services that run and are checked on every node.
     services: Vec<&'t str>,
@@ -260,8 +267,13 @@ struct Asked<'t> {
     checks: Vec<(&'t str, toml::Table)>,
 }
 
-fn asked<'t>(file: &str, all: &[&'t Tracked], started: &[&'t str], imported: &mut Imported) -> Asked<'t> {
-    let mut asked = Asked::default();
+fn translate_tracked<'t>(
+    file: &str,
+    all: &[&'t Tracked],
+    started: &[&'t str],
+    imported: &mut Imported,
+) -> TrackedChecks<'t> {
+    let mut result = TrackedChecks::default();
     let mut seen: Vec<&str> = Vec::new();
     for tracked in all {
         if seen.contains(&tracked.name.as_str()) {
@@ -269,35 +281,35 @@ fn asked<'t>(file: &str, all: &[&'t Tracked], started: &[&'t str], imported: &mu
         }
         seen.push(&tracked.name);
         // A service that runs only on the owner must not be checked on the standbys.
-        let Some(service) = tracked.asks_of(started) else {
-            asked.resources.push(tracked.part(file, imported));
-            asked.services.extend(tracked.service());
+        let Some(service) = tracked.tested_service(started) else {
+            result.resources.push(tracked.part(file, imported));
+            result.services.extend(tracked.service());
             continue;
         };
-        if asked.checks.iter().any(|(known, _)| *known == service) {
+        if result.checks.iter().any(|(known, _)| *known == service) {
             let why = format!("{service} already has a health check and can have only one: combine both in one script");
             imported.note((file, tracked.line), ImportOutcome::ToFillIn, &tracked.name, why);
         } else if let Some(check) = tracked.check_of(file, service, imported) {
-            asked.checks.push((service, check));
+            result.checks.push((service, check));
         }
     }
-    asked
+    result
 }
 
-fn package(machine: &Machine, group: &Group<'_>, made: Made, options: &ImportOptions, imported: &mut Imported) {
+fn package(machine: &Machine, group: &Group<'_>, spec: DraftSpec, options: &ImportOptions, imported: &mut Imported) {
     let Group { name, instances, tracked, on_master } = group;
-    let takeovers: Vec<_> = on_master.iter().map(|(line, script)| (*line, script, takes_over(script))).collect();
+    let takeovers: Vec<_> = on_master.iter().map(|(line, script)| (*line, script, service_action(script))).collect();
     let started = takeovers.iter().filter_map(|(.., does)| match does {
         Some(ServiceAction::Starts(service)) => Some(*service),
         Some(ServiceAction::Restarts(_)) | None => None,
     });
-    let Asked { mut resources, services: mut asked, checks } =
-        asked(&machine.file, tracked, &started.collect::<Vec<_>>(), imported);
+    let TrackedChecks { mut resources, mut services, checks } =
+        translate_tracked(&machine.file, tracked, &started.collect::<Vec<_>>(), imported);
     for (line, script, does) in &takeovers {
         if let Some(ServiceAction::Restarts(service)) = does {
-            if !asked.contains(service) {
+            if !services.contains(service) {
                 resources.push(Part::checks_unit(service));
-                asked.push(*service);
+                services.push(*service);
             }
             let why = "pkgctl only checks this service, and does not restart or reload it when the address moves. \
                  Enable it on every node, and make it listen on all addresses, or set net.ipv4.ip_nonlocal_bind=1";
@@ -318,7 +330,7 @@ fn package(machine: &Machine, group: &Group<'_>, made: Made, options: &ImportOpt
                     imported.note(at, ImportOutcome::ToFillIn, &what, why);
                 }
                 let check = checks.iter().find(|(service, _)| *service == unit).map(|(_, check)| check.clone());
-                if !resources.iter().any(|part| part.kind == "systemd" && part.name == name_of(unit)) {
+                if !resources.iter().any(|part| part.kind == "systemd" && part.name == sanitize_name(unit)) {
                     resources.push(Part::new("systemd", unit).with("unit", unit).with_some("check", check));
                 }
             }
@@ -336,5 +348,5 @@ fn package(machine: &Machine, group: &Group<'_>, made: Made, options: &ImportOpt
             }
         }
     }
-    imported.packages.push(Draft::new(name, Made { resources, ..made }));
+    imported.packages.push(Draft::new(name, DraftSpec { resources, ..spec }));
 }

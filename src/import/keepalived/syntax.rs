@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_for_one_machine_counts_there_alone() {
+    fn host_condition_applies_only_to_that_host() {
         let text = "@a $P=150\n@b $P=90\nv x {\n @a p $P\n @b p $P\n @^a q\n}\n";
         assert_eq!(hosts(text), [(1, "a"), (2, "b")]);
         let words = |host| {
@@ -231,16 +231,16 @@ mod tests {
             ("$A=$A\n$A".to_owned(), 2),
             ("~SEQ(i, 9999999999)".to_owned(), 1),
         ] {
-            let Err(Unread::Broken { line: told, .. }) = read("k", &text, "k") else { panic!("line {line}") };
-            assert_eq!(told, line);
+            let Err(Unread::Broken { line: reported, .. }) = read("k", &text, "k") else { panic!("line {line}") };
+            assert_eq!(reported, line);
         }
     }
 
     #[test]
-    fn a_brace_too_many_or_too_few_is_told_with_its_line() {
+    fn unbalanced_brace_is_reported_with_its_line() {
         for (text, line) in [("a {\n b\n", 1), ("a\n}\n}\n", 2), ("{\n}", 1)] {
-            let Err(Unread::Broken { line: told, .. }) = read("k", text, "k") else { panic!("{text}") };
-            assert_eq!(told, line, "{text}");
+            let Err(Unread::Broken { line: reported, .. }) = read("k", text, "k") else { panic!("{text}") };
+            assert_eq!(reported, line, "{text}");
         }
     }
 }

@@ -2,8 +2,7 @@
 
 use super::syntax::Directive;
 use crate::import::command::{
-    asks_machine, has_operators, is_active, lists_processes, looks_for_process, looks_for_some_process, program_of,
-    words,
+    has_operators, is_active, lists_processes, probed_service, process_list_warning, program_of, tests_host, words,
 };
 use crate::import::draft::{ImportOutcome, Imported, Part};
 use crate::package::Millis;
@@ -101,7 +100,7 @@ fn weight(line: &Directive, start: usize) -> Option<(i64, bool)> {
 impl Tracked {
     /// The service name, if this only tests whether that service is running.
     pub fn service(&self) -> Option<&str> {
-        self.process.as_deref().or_else(|| looks_for_process(&self.script))
+        self.process.as_deref().or_else(|| probed_service(&self.script))
     }
 
     /// Compares two definitions, ignoring their line numbers.
@@ -110,11 +109,11 @@ impl Tracked {
     }
 
     /// The service that this tests, among those that are started only on the owner.
-    pub fn asks_of<'s>(&self, started: &[&'s str]) -> Option<&'s str> {
+    pub fn tested_service<'s>(&self, started: &[&'s str]) -> Option<&'s str> {
         if let Some(service) = self.service() {
             return started.iter().copied().find(|started| *started == service);
         }
-        if self.is_reversed || asks_machine(&self.script) {
+        if self.is_reversed || tests_host(&self.script) {
             return None;
         }
         let is_named = |service: &&&str| self.script.contains(**service) || self.name.contains(**service);
@@ -143,8 +142,8 @@ impl Tracked {
              rather than {service}, make it a program resource with on = \"every-node\""
         );
         imported.note((file, self.line), ImportOutcome::Differs, &self.name, why);
-        self.tell_process(file, imported);
-        self.tell_weight(file, "the package fails over when this check fails. Delete the check", imported);
+        self.report_process_listing(file, imported);
+        self.report_weight(file, "the package fails over when this check fails. Delete the check", imported);
         Some(self.check(words(&self.script)))
     }
 
@@ -160,11 +159,11 @@ impl Tracked {
                 is_active(service)
             }
             None => {
-                self.tell_process(file, imported);
+                self.report_process_listing(file, imported);
                 words(&self.script)
             }
         };
-        self.tell_weight(file, "the address fails over when this check fails. Delete the resource", imported);
+        self.report_weight(file, "the address fails over when this check fails. Delete the resource", imported);
         let command = match (self.is_reversed, service) {
             (false, _) => command,
             (true, Some(_)) => words(&format!("! {}", command.join(" "))),
@@ -183,15 +182,15 @@ impl Tracked {
         check
     }
 
-    fn tell_process(&self, file: &str, imported: &mut Imported) {
-        if let Some(whether) = looks_for_some_process(&self.script) {
+    fn report_process_listing(&self, file: &str, imported: &mut Imported) {
+        if let Some(whether) = process_list_warning(&self.script) {
             let why = "make it probe a port or use `systemctl is-active`: the health check of a program \
                        resource sees only the processes of that resource";
             imported.note((file, self.line), ImportOutcome::Differs, &self.name, format!("{whether} {why}"));
         }
     }
 
-    fn tell_weight(&self, file: &str, here: &str, imported: &mut Imported) {
+    fn report_weight(&self, file: &str, here: &str, imported: &mut Imported) {
         if let Some(weight) = &self.weight {
             let why =
                 format!("weight {weight} only adjusted the VRRP priority; in pkgctl {here} if you do not want that");

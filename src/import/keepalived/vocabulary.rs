@@ -12,10 +12,10 @@ const NO_MAIL: &str = "the file has no notification_email, or does not enable sm
 const NO_NAMESPACE: &str = "pkgctl adds addresses only in the host's network namespace";
 const NO_BALANCER: &str = "IPVS load balancing is out of scope: keep keepalived for that, or use a load balancer";
 const AT_BOOT: &str = "this is removed when keepalived stops: configure it at boot on this machine";
-const NO_NOTICE: &str = "add what this starts or stops to the package as a resource. For notifications, add a [[notify]] target to \
+const NO_NOTIFY_SCRIPT: &str = "add what this starts or stops to the package as a resource. For notifications, add a [[notify]] target to \
      agent.toml";
 const OWN_MAC: &str = "pkgctl uses the interface's own MAC address and announces the IP address when it moves";
-const WOULD_STAY: &str = "routing rules are not imported: configure them at boot on every node";
+const NO_ROUTING_RULES: &str = "routing rules are not imported: configure them at boot on every node";
 
 /// The keywords of one kind of block. A trailing `*` matches any suffix.
 struct Vocabulary {
@@ -24,7 +24,7 @@ struct Vocabulary {
     /// Settings for peer discovery, address announcements and the keepalived daemon, which need no equivalent.
     protocol: &'static [&'static str],
     /// Unsupported settings that an operator may rely on, each with its note.
-    missed: &'static [(&'static str, &'static str)],
+    unsupported: &'static [(&'static str, &'static str)],
 }
 
 const FILE: Vocabulary = Vocabulary {
@@ -52,7 +52,7 @@ const FILE: Vocabulary = Vocabulary {
         "use_pid_dir",
         "SSL",
     ],
-    missed: &[
+    unsupported: &[
         ("net_namespace", NO_NAMESPACE),
         ("static_ipaddress", AT_BOOT),
         ("static_routes", AT_BOOT),
@@ -99,18 +99,18 @@ const GLOBAL: Vocabulary = Vocabulary {
         "vmac_*",
         "vrrp_*",
     ],
-    missed: &[
-        ("lvs_notify_fifo", NO_NOTICE),
+    unsupported: &[
+        ("lvs_notify_fifo", NO_NOTIFY_SCRIPT),
         ("lvs_sync_daemon", NO_BALANCER),
         ("net_namespace", NO_NAMESPACE),
         ("notification_email", NO_MAIL),
-        ("notify_fifo", NO_NOTICE),
-        ("notify_fifo_script", NO_NOTICE),
+        ("notify_fifo", NO_NOTIFY_SCRIPT),
+        ("notify_fifo_script", NO_NOTIFY_SCRIPT),
         ("smtp_alert", NO_MAIL),
         ("startup_script", "run it from a systemd unit at boot"),
         ("shutdown_script", "run it from a systemd unit at shutdown"),
-        ("vrrp_notify_fifo", NO_NOTICE),
-        ("vrrp_notify_fifo_script", NO_NOTICE),
+        ("vrrp_notify_fifo", NO_NOTIFY_SCRIPT),
+        ("vrrp_notify_fifo_script", NO_NOTIFY_SCRIPT),
     ],
 };
 
@@ -160,13 +160,13 @@ const INSTANCE: Vocabulary = Vocabulary {
         "virtual_router_id",
         "vrf",
     ],
-    missed: &[
+    unsupported: &[
         ("lvs_sync_daemon_interface", NO_BALANCER),
         (
             "no_accept",
             "in pkgctl the owner accepts traffic for the address: block unwanted traffic with a firewall rule",
         ),
-        ("notify*", NO_NOTICE),
+        ("notify*", NO_NOTIFY_SCRIPT),
         ("smtp_alert", NO_MAIL),
         ("track_bfd", "pkgctl does not support BFD: add a health check that probes a host behind that neighbour"),
         (
@@ -177,7 +177,7 @@ const INSTANCE: Vocabulary = Vocabulary {
         ("use_ipvlan", OWN_MAC),
         ("use_vmac", OWN_MAC),
         ("use_vmac_addr", OWN_MAC),
-        ("virtual_rules", WOULD_STAY),
+        ("virtual_rules", NO_ROUTING_RULES),
         ("vmac_xmit_base", OWN_MAC),
     ],
 };
@@ -185,14 +185,14 @@ const INSTANCE: Vocabulary = Vocabulary {
 const SYNC_GROUP: Vocabulary = Vocabulary {
     read: &["group", "notify_master", "track_interface", "track_process", "track_script"],
     protocol: &["global_tracking", "notify_priority_changes", "sync_group_tracking_weight"],
-    missed: INSTANCE.missed,
+    unsupported: INSTANCE.unsupported,
 };
 
 /// `vrrp_script` and `vrrp_track_process`.
 const TRACKED: Vocabulary = Vocabulary {
     read: &["fall", "interval", "process", "script", "timeout", "user", "weight"],
     protocol: &[],
-    missed: &[
+    unsupported: &[
         ("delay", ONLY_ACTIVE),
         ("fork_delay", ONLY_ACTIVE),
         ("full_command", ONLY_ACTIVE),
@@ -208,13 +208,13 @@ const ONLY_ACTIVE: &str =
     "the check tests only whether the unit is active: process counts, command lines and delays are not checked";
 
 /// For lists, and for blocks after keywords that take none.
-const NOTHING: Vocabulary = Vocabulary { read: &[], protocol: &[], missed: &[] };
+const NOTHING: Vocabulary = Vocabulary { read: &[], protocol: &[], unsupported: &[] };
 
 /// The category of a keyword.
 enum Meaning {
     Read,
     Protocol,
-    Missed(&'static str),
+    Unsupported(&'static str),
     Unknown,
 }
 
@@ -222,9 +222,9 @@ impl Vocabulary {
     fn meaning(&self, word: &str) -> Meaning {
         let is = |known: &&str| known.strip_suffix('*').map_or(*known == word, |start| word.starts_with(start));
         // An exact match takes precedence over a wildcard.
-        let missed = self.missed.iter().find(|(known, _)| *known == word);
-        if let Some((_, why)) = missed {
-            return Meaning::Missed(why);
+        let unsupported = self.unsupported.iter().find(|(known, _)| *known == word);
+        if let Some((_, why)) = unsupported {
+            return Meaning::Unsupported(why);
         }
         if self.read.iter().any(is) {
             return Meaning::Read;
@@ -232,27 +232,27 @@ impl Vocabulary {
         if self.protocol.iter().any(is) {
             return Meaning::Protocol;
         }
-        match self.missed.iter().find(|(known, _)| is(known)) {
-            Some((_, why)) => Meaning::Missed(why),
+        match self.unsupported.iter().find(|(known, _)| is(known)) {
+            Some((_, why)) => Meaning::Unsupported(why),
             None => Meaning::Unknown,
         }
     }
 
     fn words(&self) -> Vec<&'static str> {
-        let missed = self.missed.iter().map(|(word, _)| *word);
-        self.read.iter().chain(self.protocol).copied().chain(missed).filter(|word| !word.ends_with('*')).collect()
+        let unsupported = self.unsupported.iter().map(|(word, _)| *word);
+        self.read.iter().chain(self.protocol).copied().chain(unsupported).filter(|word| !word.ends_with('*')).collect()
     }
 }
 
 /// Reports every line and word that the translation has not consumed, except for protocol settings, which are returned.
-pub fn tell<'d>(file: &str, directives: &'d [Directive], imported: &mut Imported) -> Vec<&'d Directive> {
+pub fn report_unconsumed<'d>(file: &str, directives: &'d [Directive], imported: &mut Imported) -> Vec<&'d Directive> {
     let mut protocol: Vec<&Directive> = Vec::new();
-    directives.iter().for_each(|directive| look(file, directive, &FILE, &mut protocol, imported));
+    directives.iter().for_each(|directive| report_directive(file, directive, &FILE, &mut protocol, imported));
     protocol
 }
 
 /// Reports the protocol settings of all files in one note.
-pub fn tell_protocol(machines: &[Machine], imported: &mut Imported) {
+pub fn report_protocol(machines: &[Machine], imported: &mut Imported) {
     let words: BTreeSet<&str> =
         machines.iter().flat_map(|machine| &machine.protocol).map(|(_, word)| word.as_str()).collect();
     let first = machines.iter().find_map(|machine| Some((machine.file.as_str(), machine.protocol.first()?.0)));
@@ -263,7 +263,7 @@ pub fn tell_protocol(machines: &[Machine], imported: &mut Imported) {
     }
 }
 
-fn look<'d>(
+fn report_directive<'d>(
     file: &str,
     line: &'d Directive,
     known: &Vocabulary,
@@ -282,7 +282,7 @@ fn look<'d>(
             "vrrp_script" | "vrrp_track_process" => &TRACKED,
             _ => &NOTHING,
         };
-        return line.block.iter().for_each(|inner| look(file, inner, within, protocol, imported));
+        return line.block.iter().for_each(|inner| report_directive(file, inner, within, protocol, imported));
     }
     if matches!(line.keyword(), "include" | "includer" | "includem" | "includew" | "includeb" | "includea") {
         let why = "included files are not read: replace this line with their contents and import again";
@@ -296,7 +296,7 @@ fn look<'d>(
             "it is invalid, overridden, or used by nothing that is imported",
         ),
         Meaning::Protocol => protocol.push(line),
-        Meaning::Missed(why) => imported.note(at, ImportOutcome::LeftOut, &what, why),
+        Meaning::Unsupported(why) => imported.note(at, ImportOutcome::LeftOut, &what, why),
         Meaning::Unknown => imported.unknown(at, &line.words, &known.words()),
     }
 }

@@ -6,7 +6,7 @@ use super::Model;
 use super::cib::id;
 use super::grouping::Group;
 use super::resources::{Outcome, Shape};
-use crate::import::draft::{Draft, Made, Part, name_of, unlike};
+use crate::import::draft::{Draft, DraftSpec, Part, sanitize_name, unique_name};
 use crate::import::route::Route;
 
 /// Without a constraint, kinds start in this order, and before all others.
@@ -16,12 +16,12 @@ pub fn drafts(model: &Model<'_>, groups: &[Group]) -> Vec<Draft> {
     let mut names = BTreeSet::new();
     let mut drafts = Vec::new();
     for (index, group) in groups.iter().enumerate() {
-        let mut made = Made { lacks: group.lacks.clone(), ..Made::default() };
-        add_clones(model, group, index, &drafts, &mut made);
-        add_members(model, group, &mut made);
-        let name = unlike(&name_of(name(model, group)), &names);
+        let mut spec = DraftSpec { lacks: group.lacks.clone(), ..DraftSpec::default() };
+        add_clones(model, group, index, &drafts, &mut spec);
+        add_members(model, group, &mut spec);
+        let name = unique_name(&sanitize_name(name(model, group)), &names);
         names.insert(name.clone());
-        drafts.push(Draft::new(&name, made));
+        drafts.push(Draft::new(&name, spec));
     }
     protect_storage(model, groups, &mut drafts);
     drafts
@@ -35,20 +35,20 @@ fn name<'d>(model: &Model<'d>, group: &Group) -> &'d str {
     tagged.or(elements().next()).map_or("", id)
 }
 
-fn add_clones(model: &Model<'_>, group: &Group, index: usize, earlier: &[Draft], made: &mut Made) {
+fn add_clones(model: &Model<'_>, group: &Group, index: usize, earlier: &[Draft], spec: &mut DraftSpec) {
     for member in start_order(model, &group.clones.iter().map(|(clone, _)| *clone).collect::<Vec<_>>()) {
         let member = &model.resources.members[member];
         let runner = group.clones.iter().find(|(clone, runner)| *clone == member.unit && *runner != index);
         match (&member.outcome, runner.map(|(_, runner)| &earlier[*runner].name)) {
             (Outcome::Part(part), None) if part.has_processes() => {
-                made.resources.push(Part { every_node: true, ..part.clone() })
+                spec.resources.push(Part { every_node: true, ..part.clone() })
             }
             (Outcome::Part(part), Some(runner)) if part.has_processes() => {
                 let unit = part.text("unit");
                 let check = if unit.is_some() { "only checks it" } else { "does not check it; add a health check" };
                 let why = format!("package {runner} runs this clone, and {} {check}", name(model, group));
                 model.cib.differs(member.element, id(member.element), why);
-                made.resources.extend(unit.map(Part::checks_unit));
+                spec.resources.extend(unit.map(Part::checks_unit));
             }
             (Outcome::Part(_) | Outcome::Route(_), _) => {
                 model.cib.omit(
@@ -56,31 +56,31 @@ fn add_clones(model: &Model<'_>, group: &Group, index: usize, earlier: &[Draft],
                     id(member.element),
                     "pkgctl cannot run this kind of resource on every node",
                 );
-                made.lacks.push(id(member.element).to_owned());
+                spec.lacks.push(id(member.element).to_owned());
             }
-            _ => made.lacks.push(id(model.resources.units[member.unit].element).to_owned()),
+            _ => spec.lacks.push(id(model.resources.units[member.unit].element).to_owned()),
         }
     }
 }
 
-fn add_members(model: &Model<'_>, group: &Group, made: &mut Made) {
+fn add_members(model: &Model<'_>, group: &Group, spec: &mut DraftSpec) {
     let members: Vec<_> =
         start_order(model, &group.units).into_iter().map(|member| &model.resources.members[member]).collect();
     for member in &members {
         let unit = &model.resources.units[member.unit];
         match &member.outcome {
-            Outcome::Part(part) => made.resources.push(part.clone()),
-            Outcome::Missing if unit.shape == Shape::Promotable => made.lacks.push(id(unit.element).to_owned()),
-            Outcome::Missing => made.lacks.push(id(member.element).to_owned()),
+            Outcome::Part(part) => spec.resources.push(part.clone()),
+            Outcome::Missing if unit.shape == Shape::Promotable => spec.lacks.push(id(unit.element).to_owned()),
+            Outcome::Missing => spec.lacks.push(id(member.element).to_owned()),
             Outcome::Route(_) | Outcome::Ping(_) | Outcome::Needless | Outcome::Stopped => {}
         }
     }
     for member in &members {
-        if matches!(&member.outcome, Outcome::Route(route) if !route.add_to(&mut made.resources)) {
+        if matches!(&member.outcome, Outcome::Route(route) if !route.add_to(&mut spec.resources)) {
             model.cib.omit(member.element, id(member.element), Route::UNSUPPORTED);
-            made.lacks.push(id(member.element).to_owned());
+            spec.lacks.push(id(member.element).to_owned());
         }
-        if member.kind() == Some("drbd") && !name_drbd_device(&mut made.resources) {
+        if member.kind() == Some("drbd") && !name_drbd_device(&mut spec.resources) {
             let why = "the CIB does not name its device, so /dev/drbd0 is assumed: set `device` to the output of `drbdadm sh-dev`";
             model.cib.differs(member.element, id(member.element), why);
         }
@@ -143,11 +143,11 @@ fn start_order(model: &Model<'_>, units: &[usize]) -> Vec<usize> {
 
 /// Protects shared storage as Pacemaker did, by reservations or by fence devices. Otherwise `init` refuses the package.
 fn protect_storage(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
-    let has = |draft: &Draft, kinds: &[&str]| draft.made_of.resources.iter().any(|part| kinds.contains(&part.kind));
+    let has = |draft: &Draft, kinds: &[&str]| draft.spec.resources.iter().any(|part| kinds.contains(&part.kind));
     let is_on_san = |draft: &Draft| has(draft, &["volume_group", "filesystem"]) && !has(draft, &["drbd"]);
     if let Some((device, luns)) = &model.fencing.luns {
         if let [only] = &mut drafts.iter_mut().filter(|draft| is_on_san(draft)).collect::<Vec<_>>()[..] {
-            only.made_of.resources.splice(..0, luns.iter().map(|lun| Part::new("lun", "lun").with("device", *lun)));
+            only.spec.resources.splice(..0, luns.iter().map(|lun| Part::new("lun", "lun").with("device", *lun)));
             let why = "imported as `lun` resources. Once Pacemaker has stopped, clear its reservation keys with `sg_persist --out \
                  --clear --param-rk=KEY DEVICE`";
             model.cib.differs(*device, id(*device), why);
@@ -159,7 +159,7 @@ fn protect_storage(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
     for (group, draft) in groups.iter().zip(drafts) {
         let is_fenced = super::placement::allowed(model, group).iter().all(|node| model.fencing.fenced.contains(node));
         let (is_protected, has_group) = (has(draft, &["lun", "drbd"]), has(draft, &["volume_group"]));
-        let lacks_resources = !draft.made_of.lacks.is_empty();
+        let lacks_resources = !draft.spec.lacks.is_empty();
         let needs_fencing = |part: &&mut Part| match part.kind {
             "network_mount" => !part.keys.iter().any(|(key, value)| {
                 *key == "options" && value.as_array().is_some_and(|all| all.contains(&"ro".into()))
@@ -168,7 +168,7 @@ fn protect_storage(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
             "filesystem" => !is_protected && !has_group && !is_on_drbd(part),
             _ => false,
         };
-        for part in draft.made_of.resources.iter_mut().filter(needs_fencing).filter(|_| is_fenced && !lacks_resources) {
+        for part in draft.spec.resources.iter_mut().filter(needs_fencing).filter(|_| is_fenced && !lacks_resources) {
             part.keys.push(("unfenced", true.into()));
             part.remark = "Only the fence devices protect this storage: configure them before running the package.";
             let why = "as in Pacemaker, only fencing protects this storage: run the `pkgctl fence` commands in this \

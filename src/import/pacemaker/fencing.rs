@@ -8,7 +8,7 @@ use super::cib::{Cib, Element, children, id, is_conditional};
 use super::cluster::{Cluster, Host};
 use super::primitive::Primitive;
 use super::values::{number, truth};
-use crate::import::draft::{FenceDraft, ImportOutcome, name_of};
+use crate::import::draft::{FenceDraft, ImportOutcome, sanitize_name};
 
 /// Agents for a machine's own management controller, which has no outlets.
 const CONTROLLERS: [&str; 9] = ["amt", "drac", "idrac", "ilo", "imm", "ipmilan", "irmc", "redfish", "rsa"];
@@ -97,7 +97,7 @@ fn unsupported(agent: &str, is_enabled: bool) -> Option<&'static str> {
         | "fence_ifmib"
         | "fence_cisco_mds"
         | "fence_sanbox2" => "it does not power the node off",
-        _ if !agent.starts_with("fence_") || name_of(agent) != agent => {
+        _ if !agent.starts_with("fence_") || sanitize_name(agent) != agent => {
             "pkgctl uses only the standard fence agents (fence_*)"
         }
         _ => return None,
@@ -217,7 +217,7 @@ impl<'d> Device<'d> {
             None => vec![None],
         };
         let draft = |outlet| FenceDraft {
-            node: name_of(&host.name),
+            node: sanitize_name(&host.name),
             agent: self.agent.to_owned(),
             options: self.options.iter().cloned().chain(outlet).collect(),
         };

@@ -87,17 +87,17 @@ pub fn groups(model: &Model<'_>) -> Vec<Group> {
     groups.retain(|group| {
         model.active(group.units.clone()).any(|member| model.resources.members[member].kind().is_some())
     });
-    let mut home: BTreeMap<usize, usize> =
+    let mut group_of: BTreeMap<usize, usize> =
         groups.iter().zip(0..).flat_map(|(group, index)| group.units.iter().map(move |unit| (*unit, index))).collect();
-    attach_clones(model, &mut groups, &mut home);
-    for unit in (0..leaders.len()).filter(|unit| !home.contains_key(unit)) {
+    attach_clones(model, &mut groups, &mut group_of);
+    for unit in (0..leaders.len()).filter(|unit| !group_of.contains_key(unit)) {
         if model.active([unit]).any(|member| !matches!(model.resources.members[member].outcome, Outcome::Missing)) {
             let element = model.resources.units[unit].element;
             let why = "no imported resource has to run with it: enable it at boot on every node instead";
             model.cib.omit(element, id(element), why);
         }
     }
-    relate(model, &mut groups, &home);
+    relate(model, &mut groups, &group_of);
     groups
 }
 
@@ -137,7 +137,7 @@ fn merge(model: &Model<'_>) -> Vec<usize> {
 }
 
 /// A clone belongs to the first package that is colocated with it.
-fn attach_clones(model: &Model<'_>, groups: &mut [Group], home: &mut BTreeMap<usize, usize>) {
+fn attach_clones(model: &Model<'_>, groups: &mut [Group], group_of: &mut BTreeMap<usize, usize>) {
     let mut needs = Graph::new();
     for (dependent, base) in model.relations.together.iter().filter_map(|relation| model.ends(relation)) {
         needs.entry(dependent).or_default().extend(model.is_clone(base).then_some(base));
@@ -145,20 +145,20 @@ fn attach_clones(model: &Model<'_>, groups: &mut [Group], home: &mut BTreeMap<us
     for (index, group) in groups.iter_mut().enumerate() {
         let clones: BTreeSet<usize> = group.units.iter().flat_map(|unit| reachable(&needs, *unit)).collect();
         let clones = clones.into_iter().filter(|unit| model.is_clone(*unit));
-        group.clones = clones.map(|clone| (clone, *home.entry(clone).or_insert(index))).collect();
+        group.clones = clones.map(|clone| (clone, *group_of.entry(clone).or_insert(index))).collect();
     }
 }
 
 /// Sets the dependencies between packages, and reports those that pkgctl cannot express.
-fn relate(model: &Model<'_>, groups: &mut [Group], home: &BTreeMap<usize, usize>) {
+fn relate(model: &Model<'_>, groups: &mut [Group], group_of: &BTreeMap<usize, usize>) {
     let Model { cib, relations, resources, .. } = model;
     let name = |unit: usize| id(resources.units[unit].element);
     let mut graph = Graph::new();
     let needed = relations.together.iter().map(|one| (one, true)).chain(relations.after.iter().map(|one| (one, false)));
     for (relation, is_with) in needed {
         let Some((dependent, base)) = model.ends(relation) else { continue };
-        let Some(&from) = home.get(&dependent) else { continue };
-        let (constraint, to) = (relation.constraint, home.get(&base).copied());
+        let Some(&from) = group_of.get(&dependent) else { continue };
+        let (constraint, to) = (relation.constraint, group_of.get(&base).copied());
         let is_missing =
             relation.base.clone().any(|member| matches!(resources.members[member].outcome, Outcome::Missing));
         match to {
@@ -190,7 +190,7 @@ fn relate(model: &Model<'_>, groups: &mut [Group], home: &BTreeMap<usize, usize>
         }
     }
     for relation in &relations.optional_after {
-        if model.ends(relation).is_some_and(|(dependent, base)| home.get(&dependent) != home.get(&base)) {
+        if model.ends(relation).is_some_and(|(dependent, base)| group_of.get(&dependent) != group_of.get(&base)) {
             let why = "optional ordering is not supported: `after` always makes a package wait for another";
             cib.omit(relation.constraint, id(relation.constraint), why);
         }
@@ -199,7 +199,7 @@ fn relate(model: &Model<'_>, groups: &mut [Group], home: &BTreeMap<usize, usize>
     let colocated: Graph = groups.iter().zip(0..).map(|(group, index)| (index, group.with.clone())).collect();
     for relation in &relations.apart {
         let [from, to] = [&relation.dependent, &relation.base].map(|span| {
-            home.get(&resources.unit_of(span)).copied().filter(|_| resources.members[span.start].is_active())
+            group_of.get(&resources.unit_of(span)).copied().filter(|_| resources.members[span.start].is_active())
         });
         let Some((from, to)) = from.zip(to) else { continue };
         if reachable(&colocated, from).is_disjoint(&reachable(&colocated, to)) {
@@ -215,7 +215,7 @@ fn relate(model: &Model<'_>, groups: &mut [Group], home: &BTreeMap<usize, usize>
         }
     }
     for (constraint, span) in unenforced.iter().filter(|(_, span)| resources.members[span.start].is_active()) {
-        if let Some(index) = home.get(&resources.unit_of(span)) {
+        if let Some(index) = group_of.get(&resources.unit_of(span)) {
             groups[*index].lacks.push(format!("constraint {}", id(*constraint)));
         }
     }

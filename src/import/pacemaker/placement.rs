@@ -23,18 +23,18 @@ pub fn add_keys(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
         own.retain(|node| group.clones.iter().all(|(_, runner)| *runner == index || nodes[*runner].contains(node)));
         report_lost_nodes(model, group, &own, &draft.name);
         own.sort_by_key(|node| -preference(model, group, *node));
-        let made = &mut draft.made_of;
-        made.nodes = own.iter().map(|node| model.cluster.hosts[*node].name.clone()).collect();
-        made.placement = preference_keys(model, group, &own, strategy, groups.len() > 1);
-        made.placement.extend((priorities[index] != 0).then(|| ("priority", priorities[index].into())));
+        let spec = &mut draft.spec;
+        spec.nodes = own.iter().map(|node| model.cluster.hosts[*node].name.clone()).collect();
+        spec.placement = preference_keys(model, group, &own, strategy, groups.len() > 1);
+        spec.placement.extend((priorities[index] != 0).then(|| ("priority", priorities[index].into())));
         let needs = if strategy == "default" { toml::Table::new() } else { needs(model, group, &mut capacities) };
-        made.placement.extend((!needs.is_empty()).then(|| ("needs", needs.into())));
+        spec.placement.extend((!needs.is_empty()).then(|| ("needs", needs.into())));
         for (key, others) in [("after", &group.after), ("with", &group.with), ("apart_from", &group.apart)] {
             let others: Vec<&str> = others.iter().map(|other| names[*other].as_str()).collect();
-            made.placement.extend((!others.is_empty()).then(|| (key, others.into())));
+            spec.placement.extend((!others.is_empty()).then(|| (key, others.into())));
         }
-        let has_address = made.resources.iter().any(|part| part.kind == "ip");
-        made.placement.extend(ping(model, group, has_address).map(|addresses| ("ping", addresses.into())));
+        let has_address = spec.resources.iter().any(|part| part.kind == "ip");
+        spec.placement.extend(ping(model, group, has_address).map(|addresses| ("ping", addresses.into())));
         nodes.push(own);
     }
     report_anti_colocation(model, groups, &nodes, &names);

@@ -5,7 +5,7 @@ mod placement;
 use std::collections::BTreeSet;
 
 use super::command::words;
-use super::draft::{Draft, ImportOutcome, Imported, Made, Part};
+use super::draft::{Draft, DraftSpec, ImportOutcome, Imported, Part};
 use super::{ITEMS_MAX, ImportOptions, Source, Unread, limit};
 use crate::package::Millis;
 use crate::package::kind::program::RESTARTS_MAX;
@@ -35,7 +35,7 @@ impl Line {
 }
 
 /// Parameters that need no translation, because pkgctl handles them automatically.
-const OURS: &[&str] = &[
+const IMPLICIT: &[&str] = &[
     "concurrent_vgchange_operations",
     "concurrent_fsck_operations",
     "concurrent_mount_and_umount_operations",
@@ -72,7 +72,7 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
         }
         read(&source.name, &package, options, &mut imported);
     }
-    let nodes: BTreeSet<&String> = imported.packages.iter().flat_map(|package| &package.made_of.nodes).collect();
+    let nodes: BTreeSet<&String> = imported.packages.iter().flat_map(|package| &package.spec.nodes).collect();
     if let (2, Some(source)) = (nodes.len(), sources.first()) {
         imported.two_machines((&source.name, 1));
     }
@@ -99,10 +99,11 @@ fn lines(text: &str) -> Vec<Line> {
 
 fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Imported) {
     let first = |name: &str| lines.iter().find(|line| line.name == name).map(|line| line.value.as_str());
-    let mut made = Made { description: first("package_description").unwrap_or_default().to_owned(), ..Made::default() };
-    made.nodes = nodes(lines, options);
+    let mut spec =
+        DraftSpec { description: first("package_description").unwrap_or_default().to_owned(), ..DraftSpec::default() };
+    spec.nodes = nodes(lines, options);
     let is_addressed = |subnet: &str| lines.iter().any(|line| line.name == "ip_subnet" && line.value == subnet);
-    let consumed = placement::read(file, lines, &mut made, imported);
+    let consumed = placement::read(file, lines, &mut spec, imported);
     let mut subnet = "";
     // In Serviceguard's start order.
     let [mut first_scripts, mut groups, mut filesystems, mut addresses, mut scripts, mut services] =
@@ -142,18 +143,18 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
                 let why = "unlike Serviceguard, pkgctl also calls the script with `status`: make it exit with 0 for up and \
                      3 for down";
                 imported.note(at, ImportOutcome::ToFillIn, &line.text(), why);
-                made.lacks.extend(variable(value));
+                spec.lacks.extend(variable(value));
                 if line.name == "external_script" { &mut scripts } else { &mut first_scripts }
                     .begin(line, Part::new("script", "script").with("script", value));
             }
             ("run_script", _) => {
-                made.lacks.push(format!("control script {value}"));
+                spec.lacks.push(format!("control script {value}"));
                 imported.note(at, ImportOutcome::ToFillIn, &format!("run_script {value}"), CONTROL_SCRIPT)
             }
             ("halt_script", _) if first("run_script") == Some(value) => {}
             ("service_name", _) => services.begin(line, Part::new("program", value)),
             ("service_cmd", _) => {
-                made.lacks.extend(variable(value));
+                spec.lacks.extend(variable(value));
                 services.set(line, "command", words(value));
             }
             ("service_restart", _) if let Some(count) = restarts(&lower) => {
@@ -166,11 +167,11 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
             ("package_name" | "package_description" | "node_name", _) => {}
             ("service_fail_fast_enabled" | "node_fail_fast_enabled", "no") => {}
             ("monitored_subnet", _) if is_addressed(value) => {}
-            (name, _) if OURS.contains(&name) => {}
+            (name, _) if IMPLICIT.contains(&name) => {}
             (name, _) => {
                 // Disk groups, and the parameters of a toolkit such as ecmt/oracle/oracle/SID_NAME.
                 let resource = name.rsplit_once('/').map(|(toolkit, _)| toolkit.to_owned());
-                made.lacks.extend(resource.or_else(|| matches!(name, "vxvm_dg" | "cvm_dg").then(|| line.text())));
+                spec.lacks.extend(resource.or_else(|| matches!(name, "vxvm_dg" | "cvm_dg").then(|| line.text())));
                 imported.note(at, ImportOutcome::LeftOut, &line.text(), why(name));
             }
         }
@@ -178,14 +179,14 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
     for (name, key) in [("run_script_timeout", "start_timeout"), ("halt_script_timeout", "stop_timeout")] {
         if let Some(line) = lines.iter().rev().find(|line| line.name == name) {
             let all_scripts = first_scripts.parts.iter_mut().chain(&mut scripts.parts).map(|(_, script)| script);
-            whole_package(file, line, key, &mut all_scripts.collect::<Vec<_>>(), imported);
+            apply_package_timeout(file, line, key, &mut all_scripts.collect::<Vec<_>>(), imported);
         }
     }
     filesystems.parts.iter_mut().for_each(|(_, part)| mount_from_server(part));
     services.parts.retain(|(line, part)| has_command(file, line, part, imported));
     let all = [first_scripts, groups, filesystems, addresses, scripts, services];
-    made.resources = all.into_iter().flat_map(|records| records.finished(file, imported)).collect();
-    imported.packages.push(Draft::new(first("package_name").unwrap_or_default(), made));
+    spec.resources = all.into_iter().flat_map(|records| records.finished(file, imported)).collect();
+    imported.packages.push(Draft::new(first("package_name").unwrap_or_default(), spec));
 }
 
 /// The first variable in a command, such as `$SGCONF`. Only Serviceguard sets it.
@@ -245,7 +246,13 @@ fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Imported) ->
 }
 
 /// Applies one of Serviceguard's package-wide timeouts to the package's scripts.
-fn whole_package(file: &str, line: &Line, key: &'static str, scripts: &mut [&mut Part], imported: &mut Imported) {
+fn apply_package_timeout(
+    file: &str,
+    line: &Line,
+    key: &'static str,
+    scripts: &mut [&mut Part],
+    imported: &mut Imported,
+) {
     let (at, what) = ((file, line.number), format!("{} {}", line.name, line.value));
     match seconds(&line.value) {
         Some(_) if scripts.is_empty() => {

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::Value;
 
 use super::Line;
-use crate::import::draft::{ImportOutcome, Imported, Made, name_of};
+use crate::import::draft::{DraftSpec, ImportOutcome, Imported, sanitize_name};
 
 /// The highest priority in pkgctl, which corresponds to Serviceguard's priority 1.
 const PRIORITY_BEST: i64 = crate::package::constraints::PRIORITY_MAX as i64;
 
 /// Sets the placement keys. Returns the numbers of the lines that it has consumed.
-pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut Imported) -> BTreeSet<usize> {
+pub(super) fn read(file: &str, lines: &[Line], spec: &mut DraftSpec, imported: &mut Imported) -> BTreeSet<usize> {
     let has =
         |name: &str, value: &str| lines.iter().any(|line| line.name == name && line.value.eq_ignore_ascii_case(value));
     let mut others: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
@@ -31,19 +31,19 @@ pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut I
             ("package_type", "failover") | ("failover_policy", "configured_node") | ("failback_policy", "manual") => {}
             ("priority", "no_priority") | ("auto_run", "yes") | ("dependency_name", _) => {}
             ("package_type", "multi_node" | "system_multi_node") => {
-                made.lacks.push(format!("package_type {}", line.value));
+                spec.lacks.push(format!("package_type {}", line.value));
                 continue;
             }
-            ("failover_policy", "min_package_node") => made.placement.push(("placement", "fewest".into())),
+            ("failover_policy", "min_package_node") => spec.placement.push(("placement", "fewest".into())),
             ("failback_policy", "automatic") if !has("failover_policy", "min_package_node") => {
-                made.placement.push(("failback", "automatic".into()));
+                spec.placement.push(("failback", "automatic".into()));
             }
             ("auto_run", "no") => {
                 differs(
                     "imported as autostart = false: the package is not started again after an outage, but unlike in \
                      Serviceguard it fails over",
                 );
-                made.placement.push(("autostart", false.into()));
+                spec.placement.push(("autostart", false.into()));
             }
             ("priority", number) => {
                 let Some(priority) = number.parse::<i64>().ok().filter(|priority| *priority > 0) else { continue };
@@ -53,7 +53,7 @@ pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut I
                          wins",
                     );
                 }
-                made.placement.push(("priority", (PRIORITY_BEST + 1 - priority).max(1).into()));
+                spec.placement.push(("priority", (PRIORITY_BEST + 1 - priority).max(1).into()));
             }
             ("weight_name", name) => {
                 let value = detail("weight_value", "weight_name");
@@ -76,8 +76,8 @@ pub(super) fn read(file: &str, lines: &[Line], made: &mut Made, imported: &mut I
         }
         consumed.insert(line.number);
     }
-    made.placement.extend((!needs.is_empty()).then_some(("needs", Value::Table(needs))));
-    made.placement.extend(others.into_iter().map(|(key, names)| (key, names.into())));
+    spec.placement.extend((!needs.is_empty()).then_some(("needs", Value::Table(needs))));
+    spec.placement.extend(others.into_iter().map(|(key, names)| (key, names.into())));
     consumed
 }
 
@@ -92,5 +92,5 @@ fn dependency(condition: &Line, location: Option<&Line>) -> Option<(&'static [&'
         ("down", "same_node") => &["apart_from"],
         _ => return None,
     };
-    Some((keys, name_of(package.trim())))
+    Some((keys, sanitize_name(package.trim())))
 }

@@ -14,14 +14,14 @@ fn one(before: &str, within: &str) -> Imported {
 }
 
 fn noted(imported: &Imported, outcome: ImportOutcome, file: &str, what: &str) -> bool {
-    let told =
+    let is_noted =
         imported.notes.iter().any(|note| note.outcome == outcome && note.file == file && note.what.contains(what));
-    assert!(told, "{what}: {:#?}", imported.notes);
-    told
+    assert!(is_noted, "{what}: {:#?}", imported.notes);
+    is_noted
 }
 
 #[test]
-fn whatever_the_other_machine_has_otherwise_is_told() {
+fn differences_between_machines_are_reported() {
     let script = |port: u16| format!("vrrp_script up {{\n script \"/usr/bin/nc -z localhost {port}\"\n}}");
     let master = "notify_master \"systemctl start tftpd-hpa\"";
     let a = file(&script(80), &format!("{VIP}\ntrack_script {{\n up\n }}"));
@@ -43,7 +43,7 @@ fn whatever_the_other_machine_has_otherwise_is_told() {
 }
 
 #[test]
-fn a_reversed_script_is_asked_the_other_way_round() {
+fn reversed_script_is_negated() {
     let maintenance = |weight: &str, tracked: &str| {
         let script = format!("vrrp_script chk {{\n script \"/usr/bin/test -e /etc/maint\"\n {weight}\n}}");
         package(&one(&script, &format!("track_script {{\n chk {tracked}\n }}")), "v").to_owned()
@@ -62,7 +62,7 @@ fn a_reversed_script_is_asked_the_other_way_round() {
 }
 
 #[test]
-fn a_service_that_runs_everywhere_is_asked_and_one_of_the_owner_is_started() {
+fn restarted_service_becomes_a_check_and_started_service_a_resource() {
     let tracked = "track_script {\n chk\n }\nnotify_master";
     let chk = "vrrp_script chk {\n script \"pidof haproxy\"\n}";
     let restarted = one(chk, &format!("{tracked} \"systemctl restart haproxy\""));
@@ -85,7 +85,7 @@ fn a_service_that_runs_everywhere_is_asked_and_one_of_the_owner_is_started() {
 }
 
 #[test]
-fn what_is_no_address_stays_in_the_file_until_it_is_corrected() {
+fn invalid_address_is_kept_and_makes_the_file_invalid() {
     for wrong in ["10.5.0.300/24", "$NOBODY/24", "10.5.0.3/240"] {
         let text = file("", &format!("virtual_ipaddress {{\n {wrong}\n }}"));
         let imported = read(&[("a.conf", &text)], &["a", "b"]);
@@ -99,7 +99,7 @@ fn what_is_no_address_stays_in_the_file_until_it_is_corrected() {
 }
 
 #[test]
-fn a_script_keeps_its_user_and_no_word_is_lost_in_silence() {
+fn script_keeps_its_user_and_dropped_keywords_are_reported() {
     let global = "global_defs {\n script_user checker\n net_namespace lbns\n}\ninclude conf.d/*.conf\n";
     let script =
         |user: &str| format!("{global}vrrp_script chk {{\n script \"/usr/bin/true\"\n {user}\n intervall 9\n}}");
@@ -117,7 +117,7 @@ fn a_script_keeps_its_user_and_no_word_is_lost_in_silence() {
 }
 
 #[test]
-fn what_asks_a_service_of_the_owner_is_its_check_and_no_condition_elsewhere() {
+fn script_that_tests_an_owner_only_service_becomes_its_check() {
     let tracking = |script: &str, more: &str| {
         let chk = format!("vrrp_script chk {{\n script \"{script}\"\n interval 3\n fall 2\n {more}\n}}");
         one(
@@ -133,7 +133,7 @@ fn what_asks_a_service_of_the_owner_is_its_check_and_no_condition_elsewhere() {
             "unit = \"shop\"\ncheck = {{ command = [{words}], every = \"3s\", failures = 2, timeout = \"3s\" }}"
         );
         assert!(text.contains(&check) && !text.contains("every-node"), "{text}");
-        told(&imported, ImportOutcome::Differs, "chk", "on = \"every-node\"");
+        assert_note(&imported, ImportOutcome::Differs, "chk", "on = \"every-node\"");
         assert_eq!(notes(&imported, ImportOutcome::LeftOut), [], "a package stops what it starts");
     }
     for (script, more) in [("/bin/ping -c1 192.0.2.1", ""), ("/etc/maintained.sh", "weight 0 reverse")] {
@@ -142,7 +142,7 @@ fn what_asks_a_service_of_the_owner_is_its_check_and_no_condition_elsewhere() {
     }
     let listed = tracking("ps ax | grep -q [s]hop", "");
     assert!(!package(&listed, "v").contains("check"), "no check sees the unit's processes");
-    told(&listed, ImportOutcome::Differs, "chk", "already monitors");
+    assert_note(&listed, ImportOutcome::Differs, "chk", "already monitors");
 }
 
 #[test]
@@ -158,11 +158,11 @@ fn a_file_for_several_machines_is_read_once_for_each() {
     let apart = read(&[("east.conf", &text), ("west.conf", &text)], &[]);
     assert!(package(&apart, "v").contains("nodes = [\"west\", \"east\"]"), "{}", package(&apart, "v"));
     let others = read(&[("both.conf", &text)], &["a", "b"]);
-    told(&others, ImportOutcome::ToFillIn, "@west", "--nodes east,west");
+    assert_note(&others, ImportOutcome::ToFillIn, "@west", "--nodes east,west");
 }
 
 #[test]
-fn every_word_of_keepalived_s_is_known_and_only_what_is_missed_has_a_line_of_its_own() {
+fn protocol_keywords_share_one_note_and_unsupported_ones_get_their_own() {
     let protocol =
         "native_ipv6\nadvert_int 1\ngarp_master_delay 3\nunicast_ttl 9\ntrack_src_ip\nmcast_dst_ip 224.0.0.9";
     let blocks = "global_defs {\n vrrp_version 3\n max_auto_priority 9\n}\nbfd_instance far {\n neighbor_ip 192.0.2.2\n}\n\
@@ -178,14 +178,14 @@ fn every_word_of_keepalived_s_is_known_and_only_what_is_missed_has_a_line_of_its
 }
 
 #[test]
-fn labels_peers_and_what_a_group_waits_for_are_not_lost() {
+fn labels_peers_and_group_tracking_are_imported() {
     let text = file(
         "",
         "virtual_ipaddress {\n 192.0.2.9/24 dev eth0 label eth0:9\n }\nunicast_peer {\n 192.0.2.2\n 192.0.2.3\n }",
     );
     let imported = read(&[("a.conf", &text)], &["a", "b"]);
     assert!(package(&imported, "v").contains("label = \"eth0:9\""));
-    told(&imported, ImportOutcome::ToFillIn, "3 machines", "--nodes");
+    assert_note(&imported, ImportOutcome::ToFillIn, "3 machines", "--nodes");
     assert!(imported.notes.iter().all(|note| note.what != "two machines"), "{:#?}", imported.notes);
     let group = "vrrp_script up {\n script \"/bin/ping -c1 192.0.2.1\"\n}\n\
                  vrrp_sync_group all {\n group {\n v\n }\n track_script {\n up\n }\n}";
@@ -193,12 +193,12 @@ fn labels_peers_and_what_a_group_waits_for_are_not_lost() {
 }
 
 #[test]
-fn a_name_or_an_interface_that_is_taken_or_lacks_is_told_with_what_to_type() {
+fn guessed_name_and_missing_interface_are_reported_with_a_remedy() {
     let text = file("", VIP);
     let imported = read(&[("one.conf", &text), ("two.conf", &text)], &["first"]);
-    told(&imported, ImportOutcome::Differs, "two", "--nodes first,two");
+    assert_note(&imported, ImportOutcome::Differs, "two", "--nodes first,two");
     let imported = read(&[("one.conf", &text.replace("interface eth0", "").replace("/24", ""))], &["a", "b"]);
-    told(&imported, ImportOutcome::ToFillIn, "", "device");
+    assert_note(&imported, ImportOutcome::ToFillIn, "", "device");
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn routes_mail_and_escaped_quotes_are_translated() {
     let package = parse("v", package(&imported, "v")).map(|package| crate::package::to_toml(&package)).unwrap();
     assert!(package.contains("routes = [{ to = \"10.8.0.0/16\", via = \"192.0.2.1\" }]"), "{package}");
     assert!(package.contains(r#"'/bin/sh -c "test -e /x"'"#), "{package}");
-    told(&imported, ImportOutcome::ToFillIn, "notification_email", "\"ops@example.org\"]");
+    assert_note(&imported, ImportOutcome::ToFillIn, "notification_email", "\"ops@example.org\"]");
     let left_out: Vec<&str> = notes(&imported, ImportOutcome::LeftOut).into_iter().map(|(_, what)| what).collect();
     assert_eq!(left_out, ["virtual_routes 10.9.0.0/16 via 192.0.2.1 table 7", "virtual_routes 10.7.0.0/16 dev eth1"]);
 }

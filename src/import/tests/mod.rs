@@ -39,14 +39,14 @@ fn fences(imported: &Imported) -> Vec<String> {
 }
 
 /// Asserts that a note with this outcome has `what` in its subject and `why` in its explanation.
-fn told(imported: &Imported, outcome: ImportOutcome, what: &str, why: &str) {
-    let is_told =
+fn assert_note(imported: &Imported, outcome: ImportOutcome, what: &str, why: &str) {
+    let is_reported =
         imported.notes.iter().any(|note| note.outcome == outcome && note.what.contains(what) && note.why.contains(why));
-    assert!(is_told, "{what}: {why}: {:#?}", imported.notes);
+    assert!(is_reported, "{what}: {why}: {:#?}", imported.notes);
 }
 
 #[test]
-fn two_balancers_become_an_address_that_is_where_the_balancer_runs() {
+fn two_load_balancers_become_one_package_with_a_health_check() {
     let files = [("lb2.conf", include_str!("lb2.conf")), ("lb1.conf", include_str!("lb1.conf"))];
     let imported = read(&files, &["lb2", "lb1"]);
     assert_eq!(imported.packages.len(), 1);
@@ -89,14 +89,14 @@ device = "ens18"
 }
 
 #[test]
-fn machines_are_told_apart_by_their_files_where_nothing_else_does() {
+fn node_names_fall_back_to_file_names() {
     let text = "global_defs {\n router_id LVS_DEVEL\n}\nvrrp_instance v {\n interface e0\n virtual_ipaddress {\n 192.0.2.9\n }\n}\n";
     let imported = read(&[("a/keepalived.conf", text), ("b/keepalived.conf", text), ("b.conf", text)], &[]);
     assert!(package(&imported, "v").contains("nodes = [\"a\", \"b\", \"b-2\"]"), "{}", package(&imported, "v"));
 }
 
 #[test]
-fn addresses_that_move_together_are_one_package_with_what_a_takeover_started() {
+fn sync_group_becomes_one_package_with_its_started_service() {
     let imported = read(&[("gw.conf", include_str!("gateway.conf"))], &["gw1", "gw2"]);
     let package = package(&imported, "gateway");
     assert!(package.contains("nodes = [\"gw1\", \"gw2\"]"), "{package}");
@@ -111,7 +111,7 @@ fn addresses_that_move_together_are_one_package_with_what_a_takeover_started() {
 }
 
 #[test]
-fn what_pacemaker_runs_together_is_one_package_in_the_order_of_its_starts() {
+fn colocated_resources_form_one_package_in_start_order() {
     let imported = read(&[("cib.xml", include_str!("cib.xml"))], &[]);
     let names: Vec<&str> = imported.packages.iter().map(|package| package.name.as_str()).collect();
     assert_eq!(names, ["db", "web", "replica-clone"]);
@@ -141,7 +141,7 @@ fn what_pacemaker_runs_together_is_one_package_in_the_order_of_its_starts() {
 }
 
 #[test]
-fn what_pacemaker_s_whole_cluster_says_counts_for_each_and_nothing_is_lost_in_silence() {
+fn cluster_defaults_apply_to_each_resource_and_omissions_are_reported() {
     let nodes = ["alpha", "beta", "gamma"].map(|name| format!("<node uname=\"{name}\"/>")).concat();
     let pair = |name: &str, value: &str| format!("<nvpair name=\"{name}\" value=\"{value}\"/>");
     let service = |id: &str| format!("<primitive id=\"{id}\" class=\"systemd\" type=\"{id}\"/>");
@@ -177,7 +177,7 @@ fn what_pacemaker_s_whole_cluster_says_counts_for_each_and_nothing_is_lost_in_si
 }
 
 #[test]
-fn a_package_of_serviceguard_keeps_its_order_and_its_times() {
+fn serviceguard_package_keeps_its_order_and_timeouts() {
     let sources = [Source { name: "pkg1.conf".to_owned(), text: include_str!("serviceguard.conf").to_owned() }];
     let imported = import(&sources, &ImportOptions { nodes: Vec::new(), device: Some("bond0".to_owned()) }).unwrap();
     let expected = r#"name = "orders"
@@ -217,7 +217,7 @@ stop_timeout = "300s"
 }
 
 #[test]
-fn what_nobody_wrote_and_what_is_broken_is_refused_with_its_place() {
+fn unknown_malformed_and_mixed_files_are_rejected() {
     let one = |text: &str| {
         import(&[Source { name: "f".to_owned(), text: text.to_owned() }], &ImportOptions::default()).unwrap_err()
     };

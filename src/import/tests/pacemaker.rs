@@ -23,7 +23,7 @@ fn cib(resources: &str, constraints: &str) -> Imported {
 }
 
 #[test]
-fn what_pacemaker_does_about_a_resource_and_pkgctl_does_not_is_told() {
+fn unsupported_resource_settings_are_reported() {
     let address = pairs(
         "instance_attributes",
         &[("ip", "192.0.2.7"), ("cidr_netmask", "24"), ("iflabel", "shop"), ("clusterip_hash", "sourceip")],
@@ -37,15 +37,15 @@ fn what_pacemaker_does_about_a_resource_and_pkgctl_does_not_is_told() {
         ("west standby=on", "pkgctl node drain west"),
         ("two machines", "third"),
     ] {
-        told(&imported, ImportOutcome::Differs, what, why);
+        assert_note(&imported, ImportOutcome::Differs, what, why);
     }
     for what in ["front clusterip_hash=sourceip", "front iflabel=shop"] {
-        told(&imported, ImportOutcome::LeftOut, what, "");
+        assert_note(&imported, ImportOutcome::LeftOut, what, "");
     }
 }
 
 #[test]
-fn packages_that_wait_for_one_another_or_stay_apart_do_so_here() {
+fn ordering_and_anti_colocation_are_imported() {
     let dummies: String = ["one", "two", "three"].map(|id| primitive(id, "heartbeat:Dummy", "")).concat();
     let imported = cib(
         &dummies,
@@ -57,7 +57,7 @@ fn packages_that_wait_for_one_another_or_stay_apart_do_so_here() {
         package(&imported, name).lines().skip(3).take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("; ")
     };
     assert_eq!([placement("one"), placement("three")], ["priority = -1; apart_from = [\"two\"]", "after = [\"one\"]"]);
-    told(&imported, ImportOutcome::LeftOut, "c", "optional ordering is not supported");
+    assert_note(&imported, ImportOutcome::LeftOut, "c", "optional ordering is not supported");
 }
 
 fn dummy(id: &str, meta: &[(&str, &str)]) -> String {
@@ -82,7 +82,7 @@ fn fencing_levels_keep_their_order_and_a_level_that_lacks_a_device_is_dropped() 
         fences(&imported),
         ["east fence_ipmilan ", "east fence_apc # level 2 port=east", "east fence_wti # level 2 port=east"]
     );
-    told(&imported, ImportOutcome::LeftOut, "l1 for east", "may not power it off");
+    assert_note(&imported, ImportOutcome::LeftOut, "l1 for east", "may not power it off");
 }
 
 #[test]
@@ -105,9 +105,9 @@ fn a_fence_device_is_imported_only_where_it_switches_the_node_off() {
         ["east fence_apc port=1", "east fence_apc # level 1 port=2", "west fence_virsh port=b"]
     );
     for (what, why) in [("dump", "crashed"), ("hv for gone", "new name")] {
-        told(&imported, ImportOutcome::LeftOut, what, why);
+        assert_note(&imported, ImportOutcome::LeftOut, what, why);
     }
-    told(&imported, ImportOutcome::Differs, "action=reboot", "leaves it off");
+    assert_note(&imported, ImportOutcome::Differs, "action=reboot", "leaves it off");
 }
 
 #[test]
@@ -123,8 +123,8 @@ fn a_node_that_pacemaker_forbids_is_not_listed() {
     }
     let imported =
         cib(&group, &(at("cli-ban-shop", "shop", "east", "-INFINITY") + &at("old", "shop", "gone", "-INFINITY")));
-    told(&imported, ImportOutcome::Differs, "cli-ban-shop", "move or ban");
-    told(&imported, ImportOutcome::LeftOut, "old", "its node was not imported");
+    assert_note(&imported, ImportOutcome::Differs, "cli-ban-shop", "move or ban");
+    assert_note(&imported, ImportOutcome::LeftOut, "old", "its node was not imported");
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_resource_does_not_run_more_often_than_in_pacemaker() {
     assert_eq!(package(&imported, "shop").matches("[[resource]]").count(), 1);
     assert!(!package(&imported, "single").contains("every-node") && imported.packages.len() == 2);
     for (what, why) in [("two", "stopped"), ("three", "stopped"), ("box", "bundles")] {
-        told(&imported, ImportOutcome::LeftOut, what, why);
+        assert_note(&imported, ImportOutcome::LeftOut, what, why);
     }
 }
 
@@ -152,7 +152,7 @@ fn a_package_without_its_database_is_refused_by_init() {
     );
     let tied = "<rsc_colocation id=\"c\" rsc=\"writer\" with-rsc=\"dbs\" score=\"INFINITY\"/>";
     let imported = cib(&(clone + &dummy("writer", &[])), tied);
-    told(&imported, ImportOutcome::ToFillIn, "writer needs dbs", "delete this line");
+    assert_note(&imported, ImportOutcome::ToFillIn, "writer needs dbs", "delete this line");
     assert!(parse("writer", package(&imported, "writer")).is_err());
 }
 
@@ -175,8 +175,8 @@ fn sets_of_resources_and_of_attributes_follow_pacemakers_rules() {
     let imported = cib(&resources, order);
     assert!(package(&imported, "a").contains("state = \"high\""), "{}", package(&imported, "a"));
     assert!(package(&imported, "c").contains("after = [\"a\", \"b\"]") && !package(&imported, "b").contains("after"));
-    told(&imported, ImportOutcome::LeftOut, "ruled", "depend on a rule");
-    told(&imported, ImportOutcome::LeftOut, "s", "serialization");
+    assert_note(&imported, ImportOutcome::LeftOut, "ruled", "depend on a rule");
+    assert_note(&imported, ImportOutcome::LeftOut, "s", "serialization");
 }
 
 fn address(id: &str, last: u8) -> String {
@@ -198,12 +198,12 @@ fn separate_services_stay_separate_packages() {
 }
 
 #[test]
-fn a_circle_between_packages_is_broken_and_reported() {
+fn a_cycle_between_packages_is_broken_and_reported() {
     let resources = format!("<group id=\"g\">{}{}</group>{}", dummy("a", &[]), dummy("c", &[]), dummy("b", &[]));
     let imported =
         cib(&resources, "<rsc_order id=\"ab\" first=\"a\" then=\"b\"/><rsc_order id=\"bc\" first=\"b\" then=\"c\"/>");
     assert!(package(&imported, "b").contains("after = [\"g\"]") && !package(&imported, "g").contains("after"));
-    told(&imported, ImportOutcome::LeftOut, "bc", "cycle");
+    assert_note(&imported, ImportOutcome::LeftOut, "bc", "cycle");
 }
 
 #[test]
@@ -249,9 +249,9 @@ fn preferences_and_capacities_follow_renamed_nodes() {
     let imported = read(&[("cib.xml", &text("99"))], &["a", "b"]);
     let keys = "nodes = [\"b\", \"a\"]\nfailback = \"automatic\"\nfailback_after = \"1s\"\npriority = 10\nneeds = { memory = 8 }\n";
     assert!(package(&imported, "db").contains(keys), "{}", package(&imported, "db"));
-    told(&imported, ImportOutcome::Differs, "east", "renamed to a");
+    assert_note(&imported, ImportOutcome::Differs, "east", "renamed to a");
     for command in ["node set a memory=16", "node set b memory=0"] {
-        told(&imported, ImportOutcome::ToFillIn, "capacity", command);
+        assert_note(&imported, ImportOutcome::ToFillIn, "capacity", command);
     }
     assert!(!package(&read(&[("cib.xml", &text("100"))], &[]), "db").contains("failback"));
 }
@@ -259,7 +259,7 @@ fn preferences_and_capacities_follow_renamed_nodes() {
 #[test]
 fn a_note_does_not_show_a_password() {
     let imported = cib(&dummy("app", &[("db_password", "hunter2")]), "");
-    told(&imported, ImportOutcome::LeftOut, "app db_password=*******", "");
+    assert_note(&imported, ImportOutcome::LeftOut, "app db_password=*******", "");
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_device_that_might_fence_the_wrong_machine_is_not_imported() {
         (with_options("fence_apc", &[("pcmk_host_map", "east:1;west:2"), ("port", "1")]), "same machine"),
         (with_options("fence_apc", &[("pcmk_host_map", "east:1;east:2")]), "names a node twice"),
     ] {
-        told(&imported, ImportOutcome::LeftOut, " d", why);
+        assert_note(&imported, ImportOutcome::LeftOut, " d", why);
         assert_eq!(imported.fences, []);
     }
 }
@@ -302,5 +302,5 @@ fn a_copy_that_may_not_be_promoted_is_reported_as_lost() {
     let imported =
         cib(&clone, "<rsc_location id=\"l\" rsc=\"dbs\" role=\"Master\" node=\"west\" score=\"-INFINITY\"/>");
     assert!(package(&imported, "dbs").contains("nodes = [\"east\"]"));
-    told(&imported, ImportOutcome::Differs, "db", "also run it on west");
+    assert_note(&imported, ImportOutcome::Differs, "db", "also run it on west");
 }

@@ -27,7 +27,7 @@ fn storage_without_reservations_is_accepted_only_if_every_node_can_be_fenced() {
     let scsi = &lvm[lvm.find("<primitive id=\"scsi\"").unwrap()..lvm.find("</resources>").unwrap()];
     let fenced = read(&[("cib.xml", &lvm.replace(scsi, devices))], &[]);
     assert!(package(&fenced, "db").contains("unfenced = true") && !lacks(&fenced, "db"));
-    told(&fenced, ImportOutcome::Differs, "volumes", "only fencing protects this storage");
+    assert_note(&fenced, ImportOutcome::Differs, "volumes", "only fencing protects this storage");
     let partly = read(&[("cib.xml", &lvm.replace(scsi, &devices.replace("value=\"n2\"", "value=\"n1\"")))], &[]);
     assert!(!package(&partly, "db").contains("unfenced") && lacks(&partly, "db"));
 }

@@ -8,7 +8,7 @@ fn one(lines: &str) -> Imported {
 }
 
 #[test]
-fn a_time_counts_wherever_its_line_stands() {
+fn timeout_applies_regardless_of_its_position() {
     let times = "run_script_timeout 240\nhalt_script_timeout 360\n";
     let script = "external_script /etc/shop/cache.sh\n";
     let pre_script = "external_pre_script /etc/shop/first.sh\n";
@@ -24,26 +24,26 @@ fn a_time_counts_wherever_its_line_stands() {
     let desk = text.split_once("name = \"desk\"").unwrap();
     assert!(desk.0.contains("stop_timeout = \"90s\"") && desk.1.contains("stop_timeout = \"30s\""), "{text}");
     // Settings that apply to no resource are reported.
-    told(&one(times), ImportOutcome::LeftOut, "run_script_timeout 240", "start_timeout");
-    told(
+    assert_note(&one(times), ImportOutcome::LeftOut, "run_script_timeout 240", "start_timeout");
+    assert_note(
         &one(&format!("halt_script_timeout no_timeout\n{script}")),
         ImportOutcome::Differs,
         "no_timeout",
         "stop_timeout",
     );
-    told(&one("fs_type ext4"), ImportOutcome::LeftOut, "fs_type ext4", "no resource in this file");
+    assert_note(&one("fs_type ext4"), ImportOutcome::LeftOut, "fs_type ext4", "no resource in this file");
 }
 
 #[test]
-fn what_serviceguard_did_to_a_node_or_left_to_an_operator_is_told() {
+fn fail_fast_and_auto_run_are_reported() {
     let imported = one(
         "auto_run no\nnode_fail_fast_enabled yes\nservice_name till\nservice_cmd /opt/till\nservice_fail_fast_enabled YES\nmonitored_subnet 192.0.2.0\nfs_fsck_opt \"\"\n",
     );
     for what in ["node_fail_fast_enabled yes", "service_fail_fast_enabled YES", "monitored_subnet"] {
-        told(&imported, ImportOutcome::LeftOut, what, "");
+        assert_note(&imported, ImportOutcome::LeftOut, what, "");
     }
-    told(&imported, ImportOutcome::Differs, "auto_run no", "fails over");
-    told(&imported, ImportOutcome::Differs, "two machines", "third");
+    assert_note(&imported, ImportOutcome::Differs, "auto_run no", "fails over");
+    assert_note(&imported, ImportOutcome::Differs, "two machines", "third");
     let usual = one(
         "auto_run yes\nnode_fail_fast_enabled no\nservice_name till\nservice_cmd /opt/till\nservice_fail_fast_enabled no\nmonitored_subnet 192.0.2.0\nip_subnet 192.0.2.0\n",
     );
@@ -51,7 +51,7 @@ fn what_serviceguard_did_to_a_node_or_left_to_an_operator_is_told() {
 }
 
 #[test]
-fn a_control_script_is_written_anew_as_resources() {
+fn control_script_must_be_rewritten_as_resources() {
     let script = "/etc/cmcluster/shop/shop.cntl";
     let imported =
         one(&format!("RUN_SCRIPT {script}\nHALT_SCRIPT {script}\nSERVICE_NAME till\nSERVICE_HALT_TIMEOUT 45\n"));
@@ -59,13 +59,13 @@ fn a_control_script_is_written_anew_as_resources() {
     assert!(!text.contains("[[resource]]"), "{text}");
     assert!(lacks(&imported, "shop"), "it is refused until they are written");
     for kind in ["volume_group", "filesystem", "ip", "program"] {
-        told(&imported, ImportOutcome::ToFillIn, "run_script", kind);
+        assert_note(&imported, ImportOutcome::ToFillIn, "run_script", kind);
     }
-    told(&imported, ImportOutcome::ToFillIn, "service_name till", "stop_timeout = \"45s\"");
+    assert_note(&imported, ImportOutcome::ToFillIn, "service_name till", "stop_timeout = \"45s\"");
 }
 
 #[test]
-fn where_packages_go_and_what_they_depend_on_is_carried_over() {
+fn placement_and_dependencies_are_imported() {
     let text = "package_name shop\nnode_name *\nfailover_policy min_package_node\nfailback_policy automatic\n\
                 dependency_name a\ndependency_condition DB = up\ndependency_location any_node\n\
                 dependency_name b\ndependency_condition test = DOWN\ndependency_location same_node\n\
@@ -79,7 +79,7 @@ fn where_packages_go_and_what_they_depend_on_is_carried_over() {
     {
         assert!(text.contains(line), "{line}: {text}");
     }
-    told(&imported, ImportOutcome::LeftOut, "failback_policy automatic", "no preferred node");
+    assert_note(&imported, ImportOutcome::LeftOut, "failback_policy automatic", "no preferred node");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn init_refuses_a_command_with_a_variable_of_serviceguard_and_a_multi_node_packa
     for (lines, cause) in
         [("service_cmd $SGCONF/watch.sh", "$SGCONF"), ("service_cmd /x\npackage_type multi_node", "multi_node")]
     {
-        told(&one(&format!("service_name app\n{lines}")), ImportOutcome::ToFillIn, cause, "delete this line");
+        assert_note(&one(&format!("service_name app\n{lines}")), ImportOutcome::ToFillIn, cause, "delete this line");
     }
 }
 

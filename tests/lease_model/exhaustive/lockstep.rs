@@ -9,7 +9,7 @@ use pkgctl::engine::apply::apply_under;
 use pkgctl::engine::command::Entry;
 use pkgctl::engine::event::Timeline;
 use pkgctl::engine::lease::{
-    Fact as Told, Holder, Knowledge, Learn, Message, Notice, Promiser, Retirement, Rule, Rules,
+    Fact as LogFact, Holder, Knowledge, Learn, Message, Notice, Promiser, Retirement, Rule, Rules,
 };
 use pkgctl::engine::state::{Cluster, Node, Session, State, VoterLife};
 use pkgctl::engine::{
@@ -29,7 +29,7 @@ const SESSION: SessionId = SessionId(1);
 const OTHER: SessionId = SessionId(2);
 const HOST: NodeId = NodeId(90);
 /// The initial log index.
-const BEGINNING: LogIndex = LogIndex(10);
+const INITIAL_INDEX: LogIndex = LogIndex(10);
 /// The initial time, late enough for every voter to meet the uptime requirement.
 const START: u64 = 1_000_000;
 
@@ -41,7 +41,7 @@ struct Real {
     now: u64,
     state: State,
     /// The facts that each new log entry produced for the keepers.
-    log: Vec<(LogIndex, Vec<Told>)>,
+    log: Vec<(LogIndex, Vec<LogFact>)>,
     holder: Holder,
     targets: Knowledge,
     /// The renewals sent at each tick.
@@ -53,7 +53,7 @@ struct Real {
     /// The lease sets in log order.
     sets: Vec<SetId>,
     retirement: Option<Retirement>,
-    lives: u64,
+    last_nonce: u64,
 }
 
 #[derive(Clone)]
@@ -79,7 +79,7 @@ fn node(at: NodeId) -> Node {
     Node { name, address, links: Vec::new(), request: Nonce(at.0), witness: false }
 }
 
-fn beginning(bounds: &Bounds) -> State {
+fn initial_state(bounds: &Bounds) -> State {
     let voters: Vec<NodeId> = (0..bounds.voters()).map(id).collect();
     let cluster = Cluster {
         id: ClusterId(1),
@@ -92,7 +92,7 @@ fn beginning(bounds: &Bounds) -> State {
     let session = |node: NodeId| Session { node, nonce: Nonce(7), ttl: ttl(bounds) };
     let life = |v: &NodeId| VoterLife { nonce: Nonce(v.0), incarnation: Incarnation(3) };
     State {
-        applied: BEGINNING,
+        applied: INITIAL_INDEX,
         cluster: Some(cluster),
         nodes: voters.iter().copied().chain([HOST, NodeId(91)]).map(|id| (id, node(id))).collect(),
         raft_voters: voters.iter().copied().collect(),
@@ -109,7 +109,7 @@ fn ttl(bounds: &Bounds) -> Millis {
 
 impl Real {
     fn new(bounds: &Bounds, rules: Rules) -> Self {
-        let state = beginning(bounds);
+        let state = initial_state(bounds);
         let knowledge = Knowledge::of(&state);
         let long_up = VoterTime::from_millis(0);
         let voter = |v: usize| RealVoter {
@@ -138,7 +138,7 @@ impl Real {
             agreed: BTreeMap::new(),
             sets: vec![SetId(5)],
             retirement: None,
-            lives: 100,
+            last_nonce: 100,
         };
         real.send();
         while real.now < START {
@@ -199,7 +199,7 @@ impl Real {
     }
 
     /// Learns entries until one satisfies the condition.
-    fn learn(&mut self, voter: usize, until: impl Fn(&Told) -> bool) -> Same {
+    fn learn(&mut self, voter: usize, until: impl Fn(&LogFact) -> bool) -> Comparison {
         let v = &mut self.voters[voter];
         loop {
             let (index, facts) = self.log.get(v.known).ok_or("the log has no such fact")?.clone();
@@ -212,7 +212,7 @@ impl Real {
         }
     }
 
-    fn take(&mut self, step: Step) -> Same {
+    fn take(&mut self, step: Step) -> Comparison {
         match step {
             Step::Tick(..) => {
                 self.now += TICK;
@@ -236,18 +236,19 @@ impl Real {
                 self.agreed.insert(id(v), incarnation);
             }
             Step::Learn(v) => {
-                let is_fact = |told: &Told| matches!(told, Told::SetAdded { .. } | Told::Expired { session: SESSION });
+                let is_fact =
+                    |fact: &LogFact| matches!(fact, LogFact::SetAdded { .. } | LogFact::Expired { session: SESSION });
                 self.learn(v, is_fact)?;
             }
             Step::Up(v) => {
                 let nonce = self.voters[v].nonce;
-                self.learn(v, |told| matches!(told, Told::VoterUp { nonce: up, .. } if *up == nonce))?;
+                self.learn(v, |fact| matches!(fact, LogFact::VoterUp { nonce: up, .. } if *up == nonce))?;
             }
             Step::Restart(v) => {
-                self.lives += 1;
-                let nonce = Nonce(self.lives);
+                self.last_nonce += 1;
+                let nonce = Nonce(self.last_nonce);
                 let promiser = Promiser::new(id(v), nonce, self.at()).under(self.rules);
-                let knowledge = Knowledge::of(&beginning(&self.bounds));
+                let knowledge = Knowledge::of(&initial_state(&self.bounds));
                 self.voters[v] = RealVoter { nonce, promiser, knowledge, known: 0 };
                 // The holder learns the new nonce before its next renewal.
                 self.targets.voters.insert(id(v), (nonce, Incarnation(0)));
@@ -285,7 +286,7 @@ impl Real {
     }
 
     /// Checks that the state machines and the model make the same decisions in this state.
-    fn agrees_with(&mut self, world: &World) -> Same {
+    fn agrees_with(&mut self, world: &World) -> Comparison {
         let holds = self.holder.holds(HolderTime::from_millis(self.now));
         same(holds, world.lease > 0, "whether the lease is held")?;
         for v in 0..self.bounds.voters() {
@@ -319,14 +320,14 @@ impl Real {
 }
 
 /// The result of a comparison with the model. An error describes the difference.
-type Same = Result<(), String>;
+type Comparison = Result<(), String>;
 
-fn same<T: PartialEq + std::fmt::Debug>(machines: T, model: T, what: &str) -> Same {
+fn same<T: PartialEq + std::fmt::Debug>(machines: T, model: T, what: &str) -> Comparison {
     if machines == model { Ok(()) } else { Err(format!("{what}: the machines say {machines:?}, the model {model:?}")) }
 }
 
 /// splitmix64.
-fn chance(seed: &mut u64, below: usize) -> usize {
+fn random_below(seed: &mut u64, below: usize) -> usize {
     *seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *seed;
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -335,13 +336,13 @@ fn chance(seed: &mut u64, below: usize) -> usize {
 }
 
 /// Runs one random walk, and counts each kind of step in `taken`.
-fn walk(bounds: &Bounds, rules: Rules, mut seed: u64, taken: &mut BTreeMap<String, usize>) -> Same {
+fn walk(bounds: &Bounds, rules: Rules, mut seed: u64, taken: &mut BTreeMap<String, usize>) -> Comparison {
     let (mut real, mut world) = (Real::new(bounds, rules), World::new(bounds));
     let mut path = Vec::new();
     for _ in 0..80 {
         let mut steps = Vec::new();
         bounds.actions(&world, &mut steps);
-        let step = steps[chance(&mut seed, steps.len())];
+        let step = steps[random_below(&mut seed, steps.len())];
         let Some(next) = bounds.next_state(&world, step) else { continue };
         path.push(step);
         real.take(step).and_then(|()| real.agrees_with(&next)).map_err(|why| format!("{why} after {path:?}"))?;
@@ -352,16 +353,16 @@ fn walk(bounds: &Bounds, rules: Rules, mut seed: u64, taken: &mut BTreeMap<Strin
     Ok(())
 }
 
-fn walks(rules: Rules, taken: &mut BTreeMap<String, usize>) -> Same {
+fn walks(rules: Rules, taken: &mut BTreeMap<String, usize>) -> Comparison {
     for sets in [&[0b111][..], super::SWAP, super::REPLACE, &[0b001, 0b111]] {
-        let bounds = Bounds { named: true, replays: false, ..Bounds::three().sets(sets) };
+        let bounds = Bounds { keeps_voter_order: true, replays: false, ..Bounds::three().sets(sets) };
         (0..150).try_for_each(|seed| walk(&bounds, rules, seed, taken))?;
     }
     Ok(())
 }
 
 #[test]
-fn the_shipped_machines_do_what_the_model_does() {
+fn production_state_machines_match_the_model() {
     let mut taken = BTreeMap::new();
     walks(Rules::ALL, &mut taken).unwrap_or_else(|why| panic!("{why}"));
     println!("{taken:?}");
@@ -373,7 +374,7 @@ fn the_shipped_machines_do_what_the_model_does() {
 }
 
 #[test]
-fn machines_that_lack_a_rule_are_told_from_the_model() {
+fn disabled_rule_makes_the_state_machines_diverge() {
     let rules = [
         Rule::LogRefuse,
         Rule::TakenOnce,

@@ -21,7 +21,7 @@ mod state;
 use model::ONE_ACTOR;
 use pkgctl::engine::lease::Rule;
 use pkgctl::lab::Moment;
-use state::{Bounds, Driven};
+use state::{Bounds, DriverRule};
 use stateright::{Checker, HasDiscoveries, Model};
 
 /// {0,1,2} becomes {1,2,3}.
@@ -51,12 +51,12 @@ fn threads() -> usize {
 }
 
 #[test]
-fn three_voters_with_everything_late_and_unbounded_restarts() {
+fn three_voters_with_delayed_messages_and_unbounded_restarts() {
     holds("three voters", Bounds::three());
 }
 
 #[test]
-fn voters_that_take_each_renewal_once_still_uphold_a_lease_and_let_it_expire() {
+fn lease_is_granted_and_expires_without_replays() {
     holds("renewals taken once", Bounds { replays: false, ..Bounds::three() });
 }
 
@@ -73,7 +73,7 @@ fn clocks_that_run_at_different_rates() {
 }
 
 #[test]
-fn an_owner_that_releases_dies_and_comes_again() {
+fn an_owner_that_releases_crashes_and_restarts() {
     holds("an owner that acts", Bounds { owner_acts: true, late_acks: false, ..Bounds::three() });
 }
 
@@ -115,20 +115,20 @@ fn acting() -> Bounds {
 needed! {
     rule_1_both_clocks_may_err: "TwoClocksErr", Bounds::three().lean().without(Rule::TwoClocksErr).drifting();
     rule_3_time_is_read_before_the_send: "SendTime", three().without(Rule::SendTime);
-    rule_4a_longer_leases_wait_for_the_log: "LongerByLog", retimed().undriven(Driven::LongerByLog);
-    rule_4a_the_log_waits_for_shorter_ones: "ShorterAfterwards", retimed().undriven(Driven::ShorterAfterwards);
-    rule_5_an_earlier_life_is_taken_down_first: "CleanFirst", acting().undriven(Driven::CleanFirst);
-    rule_6_what_the_log_has_ended_is_refused: "LogRefuse", replaced().without(Rule::LogRefuse);
-    rule_7_knowledge_is_one_prefix: "OnePrefix", replaced().undriven(Driven::OnePrefix);
+    rule_4a_longer_leases_wait_for_the_log: "LongerByLog", retimed().without_driver_rule(DriverRule::LongerByLog);
+    rule_4a_the_log_waits_for_shorter_ones: "ShorterAfterwards", retimed().without_driver_rule(DriverRule::ShorterAfterwards);
+    rule_5_previous_keeper_is_cleaned_up_first: "CleanFirst", acting().without_driver_rule(DriverRule::CleanFirst);
+    rule_6_expired_session_is_refused: "LogRefuse", replaced().without(Rule::LogRefuse);
+    rule_7_knowledge_is_one_prefix: "OnePrefix", replaced().without_driver_rule(DriverRule::OnePrefix);
     rule_8_the_newest_set_counts: "NewestSet", replaced().without(Rule::NewestSet);
     rule_9_no_ack_before_the_own_voter_up: "VoterUpFirst", three().sets(SWAP).without(Rule::VoterUpFirst);
     rule_10_promises_are_kept: "PromiseLapsed", three().without(Rule::PromiseLapsed);
     rule_10_lost_promises_are_waited_for: "UpForTtl", three().without(Rule::UpForTtl);
-    rule_10_who_agreed_acks_no_more: "Fence", three().without(Rule::Fence);
-    rule_12_agreements_of_former_lives_do_not_count: "CurrentIncarnation", three().without(Rule::CurrentIncarnation);
+    rule_10_voter_stops_acking_after_it_agrees: "Fence", three().without(Rule::Fence);
+    rule_12_agreements_of_earlier_incarnations_do_not_count: "CurrentIncarnation", three().without(Rule::CurrentIncarnation);
     rule_12_every_unretired_set_agrees: "EverySet", replaced().without(Rule::EverySet);
-    rule_12_the_log_checks: "CheckedInApply", replaced().undriven(Driven::CheckedInApply);
-    rule_12_only_the_owner_is_moved_from: "OwnerCheck", acting().undriven(Driven::OwnerCheck);
+    rule_12_apply_verifies_the_agreements: "CheckedInApply", replaced().without_driver_rule(DriverRule::CheckedInApply);
+    rule_12_only_the_owner_is_moved_from: "OwnerCheck", acting().without_driver_rule(DriverRule::OwnerCheck);
     rule_17_an_old_set_is_waited_for: "RetireWait", replaced().without(Rule::RetireWait);
     rule_20_a_released_token_stays_released: "ReleasedToken", acting().without(Rule::ReleasedToken);
 }
@@ -139,7 +139,7 @@ fn every_rule_that_can_be_dropped_has_its_test() {
     // replayed, or for a node that can send but not receive.
     let live = [Rule::TakenOnce, Rule::ThisLife, Rule::QueryMode];
     let safety = Rule::ALL.into_iter().filter(|rule| !live.contains(rule)).map(|rule| format!("{rule:?}"));
-    for name in safety.chain(Driven::ALL.map(|rule| format!("{rule:?}"))) {
+    for name in safety.chain(DriverRule::ALL.map(|rule| format!("{rule:?}"))) {
         assert!(NEEDED.contains(&name.as_str()), "{name} has no test");
     }
 }
@@ -149,12 +149,12 @@ mod further {
     use super::*;
 
     fn once() -> Bounds {
-        Bounds { late_acks: false, restarts: Some(1), renewals_of_life: Some(1), ..Bounds::three() }
+        Bounds { late_acks: false, restarts: Some(1), extra_voter_ups: Some(1), ..Bounds::three() }
     }
 
     #[test]
     #[ignore = "takes minutes"]
-    fn a_lease_time_that_changes_while_everything_is_late() {
+    fn a_lease_time_that_changes_with_delayed_renewals() {
         holds(
             "a lease time that changes, late renewals",
             Bounds { retimes: true, late_acks: false, ..Bounds::three() },
@@ -188,7 +188,7 @@ mod further {
 
     #[test]
     #[ignore = "takes minutes"]
-    fn a_set_is_replaced_by_drifting_clocks() {
+    fn a_set_is_replaced_while_clocks_drift() {
         holds("{0} becomes {1}, drift", Bounds { late_acks: false, ..Bounds::three().sets(SWAP).drifting() });
         holds("{0,1,2} becomes {1,2,3}, drift", Bounds::three().sets(REPLACE).lean().drifting());
     }

@@ -7,7 +7,7 @@
 use pkgctl::engine::lease::Rule;
 use stateright::{Model, Property};
 
-use super::state::{Bounds, Driven, FACTS, Fact, Voter, World};
+use super::state::{Bounds, DriverRule, FACTS, Fact, Voter, World};
 
 /// A transition. A `usize` argument is a voter's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -72,9 +72,9 @@ impl Bounds {
         for voter in &mut now.voters[..self.voters()] {
             voter.until_up = voter.until_up.saturating_sub(voters);
             voter.promise = voter.promise.saturating_sub(voters);
-            voter.heard = (voter.heard + holder).min(self.lease);
+            voter.ack_age = (voter.ack_age + holder).min(self.lease);
             voter.barred = (voter.barred + holder).min(self.lease);
-            if self.law.holds(Rule::SendTime) {
+            if self.enabled.holds(Rule::SendTime) {
                 voter.acks = self.older(voter.acks, holder);
             }
         }
@@ -92,17 +92,17 @@ impl Bounds {
 
     pub fn may_ack(&self, world: &World, voter: usize) -> bool {
         let v = &world.voters[voter];
-        let fenced = v.fenced && self.law.holds(Rule::Fence);
-        let fresh = v.fresh && self.law.holds(Rule::VoterUpFirst);
-        let ended = self.law.holds(Rule::LogRefuse) && world.knows_end(voter);
+        let fenced = v.fenced && self.enabled.holds(Rule::Fence);
+        let fresh = v.fresh && self.enabled.holds(Rule::VoterUpFirst);
+        let ended = self.enabled.holds(Rule::LogRefuse) && world.knows_end(voter);
         !fenced && !fresh && !ended && !world.dead
     }
 
     pub fn may_agree(&self, world: &World, voter: usize) -> bool {
         let v = &world.voters[voter];
-        let lapsed = v.promise == 0 || !self.law.holds(Rule::PromiseLapsed);
+        let lapsed = v.promise == 0 || !self.enabled.holds(Rule::PromiseLapsed);
         let spared = u8::from(!world.is_longer(self, v.known));
-        let up = v.until_up <= spared || !self.law.holds(Rule::UpForTtl);
+        let up = v.until_up <= spared || !self.enabled.holds(Rule::UpForTtl);
         lapsed && up && !v.fresh && !world.knows_end(voter) && !(v.agreed && v.fenced)
     }
 
@@ -136,15 +136,17 @@ impl Bounds {
     /// Rule 8.
     fn acked(&self, last: &World, voter: usize, set: u8, age: u8) -> Option<World> {
         let mut now = *last;
-        let age = if self.law.holds(Rule::SendTime) { age } else { 0 };
-        let heard = &mut now.voters[voter].heard;
-        *heard = age.min(*heard);
-        let newer = now.star.is_none_or(|star| set > star && self.law.holds(Rule::NewestSet));
+        let age = if self.enabled.holds(Rule::SendTime) { age } else { 0 };
+        let ack_age = &mut now.voters[voter].ack_age;
+        *ack_age = age.min(*ack_age);
+        let newer = now
+            .newest_acked_set
+            .is_none_or(|newest_acked_set| set > newest_acked_set && self.enabled.holds(Rule::NewestSet));
         if newer {
-            now.star = Some(set);
+            now.newest_acked_set = Some(set);
         }
-        let star = now.star?;
-        let reached = |age: u8| self.is_majority(now.who(self, |v| v.heard <= age), star);
+        let newest_acked_set = now.newest_acked_set?;
+        let reached = |age: u8| self.is_majority(now.voters_where(self, |v| v.ack_age <= age), newest_acked_set);
         if let Some(age) = (0..self.lease).find(|age| reached(*age)) {
             now.lease = now.lease.max(self.lease - age);
         }
@@ -153,8 +155,8 @@ impl Bounds {
 
     /// Rule 12: a majority of every unretired lease set.
     pub fn agreed(&self, world: &World) -> bool {
-        let agreed = world.who(self, |v| v.agreed);
-        let first = if self.law.holds(Rule::EverySet) { world.retired } else { world.newest() };
+        let agreed = world.voters_where(self, |v| v.agreed);
+        let first = if self.enabled.holds(Rule::EverySet) { world.retired } else { world.newest() };
         (first..=world.newest()).all(|set| self.is_majority(agreed, set))
     }
 
@@ -182,13 +184,13 @@ impl Bounds {
             Some(_) | None if v.known < world.length => steps.push(Step::Learn(voter)),
             Some(_) | None => {}
         }
-        if !self.law.drives(Driven::OnePrefix) && world.set_of(voter) < world.newest() {
+        if !self.enabled.drives(DriverRule::OnePrefix) && world.set_of(voter) < world.newest() {
             steps.push(Step::LearnAhead(voter));
         }
         if self.restarts.is_none_or(|most| world.restarts < most) {
             steps.push(Step::Restart(voter));
         }
-        let again = !v.fresh && v.fenced && self.renewals_of_life.is_none_or(|most| world.renewals_of_life < most);
+        let again = !v.fresh && v.fenced && self.extra_voter_ups.is_none_or(|most| world.extra_voter_ups < most);
         if v.up_after.is_none() && (v.fresh || again) {
             steps.push(Step::VoterUp(voter));
         }
@@ -205,14 +207,14 @@ impl Bounds {
         if room && usize::from(newest) + 1 < self.sets.len() && world.retired == newest {
             steps.push(Step::AddSet);
         }
-        let waited = world.wait == Some(0) || !self.law.holds(Rule::RetireWait);
+        let waited = world.wait == Some(0) || !self.enabled.holds(Rule::RetireWait);
         if world.retired < newest && waited {
             steps.push(Step::Retire);
         }
         if !room || world.ended() {
             return;
         }
-        let checked = self.law.drives(Driven::CheckedInApply);
+        let checked = self.enabled.drives(DriverRule::CheckedInApply);
         if self.agreed(world) && !checked && !world.counted {
             steps.push(Step::Count);
         }
@@ -228,18 +230,18 @@ impl Bounds {
         }
         let room = usize::from(world.length) < FACTS;
         let is_longer = world.is_longer(self, world.length);
-        if room && (!is_longer || world.said_shorter) {
+        if room && (!is_longer || world.reported_shorter) {
             steps.push(Step::Longer);
         }
-        let allowed = is_longer && !world.said_shorter || !self.law.drives(Driven::LongerByLog);
+        let allowed = is_longer && !world.reported_shorter || !self.enabled.drives(DriverRule::LongerByLog);
         if world.asks_longer || allowed {
             steps.push(Step::Ask(!world.asks_longer));
         }
-        let is_past = world.last_longer == self.lease || !self.law.drives(Driven::ShorterAfterwards);
-        if is_longer && !world.asks_longer && !world.said_shorter && is_past {
+        let is_past = world.last_longer == self.lease || !self.enabled.drives(DriverRule::ShorterAfterwards);
+        if is_longer && !world.asks_longer && !world.reported_shorter && is_past {
             steps.push(Step::SayShorter);
         }
-        if room && world.said_shorter {
+        if room && world.reported_shorter {
             steps.push(Step::Shorter);
         }
     }
@@ -251,7 +253,7 @@ impl Bounds {
         if world.owns && world.lease > 0 && !world.released && !world.dead {
             steps.push(Step::Release);
         }
-        if world.released && !self.law.holds(Rule::ReleasedToken) {
+        if world.released && !self.enabled.holds(Rule::ReleasedToken) {
             steps.push(Step::Forget);
         }
         if !world.dead {
@@ -263,16 +265,16 @@ impl Bounds {
     }
 
     /// Assigns the package to another host, which becomes active immediately.
-    fn give(&self, world: &mut World) {
-        match (world.owns, self.law.drives(Driven::OwnerCheck)) {
-            (true, _) => world.given |= 1,
-            (false, false) => world.given |= 2,
+    fn reassign(&self, world: &mut World) {
+        match (world.owns, self.enabled.drives(DriverRule::OwnerCheck)) {
+            (true, _) => world.new_owners |= 1,
+            (false, false) => world.new_owners |= 2,
             (false, true) => {}
         }
         world.owns = false;
     }
 
-    fn voter_does(&self, last: &World, step: Step, voter: usize) -> World {
+    fn apply_voter_step(&self, last: &World, step: Step, voter: usize) -> World {
         let mut now = *last;
         let newest = now.newest();
         let v = &mut now.voters[voter];
@@ -288,22 +290,22 @@ impl Bounds {
                 (v.fresh, v.up_after, v.fenced) = (false, None, false);
             }
             Step::Restart(_) => {
-                let (acks, heard, agreed, confirmed) = (v.acks, v.heard, v.agreed, v.confirmed);
+                let (acks, ack_age, agreed, confirmed) = (v.acks, v.ack_age, v.agreed, v.confirmed);
                 // All renewals sent so far were addressed to the previous keeper process (rule 6a).
                 let barred = if self.replays { self.lease } else { 0 };
                 let life = Voter { until_up: self.ttl, fresh: true, barred, ..Voter::default() };
-                *v = Voter { acks, heard, agreed, confirmed, ..life };
+                *v = Voter { acks, ack_age, agreed, confirmed, ..life };
                 now.restarts = now.restarts.saturating_add(u8::from(self.restarts.is_some()));
             }
             Step::VoterUp(_) => {
                 v.up_after = Some(now.length);
-                v.agreed &= !self.law.holds(Rule::CurrentIncarnation);
-                let counts = self.renewals_of_life.is_some() && !v.fresh;
-                now.renewals_of_life = now.renewals_of_life.saturating_add(u8::from(counts));
+                v.agreed &= !self.enabled.holds(Rule::CurrentIncarnation);
+                let counts = self.extra_voter_ups.is_some() && !v.fresh;
+                now.extra_voter_ups = now.extra_voter_ups.saturating_add(u8::from(counts));
             }
             Step::Confirm(_) => {
                 v.confirmed = true;
-                let confirmed = now.who(self, |v| v.confirmed);
+                let confirmed = now.voters_where(self, |v| v.confirmed);
                 if self.is_majority(confirmed, now.retired) && now.wait.is_none() {
                     now.wait = Some(self.ttl);
                 }
@@ -339,7 +341,7 @@ impl Model for Bounds {
             Step::RenewShorter(voter, age) => self.renewed_shorter(last, voter, age)?,
             Step::Longer | Step::Shorter => {
                 now.write(if step == Step::Longer { Fact::Longer } else { Fact::Shorter })?;
-                World { said_shorter: false, ..now }
+                World { reported_shorter: false, ..now }
             }
             Step::Ask(longer) => {
                 if longer && now.last_longer == self.lease {
@@ -348,7 +350,7 @@ impl Model for Bounds {
                 now.last_longer = if longer { 0 } else { now.last_longer };
                 World { asks_longer: longer, ..now }
             }
-            Step::SayShorter => World { said_shorter: true, ..now },
+            Step::SayShorter => World { reported_shorter: true, ..now },
             Step::Ack(voter, set, age) => self.acked(last, voter, set, age)?,
             Step::Agree(v)
             | Step::Learn(v)
@@ -356,7 +358,7 @@ impl Model for Bounds {
             | Step::Up(v)
             | Step::Restart(v)
             | Step::VoterUp(v)
-            | Step::Confirm(v) => self.voter_does(last, step, v),
+            | Step::Confirm(v) => self.apply_voter_step(last, step, v),
             Step::AddSet => {
                 now.write(Fact::Set)?;
                 now
@@ -370,30 +372,32 @@ impl Model for Bounds {
             Step::Count => World { counted: true, ..now },
             Step::Expire | Step::Supersede => {
                 now.write(Fact::End)?;
-                self.give(&mut now);
+                self.reassign(&mut now);
                 now
             }
             Step::Release => {
                 now.released = true;
-                self.give(&mut now);
+                self.reassign(&mut now);
                 now
             }
             Step::Forget => World { released: false, ..now },
-            Step::Die => World { dead: true, gone: self.law.drives(Driven::CleanFirst), ..now },
+            Step::Die => World { dead: true, gone: self.enabled.drives(DriverRule::CleanFirst), ..now },
         };
         Some(now.canonical(self)).filter(|now| now != last)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(ONE_ACTOR, |_, world: &World| u32::from(world.acts()) + world.given.count_ones() <= 1),
+            Property::always(ONE_ACTOR, |_, world: &World| {
+                u32::from(world.acts()) + world.new_owners.count_ones() <= 1
+            }),
             Property::sometimes("a lease is held", |_, world: &World| world.lease > 0),
             Property::sometimes("the session expires", |_, world: &World| world.ended()),
             Property::sometimes("the lease time was longer and is short again", |bounds: &Bounds, world: &World| {
                 !bounds.retimes || world.facts.contains(&Fact::Shorter) && world.ended()
             }),
             Property::sometimes("a lease is held by the last set", |bounds: &Bounds, world: &World| {
-                world.lease > 0 && world.star == Some(last_of(bounds)) && world.retired == last_of(bounds)
+                world.lease > 0 && world.newest_acked_set == Some(last_of(bounds)) && world.retired == last_of(bounds)
             }),
             Property::sometimes("the session expires in the last set", |bounds: &Bounds, world: &World| {
                 world.ended() && world.retired == last_of(bounds)

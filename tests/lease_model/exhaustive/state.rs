@@ -9,7 +9,7 @@ pub const FACTS: usize = 3;
 
 /// A rule that `Rules` cannot disable, because it is enforced outside the lease state machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Driven {
+pub enum DriverRule {
     /// Rule 5: a keeper stops all resources of its predecessor before it supersedes the old session.
     CleanFirst,
     /// Rule 7: a keeper's knowledge is a prefix of the log. If dropped, lease sets can be learned out of order.
@@ -25,7 +25,7 @@ pub enum Driven {
     ShorterAfterwards,
 }
 
-impl Driven {
+impl DriverRule {
     pub const ALL: [Self; 6] = [
         Self::CleanFirst,
         Self::OnePrefix,
@@ -38,17 +38,17 @@ impl Driven {
 
 /// Which rules are in force.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Law {
+pub struct EnabledRules {
     pub rules: Rules,
-    pub dropped: Option<Driven>,
+    pub dropped: Option<DriverRule>,
 }
 
-impl Law {
+impl EnabledRules {
     pub fn holds(&self, rule: Rule) -> bool {
         self.rules.hold(rule)
     }
 
-    pub fn drives(&self, rule: Driven) -> bool {
+    pub fn drives(&self, rule: DriverRule) -> bool {
         self.dropped != Some(rule)
     }
 }
@@ -67,7 +67,7 @@ pub struct Bounds {
     /// The maximum number of voter restarts. None means unlimited.
     pub restarts: Option<u8>,
     /// The maximum number of `VoterUp` entries without a restart (rule 11). None means unlimited.
-    pub renewals_of_life: Option<u8>,
+    pub extra_voter_ups: Option<u8>,
     /// Renewals arrive at any age, instead of as soon as they are sent.
     pub late_renewals: bool,
     /// Voters accept replayed renewals, even after a restart. This shows that safety does not depend on rule 6a.
@@ -79,8 +79,8 @@ pub struct Bounds {
     /// The session's ttl can change. `ttl` and `lease` are the longer values, and the session starts one tick shorter.
     pub retimes: bool,
     /// Disables the symmetry reduction, so that voters keep their indexes.
-    pub named: bool,
-    pub law: Law,
+    pub keeps_voter_order: bool,
+    pub enabled: EnabledRules,
 }
 
 impl Bounds {
@@ -92,14 +92,14 @@ impl Bounds {
             lease: 2,
             drift: false,
             restarts: None,
-            renewals_of_life: None,
+            extra_voter_ups: None,
             late_renewals: true,
             replays: true,
             late_acks: true,
             owner_acts: false,
             retimes: false,
-            named: false,
-            law: Law::default(),
+            keeps_voter_order: false,
+            enabled: EnabledRules::default(),
         }
     }
 
@@ -109,22 +109,22 @@ impl Bounds {
 
     /// No restarts, and each message arrives immediately or is lost.
     pub fn lean(self) -> Self {
-        Self { restarts: Some(0), renewals_of_life: Some(0), late_renewals: false, late_acks: false, ..self }
+        Self { restarts: Some(0), extra_voter_ups: Some(0), late_renewals: false, late_acks: false, ..self }
     }
 
     /// Each clock has a rate error of one third. The lease allows for both clocks' errors, or for only one without rule
     /// 1.
     pub fn drifting(self) -> Self {
-        let lease = if self.law.holds(Rule::TwoClocksErr) { 3 } else { 4 };
+        let lease = if self.enabled.holds(Rule::TwoClocksErr) { 3 } else { 4 };
         Self { ttl: 6, lease, drift: true, ..self }
     }
 
     pub fn without(self, rule: Rule) -> Self {
-        Self { law: Law { rules: Rules::without(rule), dropped: None }, ..self }
+        Self { enabled: EnabledRules { rules: Rules::without(rule), dropped: None }, ..self }
     }
 
-    pub fn undriven(self, rule: Driven) -> Self {
-        Self { law: Law { rules: Rules::ALL, dropped: Some(rule) }, ..self }
+    pub fn without_driver_rule(self, rule: DriverRule) -> Self {
+        Self { enabled: EnabledRules { rules: Rules::ALL, dropped: Some(rule) }, ..self }
     }
 
     pub fn voters(&self) -> usize {
@@ -183,7 +183,7 @@ pub struct Voter {
     /// Acks in flight to the holder, with one bit for each combination of lease set and age of t0.
     pub acks: u32,
     /// The age of t0 in the newest ack that the holder has from this voter. `Bounds::lease` if none is valid.
-    pub heard: u8,
+    pub ack_age: u8,
 }
 
 /// The complete state of the model.
@@ -199,9 +199,9 @@ pub struct World {
     /// Ticks until the holder's lease expires.
     pub lease: u8,
     /// The newest lease set in any ack (n* in rule 8).
-    pub star: Option<u8>,
+    pub newest_acked_set: Option<u8>,
     /// A bit mask of the other hosts that were assigned the package.
-    pub given: u8,
+    pub new_owners: u8,
     /// The session still owns the package.
     pub owns: bool,
     /// The holder's keeper has recorded the release of its token.
@@ -218,15 +218,15 @@ pub struct World {
     pub last_longer: u8,
     pub first_longer: u8,
     /// The holder has reported the shorter ttl, and no ttl change has been committed since.
-    pub said_shorter: bool,
+    pub reported_shorter: bool,
     pub restarts: u8,
-    pub renewals_of_life: u8,
+    pub extra_voter_ups: u8,
 }
 
 impl World {
     /// The initial state: the session owns the package, and no voter has made a promise.
     pub fn new(bounds: &Bounds) -> Self {
-        let voter = Voter { heard: bounds.lease, barred: bounds.lease, ..Voter::default() };
+        let voter = Voter { ack_age: bounds.lease, barred: bounds.lease, ..Voter::default() };
         Self {
             voters: [voter; VOTERS],
             facts: [Fact::Nothing; FACTS],
@@ -234,8 +234,8 @@ impl World {
             retired: 0,
             wait: None,
             lease: 0,
-            star: None,
-            given: 0,
+            newest_acked_set: None,
+            new_owners: 0,
             owns: true,
             released: false,
             dead: false,
@@ -244,9 +244,9 @@ impl World {
             asks_longer: !bounds.retimes,
             last_longer: if bounds.retimes { bounds.lease } else { 0 },
             first_longer: if bounds.retimes { 0 } else { bounds.lease },
-            said_shorter: false,
+            reported_shorter: false,
             restarts: 0,
-            renewals_of_life: 0,
+            extra_voter_ups: 0,
         }
     }
 
@@ -292,13 +292,13 @@ impl World {
     }
 
     /// A bit mask of the voters that satisfy a predicate.
-    pub fn who(&self, bounds: &Bounds, holds: impl Fn(&Voter) -> bool) -> u8 {
+    pub fn voters_where(&self, bounds: &Bounds, holds: impl Fn(&Voter) -> bool) -> u8 {
         (0..bounds.voters()).filter(|v| holds(&self.voters[*v])).fold(0, |bits, v| bits | 1 << v)
     }
 
     /// Symmetry reduction: sorts voters that belong to the same lease sets, because they are interchangeable.
     pub fn canonical(mut self, bounds: &Bounds) -> Self {
-        if bounds.named {
+        if bounds.keeps_voter_order {
             return self;
         }
         let class = |v: usize| bounds.sets.iter().fold(0u8, |class, set| class << 1 | (set >> v & 1));

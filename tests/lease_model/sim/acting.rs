@@ -7,7 +7,7 @@ use pkgctl::engine::supervisor::{Duty, duty};
 use pkgctl::engine::{Token, WallMillis};
 use pkgctl::package::PackageName;
 
-use super::node::Act;
+use super::node::Activity;
 use super::world::World;
 
 impl World {
@@ -47,7 +47,7 @@ impl World {
 
     /// The current activity on all nodes, as periods that end now.
     pub fn open_periods(&self) -> Vec<ActivityPeriod> {
-        let period = |node: usize, package: &PackageName, act: &Act| ActivityPeriod {
+        let period = |node: usize, package: &PackageName, act: &Activity| ActivityPeriod {
             package: package.clone(),
             node: self.nodes[node].id,
             token: act.token,
@@ -77,7 +77,7 @@ impl World {
     fn begin_act(&mut self, node: usize, package: PackageName, token: Token) {
         let of = &mut self.nodes[node];
         let Some(until) = of.holder.as_ref().and_then(|holder| holder.deadline()) else { return };
-        of.acts.insert(package, Act { token, from: self.now, until });
+        of.acts.insert(package, Activity { token, from: self.now, until });
         self.trace.line(self.now, format_args!("n{} acts under token {token}", node + 1));
         if let Err(violation) = one_actor(&self.open_periods()) {
             self.fail(violation.to_string());

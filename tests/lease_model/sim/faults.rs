@@ -11,7 +11,7 @@ use super::world::{Event, Item, World};
 
 /// Selects the node that a fault affects.
 #[derive(Clone, Copy, Debug)]
-pub enum Who {
+pub enum Target {
     Node(usize),
     /// The package's owner at the first use of this selector in the run.
     Owner,
@@ -23,7 +23,7 @@ pub enum Who {
 
 /// The direction in which a node is isolated.
 #[derive(Clone, Copy, Debug)]
-pub enum Way {
+pub enum Direction {
     Both,
     /// Inbound traffic is dropped.
     In,
@@ -35,55 +35,55 @@ pub enum Way {
 pub enum Fault {
     /// Cuts datagrams, and streams too if `streams`.
     Isolate {
-        who: Who,
-        way: Way,
+        who: Target,
+        way: Direction,
         streams: bool,
     },
     /// Cuts datagrams one way between two nodes.
     Cut {
-        from: Who,
-        to: Who,
+        from: Target,
+        to: Target,
     },
     Mend {
-        from: Who,
-        to: Who,
+        from: Target,
+        to: Target,
     },
     /// Delays every datagram to a node.
     SlowTo {
-        who: Who,
+        who: Target,
         ms: u64,
     },
     /// Redelivers a node's recorded renewal or query to each voter, even over a cut link. `number` indexes the
     /// recording and wraps around.
     Replay {
-        who: Who,
+        who: Target,
         number: usize,
     },
     /// Restores every link and ends all stalls, freezes and mutes.
     Heal,
     /// The keeper and its resources are killed. A new keeper starts after `down_ms`.
     Restart {
-        who: Who,
+        who: Target,
         down_ms: u64,
     },
     /// The agent restarts without the last `back` log entries.
     RestartAgent {
-        who: Who,
+        who: Target,
         back: u64,
     },
     /// The agent applies nothing for a while.
     Stall {
-        who: Who,
+        who: Target,
         ms: u64,
     },
     /// The agent and the keeper are frozen for a while.
     Freeze {
-        who: Who,
+        who: Target,
         ms: u64,
     },
     /// The agent's proposals are lost for a while.
     Mute {
-        who: Who,
+        who: Target,
         ms: u64,
     },
     NewLeader,
@@ -98,7 +98,7 @@ pub enum Fault {
 }
 
 impl World {
-    pub fn strike(&mut self, fault: Fault) {
+    pub fn inject(&mut self, fault: Fault) {
         self.trace.line(self.now, format_args!("fault: {fault:?}"));
         match fault {
             Fault::Isolate { who, way, streams } => self.isolate(who, way, streams),
@@ -150,18 +150,18 @@ impl World {
         }
     }
 
-    fn resolve(&mut self, who: Who) -> usize {
+    fn resolve(&mut self, who: Target) -> usize {
         match who {
-            Who::Node(node) => node,
-            Who::Any => self.rng.index(self.nodes.len()),
-            Who::Owner => self.mark(),
-            Who::Holder => self.owner(),
+            Target::Node(node) => node,
+            Target::Any => self.rng.index(self.nodes.len()),
+            Target::Owner => self.mark(),
+            Target::Holder => self.owner(),
         }
     }
 
     fn mark(&mut self) -> usize {
         let owner = self.owner();
-        *self.marked.get_or_insert(owner)
+        *self.first_owner.get_or_insert(owner)
     }
 
     fn owner(&self) -> usize {
@@ -169,12 +169,12 @@ impl World {
         owner.and_then(|id| self.position(id)).unwrap_or(0)
     }
 
-    fn isolate(&mut self, who: Who, way: Way, streams: bool) {
+    fn isolate(&mut self, who: Target, way: Direction, streams: bool) {
         let who = self.resolve(who);
         let (hears, heard) = match way {
-            Way::Both => (false, false),
-            Way::In => (false, true),
-            Way::Out => (true, false),
+            Direction::Both => (false, false),
+            Direction::In => (false, true),
+            Direction::Out => (true, false),
         };
         let kinds = if streams { &[Kind::Datagram, Kind::Stream][..] } else { &[Kind::Datagram][..] };
         for other in (0..self.nodes.len()).filter(|other| *other != who) {
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    fn crash(&mut self, who: Who, down_ms: u64) {
+    fn crash(&mut self, who: Target, down_ms: u64) {
         let node = self.resolve(who);
         if !self.nodes[node].up {
             return;
@@ -225,7 +225,7 @@ impl World {
         if of.up && of.frozen_until <= self.now {
             let kept = of.state.applied.0.saturating_sub(back);
             self.nodes[node].state = self.prefix(kept);
-            self.nodes[node].quiet.clear();
+            self.nodes[node].retry_at.clear();
             self.nodes[node].silent.clear();
             self.attach(node);
         }

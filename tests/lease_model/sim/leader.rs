@@ -19,7 +19,7 @@ pub struct Leader {
     pub term: u64,
     collections: BTreeMap<SessionId, Collection>,
     retirement: Option<Retirement>,
-    quiet: BTreeMap<String, u64>,
+    retry_at: BTreeMap<String, u64>,
     missed_turns: u32,
 }
 
@@ -58,8 +58,8 @@ impl World {
         let node = candidates[self.rng.index(candidates.len())];
         self.term += 1;
         let (life, term) = (self.nodes[node].life, self.term);
-        let (collections, quiet, retirement) = (BTreeMap::new(), BTreeMap::new(), None);
-        self.leader = Some(Leader { node, life, term, collections, retirement, quiet, missed_turns: 0 });
+        let (collections, retry_at, retirement) = (BTreeMap::new(), BTreeMap::new(), None);
+        self.leader = Some(Leader { node, life, term, collections, retirement, retry_at, missed_turns: 0 });
         self.trace.line(self.now, format_args!("n{} leads term {term}", node + 1));
         self.schedule(self.now, Event::LeaderTurn { term });
     }
@@ -167,9 +167,9 @@ impl World {
         let Some(members) = sets.values().next_back().filter(|_| !sets.values().any(|set| set.contains(&of.id))) else {
             return of.silent.keys().copied().collect();
         };
-        let ears = members.iter().filter_map(|id| self.position(*id)).map(|at| &self.nodes[at]);
-        let ears: Vec<&Node> = ears.filter(|node| node.up && node.frozen_until <= self.now).collect();
-        let missed = |id: &&SessionId| ears.iter().filter(|ear| ear.silent.contains_key(id)).count();
+        let observers = members.iter().filter_map(|id| self.position(*id)).map(|at| &self.nodes[at]);
+        let observers: Vec<&Node> = observers.filter(|node| node.up && node.frozen_until <= self.now).collect();
+        let missed = |id: &&SessionId| observers.iter().filter(|observer| observer.silent.contains_key(id)).count();
         let sessions = of.state.sessions.keys();
         sessions.filter(|id| missed(id) >= majority(members.len())).copied().collect()
     }
@@ -263,10 +263,10 @@ impl Leader {
 
     /// Rate limit: returns true at most once per `REPEAT_NS` for each key.
     fn may(&mut self, key: &str, now: u64) -> bool {
-        if self.quiet.get(key).is_some_and(|until| now < *until) {
+        if self.retry_at.get(key).is_some_and(|until| now < *until) {
             return false;
         }
-        self.quiet.insert(key.to_owned(), now + REPEAT_NS);
+        self.retry_at.insert(key.to_owned(), now + REPEAT_NS);
         true
     }
 }

@@ -17,7 +17,7 @@ pub enum Kind {
 
 /// Fault rates that apply to every link.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct Conditions {
     pub loss_permille: u64,
     pub duplicate_permille: u64,
     /// Datagrams that take far longer than usual.
@@ -25,21 +25,21 @@ pub struct Weather {
     pub late_max_ms: u64,
 }
 
-impl Weather {
-    pub const FAIR: Self = Self { loss_permille: 0, duplicate_permille: 0, late_permille: 0, late_max_ms: 0 };
-    pub const FOUL: Self = Self { loss_permille: 100, duplicate_permille: 100, late_permille: 60, late_max_ms: 700 };
+impl Conditions {
+    pub const RELIABLE: Self = Self { loss_permille: 0, duplicate_permille: 0, late_permille: 0, late_max_ms: 0 };
+    pub const LOSSY: Self = Self { loss_permille: 100, duplicate_permille: 100, late_permille: 60, late_max_ms: 700 };
 }
 
 #[derive(Clone, Debug)]
 pub struct Net {
-    pub weather: Weather,
+    pub conditions: Conditions,
     cuts: BTreeSet<(Kind, usize, usize)>,
     slow_ms: BTreeMap<(usize, usize), u64>,
 }
 
 impl Net {
-    pub fn new(weather: Weather) -> Self {
-        Self { weather, cuts: BTreeSet::new(), slow_ms: BTreeMap::new() }
+    pub fn new(conditions: Conditions) -> Self {
+        Self { conditions, cuts: BTreeSet::new(), slow_ms: BTreeMap::new() }
     }
 
     pub fn cut(&mut self, kind: Kind, from: usize, to: usize) {
@@ -55,7 +55,7 @@ impl Net {
     }
 
     pub fn heal(&mut self) {
-        *self = Self::new(Weather::FAIR);
+        *self = Self::new(Conditions::RELIABLE);
     }
 
     /// Whether the link is up in this direction. A node always reaches itself.
@@ -74,15 +74,19 @@ impl Net {
         if from == to {
             return vec![rng.between(5, 30) * US];
         }
-        if !self.open(Kind::Datagram, from, to) || rng.chance(self.weather.loss_permille) {
+        if !self.open(Kind::Datagram, from, to) || rng.chance(self.conditions.loss_permille) {
             return Vec::new();
         }
-        let copies = 1 + usize::from(rng.chance(self.weather.duplicate_permille));
+        let copies = 1 + usize::from(rng.chance(self.conditions.duplicate_permille));
         (0..copies).map(|_| self.delay(from, to, rng)).collect()
     }
 
     fn delay(&self, from: usize, to: usize, rng: &mut Random) -> u64 {
         let base = rng.between(50, 200) * US + self.slow_ms.get(&(from, to)).unwrap_or(&0) * MS;
-        if rng.chance(self.weather.late_permille) { base + rng.below(self.weather.late_max_ms * MS) } else { base }
+        if rng.chance(self.conditions.late_permille) {
+            base + rng.below(self.conditions.late_max_ms * MS)
+        } else {
+            base
+        }
     }
 }

@@ -11,7 +11,7 @@ use super::clock::Clock;
 
 /// A period in which a package is active on this node.
 #[derive(Clone, Copy, Debug)]
-pub struct Act {
+pub struct Activity {
     pub token: Token,
     pub from: u64,
     /// The deadline, which the kernel enforces independently of the keeper.
@@ -36,7 +36,7 @@ pub struct Node {
     pub state: State,
     /// Sessions whose renewals have stopped, with the time of the last one.
     pub silent: BTreeMap<SessionId, VoterTime>,
-    pub acts: BTreeMap<PackageName, Act>,
+    pub acts: BTreeMap<PackageName, Activity>,
     /// Keepers that answered a ping, and whether they are ready.
     pub reached: BTreeMap<NodeId, bool>,
     /// Until then the agent applies nothing.
@@ -46,7 +46,7 @@ pub struct Node {
     /// Until then the agent's proposals are lost.
     pub mute_until: u64,
     /// When a kind of proposal may be repeated.
-    pub quiet: BTreeMap<&'static str, u64>,
+    pub retry_at: BTreeMap<&'static str, u64>,
     /// The earliest scheduled wake-up.
     pub wake: Option<u64>,
 }
@@ -71,7 +71,7 @@ impl Node {
             stalled_until: 0,
             frozen_until: 0,
             mute_until: 0,
-            quiet: BTreeMap::new(),
+            retry_at: BTreeMap::new(),
             wake: None,
         }
     }
@@ -89,16 +89,16 @@ impl Node {
         self.state = state;
         self.silent.clear();
         self.reached.clear();
-        self.quiet.clear();
+        self.retry_at.clear();
         self.wake = None;
     }
 
     /// Rate limit: allows each kind of proposal once per `pause`, and none while the agent is muted.
     pub fn may_propose(&mut self, what: &'static str, now: u64, pause: u64) -> bool {
-        if self.mute_until > now || self.quiet.get(what).is_some_and(|until| now < *until) {
+        if self.mute_until > now || self.retry_at.get(what).is_some_and(|until| now < *until) {
             return false;
         }
-        self.quiet.insert(what, now + pause);
+        self.retry_at.insert(what, now + pause);
         true
     }
 

@@ -67,17 +67,17 @@ impl World {
     /// Writes the beginning of the log and starts the nodes.
     pub fn set_up(&mut self) {
         let count = self.script.nodes;
-        self.say(Command::CreateCluster { cluster: cluster(), node: new_node(0) });
+        self.append_command(Command::CreateCluster { cluster: cluster(), node: new_node(0) });
         for node in 1..count {
             let digest = format!("{node:064x}");
-            self.say(Command::IssueToken { digest: digest.clone(), expires: WallMillis(u64::MAX) });
-            self.say(Command::AddNode { node: new_node(node), token: digest, request: Nonce(node as u64) });
+            self.append_command(Command::IssueToken { digest: digest.clone(), expires: WallMillis(u64::MAX) });
+            self.append_command(Command::AddNode { node: new_node(node), token: digest, request: Nonce(node as u64) });
         }
         let ids: Vec<NodeId> = self.state.nodes.keys().copied().collect();
         let voters = self.script.voters.iter().map(|node| ids[*node]).collect();
         self.append(Item::Voters(voters));
-        self.say(Command::DefinePackage { definition: definition(count), replaces: None });
-        self.say(Command::RunPackage { package: package(), node: None });
+        self.append_command(Command::DefinePackage { definition: definition(count), replaces: None });
+        self.append_command(Command::RunPackage { package: package(), node: None });
         for (node, id) in ids.into_iter().enumerate() {
             let clock = Clock::draw(self.script.clocks, node, &mut self.rng);
             self.nodes.push(Node::new(id, clock));
@@ -92,7 +92,7 @@ impl World {
         }
     }
 
-    fn say(&mut self, command: Command) {
+    fn append_command(&mut self, command: Command) {
         self.append(Item::Command(Entry { wall: WallMillis(0), by: "setup".into(), command }));
     }
 

@@ -141,13 +141,13 @@ impl World {
         if of.state.voter_lives.get(&of.id).is_none_or(|life| life.nonce != of.nonce) {
             self.voter_up(node, 30 * MS);
         }
-        self.tend_session(node);
+        self.maintain_session(node);
         let packages: Vec<PackageName> = self.nodes[node].state.packages.keys().cloned().collect();
         packages.iter().for_each(|package| self.yield_package(node, package));
     }
 
     /// Rules 4, 5 and 8a: a keeper holds only a session with its own nonce, and supersedes it instead of resuming it.
-    fn tend_session(&mut self, node: usize) {
+    fn maintain_session(&mut self, node: usize) {
         let of = &mut self.nodes[node];
         if let Some(over) = of.holder.as_ref().filter(|holder| holder.over()).map(Holder::session) {
             of.ended = of.ended.max(over);

@@ -99,7 +99,7 @@ pub struct World {
     /// Renewals and queries that were sent over an open link, with their sender and recipient.
     pub recorded: Vec<(usize, usize, Message)>,
     /// The node that owned the package when a fault first named the owner.
-    pub marked: Option<usize>,
+    pub first_owner: Option<usize>,
     pub applied: BTreeMap<&'static str, usize>,
     queue: BTreeMap<(u64, u64), Event>,
     queued: u64,
@@ -131,7 +131,7 @@ impl World {
             now: 0,
             rng,
             rules,
-            net: Net::new(script.weather),
+            net: Net::new(script.conditions),
             nodes: Vec::new(),
             log: Vec::new(),
             state: State::default(),
@@ -143,7 +143,7 @@ impl World {
             failure: None,
             nonces: 1000,
             recorded: Vec::new(),
-            marked: None,
+            first_owner: None,
             applied: BTreeMap::new(),
             queue: BTreeMap::new(),
             queued: 0,
@@ -181,7 +181,7 @@ impl World {
             Event::LeaderTurn { term } => self.leader_turn(term),
             Event::Elect => self.elect(),
             Event::Start { node } => self.start(node),
-            Event::Fault(fault) => self.strike(fault),
+            Event::Fault(fault) => self.inject(fault),
         }
     }
 
@@ -266,7 +266,7 @@ impl World {
         }
         let open = self.open_periods();
         let running =
-            open.iter().any(|period| !self.script.deaf_at_end.contains(&self.position(period.node).unwrap_or(0)));
+            open.iter().any(|period| !self.script.isolated_at_end.contains(&self.position(period.node).unwrap_or(0)));
         let periods: Vec<ActivityPeriod> = self.periods.iter().cloned().chain(open).collect();
         if let Err(violation) = one_actor(&periods) {
             return self.fail(violation.to_string());

@@ -20,13 +20,13 @@ impl World {
     }
 
     fn report(&mut self, package: &PackageName, node: NodeId, problem: Option<&str>) {
-        self.say(Command::ReportReadiness { package: package.clone(), node, problem: problem.map(str::to_owned) });
+        self.commit(Command::ReportReadiness { package: package.clone(), node, problem: problem.map(str::to_owned) });
     }
 
     fn wait(&mut self, millis: u64) -> Result<(), String> {
         self.now += millis;
         self.seen.wall = WallMillis(BEGINNING + self.now);
-        self.rest()
+        self.settle()
     }
 
     /// `pkgctl move`. Returns false if the preflight refuses it.
@@ -34,7 +34,7 @@ impl World {
         let entry = &self.state.packages[package];
         let Some(token) = entry.owner.as_ref().map(|owner| owner.token) else { return false };
         targets(&self.state, entry, &Barred::default()).candidates.iter().any(|target| target.node == to)
-            && self.say(Command::MovePackage { package: package.clone(), token, to, why: "asked".into() })
+            && self.commit(Command::MovePackage { package: package.clone(), token, to, why: "asked".into() })
                 == Reply::Done
     }
 
@@ -43,13 +43,13 @@ impl World {
         let package = name(1 + self.chance.below(packages));
         match self.chance.below(8) {
             0..3 => drop(self.request_move(&package, NodeId(at))),
-            3 | 4 => drop(self.say(Command::DrainNode { node: node(at), until: None })),
-            5 => drop(self.say(Command::UndrainNode { node: node(at) })),
-            6 => drop(self.say(Command::SayEnding { session: SessionId(at), ends: true, stops: false })),
+            3 | 4 => drop(self.commit(Command::DrainNode { node: node(at), until: None })),
+            5 => drop(self.commit(Command::UndrainNode { node: node(at) })),
+            6 => drop(self.commit(Command::SayEnding { session: SessionId(at), ends: true, stops: false })),
             // Long enough for a failback, and for a backoff to end.
             _ => return (0..10).try_for_each(|_| self.wait(2 * MINUTE)),
         }
-        self.rest()
+        self.settle()
     }
 
     /// Three nodes without capacity limits. Each package, given by its settings, lists all of them and runs on n1.
@@ -63,9 +63,9 @@ impl World {
     fn run(&mut self, number: u64, settings: &str) {
         let nodes = if settings.contains("nodes") { "" } else { "nodes = ['n1', 'n2', 'n3']" };
         let text = format!("name = 'p{number}'\n{nodes}\n{settings}\n[[resource]]\nkind = 'program'\ncommand = ['/x']");
-        self.say(Command::DefinePackage { definition: parse("p", &text).unwrap(), replaces: None });
-        self.say(Command::RunPackage { package: name(number), node: None });
-        self.rest().unwrap();
+        self.commit(Command::DefinePackage { definition: parse("p", &text).unwrap(), replaces: None });
+        self.commit(Command::RunPackage { package: name(number), node: None });
+        self.settle().unwrap();
     }
 
     /// The node of each package, or 0.
@@ -74,15 +74,15 @@ impl World {
     }
 
     fn drain(&mut self, at: u64) {
-        self.say(Command::DrainNode { node: node(at), until: None });
-        self.rest().unwrap();
+        self.commit(Command::DrainNode { node: node(at), until: None });
+        self.settle().unwrap();
     }
 
     fn break_on(&mut self, number: u64, nodes: &[u64]) {
         for at in nodes {
             self.broken.insert((name(number), NodeId(*at)));
             if let Some(owner) = self.state.packages[&name(number)].owner.clone().filter(|owner| owner.node.0 == *at) {
-                self.later(1, 1, Due::Reached(name(number), owner.token, Phase::Running));
+                self.schedule(1, 1, Due::Reached(name(number), owner.token, Phase::Running));
             }
         }
     }
@@ -105,17 +105,17 @@ fn run_routine_operations(seed: u64, log: bool) -> Result<(), String> {
             if wishes.placement == Preference::Listed && wishes.with.is_empty() && shape.chance(500) {
                 wishes.failback = Failback::Automatic;
             }
-            if !matches!(world.say(Command::DefinePackage { definition, replaces: None }), Reply::Rejected(_)) {
+            if !matches!(world.commit(Command::DefinePackage { definition, replaces: None }), Reply::Rejected(_)) {
                 break;
             }
         }
-        world.say(Command::RunPackage { package: name(number), node: None });
+        world.commit(Command::RunPackage { package: name(number), node: None });
     }
-    world.rest()?;
+    world.settle()?;
     // A package that waits for capacity may displace others by its priority, which is no routine operation.
     let healthy = world.running();
     for package in (1..=packages).map(name).filter(|package| !healthy.contains(package)) {
-        world.say(Command::StopPackage { package, scope: StopScope::Everywhere });
+        world.commit(Command::StopPackage { package, scope: StopScope::Everywhere });
     }
     for (package, at) in healthy.iter().flat_map(|package| (1..=nodes).map(move |at| (package, NodeId(at)))) {
         if world.state.packages[package].owner.as_ref().is_some_and(|owner| owner.node != at) && shape.chance(300) {
@@ -155,7 +155,7 @@ fn an_unready_standby_prevents_a_drain_but_not_a_failover() {
     world.drain(2);
     assert_eq!((world.places(), world.moves(1)), (vec![2], 0));
     world.seen.silent.insert(SessionId(2));
-    world.rest().unwrap();
+    world.settle().unwrap();
     assert_eq!(world.places(), [3]);
 }
 
@@ -176,7 +176,7 @@ fn a_failed_move_returns_to_the_previous_node_and_not_to_the_preferred_one() {
     world.break_on(1, &[3]);
     for to in [2, 3] {
         assert!(world.request_move(&name(1), NodeId(to)));
-        world.rest().unwrap();
+        world.settle().unwrap();
         assert_eq!(world.places(), [2]);
     }
 }
@@ -198,10 +198,10 @@ fn a_failed_drain_returns_the_package_with_its_companion_and_a_repeated_one_trie
 fn a_halted_package_does_not_return_to_a_drained_node() {
     let mut world = World::with(&["nodes = ['n1']"]);
     world.drain(1);
-    world.say(Command::StopPackage { package: name(1), scope: StopScope::Everywhere });
-    world.rest().unwrap();
-    world.say(Command::RunPackage { package: name(1), node: None });
-    world.rest().unwrap();
+    world.commit(Command::StopPackage { package: name(1), scope: StopScope::Everywhere });
+    world.settle().unwrap();
+    world.commit(Command::RunPackage { package: name(1), node: None });
+    world.settle().unwrap();
     assert_eq!(world.places(), [0]);
 }
 
@@ -209,7 +209,7 @@ fn a_halted_package_does_not_return_to_a_drained_node() {
 fn failback_to_a_node_that_keeps_failing_backs_off() {
     let mut world = World::with(&["failback = 'automatic'\nfailback_after = '10s'"]);
     assert!(world.request_move(&name(1), NodeId(2)));
-    world.rest().unwrap();
+    world.settle().unwrap();
     world.break_on(1, &[1]);
     let mut attempts = Vec::new();
     while world.now < 120 * MINUTE {
@@ -220,8 +220,8 @@ fn failback_to_a_node_that_keeps_failing_backs_off() {
     let pauses: Vec<u64> = attempts.windows(2).map(|pair| (pair[1] - pair[0]) / MINUTE).collect();
     assert_eq!((pauses, world.places()), (vec![5, 10, 20, 40], vec![2]));
     world.broken.clear();
-    world.say(Command::RunPackage { package: name(1), node: None });
-    world.rest().unwrap();
+    world.commit(Command::RunPackage { package: name(1), node: None });
+    world.settle().unwrap();
     assert_eq!(world.places(), [1], "`run` ends the backoff");
 }
 
@@ -232,7 +232,7 @@ fn a_failing_companion_moves_its_base_once_to_each_node_unless_it_has_a_lower_pr
         world.log = false;
         world.break_on(2, broken);
         // A package that fails everywhere is retried forever, so the cluster may never settle.
-        let recovered = world.rest().is_ok() && world.running().len() == 2;
+        let recovered = world.settle().is_ok() && world.running().len() == 2;
         assert_eq!((world.places()[0], recovered), (base, moves == 1), "{priority} {broken:?}");
         assert_eq!(world.starts[&name(1)], moves + 1, "{priority} {broken:?}");
     }
@@ -245,10 +245,10 @@ fn nothing_is_preempted_for_a_drain_or_for_a_package_that_cannot_start() {
     assert_eq!(world.places(), [1, 2]);
     world.report(&name(2), NodeId(1), Some("its program is gone"));
     world.seen.silent.insert(SessionId(2));
-    world.rest().unwrap();
+    world.settle().unwrap();
     assert_eq!(world.places(), [1, 0]);
     world.report(&name(2), NodeId(1), None);
-    world.rest().unwrap();
+    world.settle().unwrap();
     assert_eq!(world.places(), [0, 1]);
 }
 
@@ -259,7 +259,7 @@ fn a_waiting_package_does_not_take_the_place_to_which_a_failed_move_returns() {
     for (expected, broken) in [([1, 0], true), ([2, 1], false)] {
         world.broken.retain(|_| broken);
         assert!(world.request_move(&name(1), NodeId(2)));
-        world.rest().unwrap();
+        world.settle().unwrap();
         assert_eq!(world.places(), expected);
     }
 }
@@ -269,7 +269,7 @@ fn a_dependent_restarts_on_its_node_when_its_base_moves() {
     let mut world = World::with(&["", "after = ['p1']"]);
     for (number, to) in [(2, 3), (1, 2)] {
         assert!(world.request_move(&name(number), NodeId(to)));
-        world.rest().unwrap();
+        world.settle().unwrap();
     }
     assert_eq!(world.places(), [2, 3]);
 }
@@ -287,7 +287,7 @@ fn a_move_is_rejected_if_another_one_has_taken_its_place() {
     let mut world = World::with(&["", "apart_from = ['p1']"]);
     let token = world.state.packages[&name(2)].last_token;
     assert!(world.request_move(&name(1), NodeId(3)));
-    let reply = world.say(Command::MovePackage { package: name(2), token, to: NodeId(3), why: "stale".into() });
+    let reply = world.commit(Command::MovePackage { package: name(2), token, to: NodeId(3), why: "stale".into() });
     assert!(matches!(reply, Reply::Rejected(_)), "{reply:?}");
 }
 
@@ -295,7 +295,7 @@ fn a_move_is_rejected_if_another_one_has_taken_its_place() {
 fn a_move_that_loses_its_target_is_not_redirected_to_a_node_that_fails_the_preflight() {
     let mut world = World::with(&["", "with = ['p1']\nnodes = ['n1', 'n2']"]);
     assert!(world.request_move(&name(1), NodeId(2)));
-    world.say(Command::DrainNode { node: node(2), until: None });
+    world.commit(Command::DrainNode { node: node(2), until: None });
     world.drain(1);
     assert_eq!((world.places(), world.running().len()), (vec![1, 1], 2));
 }

@@ -46,11 +46,11 @@ impl Source {
     }
 }
 
-type Found = Vec<(usize, String)>;
+type Violations = Vec<(usize, String)>;
 
 const LINES_MAX: usize = 800;
 
-fn has_a_header(source: &Source) -> Found {
+fn has_a_header(source: &Source) -> Violations {
     let first = source.text.lines().next().unwrap_or_default();
     if first.starts_with("//! ") {
         return vec![];
@@ -58,7 +58,7 @@ fn has_a_header(source: &Source) -> Found {
     vec![(1, "begin the file with `//! ` and its one purpose".to_owned())]
 }
 
-fn is_short(source: &Source) -> Found {
+fn is_short(source: &Source) -> Violations {
     let lines = source.text.lines().count();
     if lines <= LINES_MAX {
         return vec![];
@@ -118,7 +118,7 @@ fn the_layers_have_no_cycles() {
     }
 }
 
-fn keeps_the_layers(source: &Source) -> Found {
+fn keeps_the_layers(source: &Source) -> Violations {
     let layer = source.layer();
     if layer == "lib" || layer == "main" {
         return vec![];
@@ -166,13 +166,13 @@ const IMPURE: &[&str] = &[
     "libc::",
 ];
 
-fn is_pure(source: &Source) -> Found {
+fn is_pure(source: &Source) -> Violations {
     if !is_core(source) {
         return vec![];
     }
     let names = |line: &str| IMPURE.iter().find(|word| line.contains(**word)).map(|w| (*w).to_owned());
     let lines = source.code_and_uses().into_iter().filter_map(|(number, line)| Some((number, names(&line)?)));
-    let mut found: Found = lines
+    let mut found: Violations = lines
         .map(|(number, word)| (number, format!("the pure core must not name {word}; take it as an argument")))
         .collect();
     found.sort();
@@ -180,7 +180,7 @@ fn is_pure(source: &Source) -> Found {
     found
 }
 
-fn does_not_unwrap(source: &Source) -> Found {
+fn does_not_unwrap(source: &Source) -> Violations {
     if !is_core(source) {
         return vec![];
     }
@@ -194,7 +194,7 @@ fn is_core(source: &Source) -> bool {
     matches!(source.layer(), "package" | "import" | "engine") || parts.iter().any(|part| source.path.starts_with(part))
 }
 
-fn names_tokio_only_where_it_may(source: &Source) -> Found {
+fn names_tokio_only_where_it_may(source: &Source) -> Violations {
     if matches!(source.layer(), "main" | "net" | "api" | "host" | "cli" | "daemon" | "service" | "lab" | "replica") {
         return vec![];
     }
@@ -205,7 +205,7 @@ fn names_tokio_only_where_it_may(source: &Source) -> Found {
 }
 
 /// Only the lab's demo may disable lease enforcement. `keeper/core/ports.rs` defines the option.
-fn enforces_leases(source: &Source) -> Found {
+fn enforces_leases(source: &Source) -> Violations {
     if source.path == "keeper/core/ports.rs" || source.path == "lab/unleased.rs" {
         return vec![];
     }
@@ -214,7 +214,7 @@ fn enforces_leases(source: &Source) -> Found {
 }
 
 /// Only `package/kind` may name the variants of `Kind`.
-fn knows_no_kind(source: &Source) -> Found {
+fn knows_no_kind(source: &Source) -> Violations {
     if source.path.starts_with("package/kind/") {
         return vec![];
     }
@@ -233,7 +233,7 @@ const BANNED: &[&str] = &["manager", "handler", "helper", "util", "utils", "comm
 /// Names that are imposed by other crates' traits.
 const FOREIGN: &[&str] = &["SnapshotData", "sync_data"];
 
-fn has_no_empty_names(source: &Source) -> Found {
+fn has_no_empty_names(source: &Source) -> Violations {
     let mut found = vec![];
     let file = source.path.rsplit('/').next().unwrap_or_default().trim_end_matches(".rs");
     if let Some(word) = banned(file) {
@@ -264,7 +264,7 @@ fn banned(name: &str) -> Option<&'static str> {
     BANNED.iter().find(|word| snake.split('_').any(|part| part == **word)).copied()
 }
 
-type Rule = (&'static str, fn(&Source) -> Found, &'static str, &'static str);
+type Rule = (&'static str, fn(&Source) -> Violations, &'static str, &'static str);
 
 /// Each rule, with the path and text of a sample that violates it.
 const RULES: &[Rule] = &[
@@ -295,7 +295,7 @@ const RULES: &[Rule] = &[
 ];
 
 /// The rules without duplicates.
-fn rules() -> impl Iterator<Item = fn(&Source) -> Found> {
+fn rules() -> impl Iterator<Item = fn(&Source) -> Violations> {
     let first = |(at, rule): &(usize, &Rule)| RULES[..*at].iter().all(|earlier| earlier.0 != rule.0);
     RULES.iter().enumerate().filter(first).map(|(_, rule)| rule.1)
 }
@@ -314,7 +314,7 @@ fn sources(folder: &Path, below: &str, into: &mut Vec<Source>) {
 }
 
 /// Clears the code of modules declared under `#[cfg(test)]`. The header and size rules still apply to them.
-fn set_tests_apart(all: &mut [Source]) {
+fn clear_test_only_code(all: &mut [Source]) {
     let declared = all.iter().flat_map(|s| {
         let parent = if s.module() == "lib" { String::new() } else { format!("{}/", s.module()) };
         reading::test_modules(&s.text).into_iter().map(move |name| format!("{parent}{name}"))
@@ -329,14 +329,14 @@ fn set_tests_apart(all: &mut [Source]) {
 }
 
 #[test]
-fn the_source_keeps_its_rules() {
+fn source_follows_every_rule() {
     let mut all = vec![];
     sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), "", &mut all);
     assert!(all.len() > 50, "the source was not found");
-    set_tests_apart(&mut all);
+    clear_test_only_code(&mut all);
     let mut report = String::new();
     for source in &all {
-        for rule in rules().chain([is_short as fn(&Source) -> Found]) {
+        for rule in rules().chain([is_short as fn(&Source) -> Violations]) {
             for (line, text) in rule(source) {
                 writeln!(report, "src/{}:{line}: {text}", source.path).unwrap();
             }
@@ -346,16 +346,16 @@ fn the_source_keeps_its_rules() {
 }
 
 #[test]
-fn files_for_tests_only_are_told_from_the_others() {
+fn test_only_files_are_exempt() {
     let parent = Source::new("engine/x/mod.rs", "//! X.\n#[cfg(test)]\nmod proof;\nmod real;\n");
     let impure = "//! X.\nuse std::fs;\n";
     let mut all = [parent, Source::new("engine/x/proof.rs", impure), Source::new("engine/x/real.rs", impure)];
-    set_tests_apart(&mut all);
+    clear_test_only_code(&mut all);
     assert_eq!(all.map(|s| is_pure(&s).len()), [0, 0, 1]);
 }
 
 #[test]
-fn every_rule_bites() {
+fn every_rule_rejects_its_sample() {
     for (name, rule, path, text) in RULES {
         assert!(!rule(&Source::new(path, text)).is_empty(), "{name} does not bite");
     }

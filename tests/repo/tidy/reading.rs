@@ -4,11 +4,11 @@
 
 /// Blanks comments, string and character literals, and test items. Line numbers are preserved.
 pub fn code_of(text: &str) -> String {
-    without_tests(&without_words(text))
+    without_tests(&without_comments_and_literals(text))
 }
 
 /// Blanks comments and literals.
-fn without_words(text: &str) -> String {
+fn without_comments_and_literals(text: &str) -> String {
     let chars: Vec<char> = text.chars().collect();
     let mut out = String::with_capacity(text.len());
     let mut at = 0;
@@ -103,7 +103,7 @@ fn item_end(item: &str) -> usize {
 
 /// The modules that a file declares for tests only.
 pub fn test_modules(text: &str) -> Vec<String> {
-    let code = without_words(text);
+    let code = without_comments_and_literals(text);
     let after = code.split("#[cfg(test)]").skip(1);
     let declared = after.filter_map(|rest| {
         let rest = rest.trim_start();
@@ -160,7 +160,7 @@ fn expand(prefix: &str, tree: &str, take: &mut impl FnMut(String)) {
 }
 
 #[test]
-fn words_and_tests_are_not_code() {
+fn comments_literals_and_tests_are_blanked() {
     let text = "a(\"x // y\", 'z', b'\\'', r#\"q\"#) // c\n/* d /* e */\n f */ g::<'l>()\n#[cfg(test)]\nmod t {\n fn h() {}\n}\nfn i() {}\n";
     let code = code_of(text);
     assert_eq!(code.lines().count(), text.lines().count());
@@ -169,7 +169,7 @@ fn words_and_tests_are_not_code() {
 }
 
 #[test]
-fn groups_of_uses_are_taken_apart() {
+fn use_groups_are_expanded() {
     let code = "use std::{fs, io::{Read, Write as W}};\nfn because() {}\npub use crate::{\n    raft,\n};\nuse a::b;";
     let paths: Vec<_> = uses(code);
     let expected = [(1, "std::fs"), (1, "std::io::Read"), (1, "std::io::WriteasW"), (3, "crate::raft"), (6, "a::b")];
@@ -177,7 +177,7 @@ fn groups_of_uses_are_taken_apart() {
 }
 
 #[test]
-fn modules_for_tests_only_are_known() {
+fn test_only_modules_are_detected() {
     let text = "mod a;\n#[cfg(test)]\nmod b;\n#[cfg(test)]\npub(super) mod c;\n#[cfg(test)]\npub mod d { f() } \n";
     assert_eq!(test_modules(text), ["b", "c"]);
 }

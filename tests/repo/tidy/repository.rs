@@ -63,7 +63,7 @@ fn no_file_names_a_registry_and_all_crates_come_from_one() {
 }
 
 #[test]
-fn both_rules_bite() {
+fn both_rules_reject_their_samples() {
     assert_eq!(hosts_named(&format!("x\nsee https://{}{}/x", HOSTS[0].0, HOSTS[0].1))[0].0, 2);
     assert_eq!(other_sources("[[package]]\nsource = \"registry+https://mirror.example/index\"\n")[0].0, 2);
     assert!(other_sources(&format!("source = \"{}{}\"", CARGO_SOURCE.0, CARGO_SOURCE.1)).is_empty());

@@ -8,11 +8,11 @@ use pkgctl::engine::{NodeId, Token};
 use pkgctl::package::PackageName;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ActId(u64);
+pub struct ActivityId(u64);
 
 /// A period in which one resource is active on one machine.
 #[derive(Clone, Debug)]
-pub struct Act {
+pub struct Activity {
     pub package: PackageName,
     pub resource: String,
     pub machine: usize,
@@ -25,12 +25,12 @@ pub struct Act {
 
 /// All activity of a run.
 #[derive(Default)]
-pub struct Acts(Mutex<Inner>);
+pub struct Activities(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    born: u64,
-    open: BTreeMap<ActId, Act>,
+    last_id: u64,
+    open: BTreeMap<ActivityId, Activity>,
     done: Vec<ActivityPeriod>,
     /// The highest token under which each package has been active.
     largest: BTreeMap<PackageName, Token>,
@@ -39,16 +39,16 @@ struct Inner {
     broken: Option<String>,
 }
 
-impl Acts {
+impl Activities {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the start of an activity and checks it against I1 and I2.
-    pub fn begin(&self, act: Act) -> ActId {
+    pub fn begin(&self, act: Activity) -> ActivityId {
         let mut inner = self.lock();
-        inner.born += 1;
-        let id = ActId(inner.born);
+        inner.last_id += 1;
+        let id = ActivityId(inner.last_id);
         inner.judge(&act);
         let largest = inner.largest.entry(act.package.clone()).or_default();
         *largest = act.token.max(*largest);
@@ -57,14 +57,14 @@ impl Acts {
     }
 
     /// Moves an activity's deadline, unless it has already passed.
-    pub fn prolong(&self, id: ActId, now: u64, until: u64) {
+    pub fn prolong(&self, id: ActivityId, now: u64, until: u64) {
         if let Some(act) = self.lock().open.get_mut(&id).filter(|act| act.until > now) {
             act.until = until;
         }
     }
 
     /// Ends an activity now, or at its deadline if that was earlier.
-    pub fn end(&self, id: ActId, now: u64) -> Option<Act> {
+    pub fn end(&self, id: ActivityId, now: u64) -> Option<Activity> {
         let mut inner = self.lock();
         let mut act = inner.open.remove(&id)?;
         act.until = act.until.min(now);
@@ -83,7 +83,7 @@ impl Acts {
     }
 
     /// The activities that are in progress.
-    pub fn now(&self, now: u64) -> BTreeMap<ActId, Act> {
+    pub fn now(&self, now: u64) -> BTreeMap<ActivityId, Activity> {
         let inner = self.lock();
         inner.open.iter().filter(|(_, act)| act.until > now).map(|(id, act)| (*id, act.clone())).collect()
     }
@@ -112,13 +112,13 @@ impl Acts {
 
     /// The number of activities started so far.
     pub fn count(&self) -> u64 {
-        self.lock().born
+        self.lock().last_id
     }
 }
 
 impl Inner {
-    fn judge(&mut self, act: &Act) {
-        let Act { package, machine, token, from, .. } = act;
+    fn judge(&mut self, act: &Activity) {
+        let Activity { package, machine, token, from, .. } = act;
         let rival = self.open.values().find(|of| of.package == *package && of.machine != *machine && of.until > *from);
         let largest = self.largest.get(package).copied().unwrap_or_default();
         let released = self.released.get(&(*machine, package.clone())).copied().unwrap_or_default();
@@ -144,7 +144,7 @@ impl Inner {
     }
 }
 
-fn period(act: &Act, until: u64) -> ActivityPeriod {
+fn period(act: &Activity, until: u64) -> ActivityPeriod {
     let node = NodeId(act.machine as u64 + 1);
     ActivityPeriod { package: act.package.clone(), node, token: act.token, from_ns: act.from, until_ns: until }
 }

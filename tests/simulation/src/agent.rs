@@ -29,7 +29,7 @@ use test_support::Random;
 pub type SimAgent = Agent<SimPlatform>;
 
 /// The length of the intervals in which a machine's health checks all pass or all fail.
-const ILL_FOR_NS: u64 = 700_000_000;
+const HEALTH_INTERVAL_NS: u64 = 700_000_000;
 
 /// The agent's interface to the simulated machine.
 #[derive(Clone)]
@@ -71,8 +71,8 @@ impl Platform for SimPlatform {
     async fn ask(&self, _question: Question, _within: Duration) -> Result<(), String> {
         HostRt::sleep(self.world.pause(100, 3_000)).await;
         // Seed by time interval and machine, so that several consecutive checks get the same result.
-        let (moment, machine) = (now() / ILL_FOR_NS, self.machine.index as u64);
-        match Random::new(moment << 8 | machine).chance(self.world.weather().ill) {
+        let (moment, machine) = (now() / HEALTH_INTERVAL_NS, self.machine.index as u64);
+        match Random::new(moment << 8 | machine).chance(self.world.fault_rates().unhealthy) {
             true => Err("no answer".to_owned()),
             false => Ok(()),
         }
@@ -91,7 +91,7 @@ impl Platform for SimPlatform {
 
 /// The reason why an agent exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum ExitReason {
     /// The agent rejected its store.
     Refused(String),
     /// Opening the store failed with an I/O error. The start is retried.
@@ -105,20 +105,20 @@ pub enum Ended {
 }
 
 #[derive(Default)]
-struct Life {
+struct AgentState {
     agent: Option<SimAgent>,
-    ended: Option<Ended>,
+    ended: Option<ExitReason>,
 }
 
 /// A handle to an agent process.
 #[derive(Clone)]
-pub struct AgentLife {
+pub struct AgentProcess {
     pub process: Arc<Process>,
-    life: Arc<Mutex<Life>>,
+    life: Arc<Mutex<AgentState>>,
 }
 
-impl AgentLife {
-    fn lock(&self) -> MutexGuard<'_, Life> {
+impl AgentProcess {
+    fn lock(&self) -> MutexGuard<'_, AgentState> {
         self.life.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -128,7 +128,7 @@ impl AgentLife {
     }
 
     /// The reason for the exit, if the agent has exited.
-    pub fn ended(&self) -> Option<Ended> {
+    pub fn ended(&self) -> Option<ExitReason> {
         self.lock().ended.clone()
     }
 
@@ -150,12 +150,12 @@ impl AgentLife {
 }
 
 /// Starts an agent on a machine that has a store.
-pub fn start(world: &Arc<World>, machine: &Arc<Machine>, disk_takes: Duration) -> AgentLife {
-    let process = Process::new(machine.ppm(), world.new_chance());
-    let life = AgentLife { process, life: Arc::default() };
+pub fn start(world: &Arc<World>, machine: &Arc<Machine>, disk_latency: Duration) -> AgentProcess {
+    let process = Process::new(machine.ppm(), world.fork_random());
+    let life = AgentProcess { process, life: Arc::default() };
     let (world, machine, mine) = (world.clone(), machine.clone(), life.clone());
     drop(life.process.spawn(async move {
-        let ended = live(&world, &machine, &mine, disk_takes).await;
+        let ended = run_agent(&world, &machine, &mine, disk_latency).await;
         world.log(format_args!("n{} agent ends: {ended:?}", machine.index + 1));
         let mut life = mine.lock();
         life.agent = None;
@@ -164,16 +164,21 @@ pub fn start(world: &Arc<World>, machine: &Arc<Machine>, disk_takes: Duration) -
     life
 }
 
-async fn live(world: &Arc<World>, machine: &Arc<Machine>, life: &AgentLife, disk_takes: Duration) -> Ended {
+async fn run_agent(
+    world: &Arc<World>,
+    machine: &Arc<Machine>,
+    life: &AgentProcess,
+    disk_latency: Duration,
+) -> ExitReason {
     let identity = match Identity::read::<SimTable>(&machine.dir) {
         Ok(Some(identity)) => identity,
-        other => return Ended::Refused(format!("no identity: {other:?}")),
+        other => return ExitReason::Refused(format!("no identity: {other:?}")),
     };
     let peers = SimPeers { world: world.clone(), me: machine.index, node: identity.node };
     let options = Options {
         dir: machine.dir.clone(),
         disk: machine.disk.clone(),
-        disk_time: DiskTime::Simulated(disk_takes),
+        disk_time: DiskTime::Simulated(disk_latency),
         rules: world.rules(),
         snapshot_period: pkgctl::raft::compact::SNAPSHOT_PERIOD_DEFAULT,
         profile: None,
@@ -181,8 +186,8 @@ async fn live(world: &Arc<World>, machine: &Arc<Machine>, life: &AgentLife, disk
     };
     let consensus = match Consensus::<HostRt, SimPeers>::start_on::<SimTable>(options, peers.clone()).await {
         Ok(consensus) => consensus,
-        Err(StartError::Store(pkgctl::raft::OpenError::Io { why, .. })) => return Ended::NoDisk(why),
-        Err(error) => return Ended::Refused(error.to_string()),
+        Err(StartError::Store(pkgctl::raft::OpenError::Io { why, .. })) => return ExitReason::NoDisk(why),
+        Err(error) => return ExitReason::Refused(error.to_string()),
     };
     let agent = Agent::start(Parts {
         http: None,
@@ -199,7 +204,7 @@ async fn live(world: &Arc<World>, machine: &Arc<Machine>, life: &AgentLife, disk
     life.lock().agent = Some(agent.clone());
     let failure = agent.retired().await;
     consensus.shutdown().await;
-    Ended::Retired { why: failure.why, disk: failure.disk }
+    ExitReason::Retired { why: failure.why, disk: failure.disk }
 }
 
 /// The simulated transport between agents.
@@ -216,7 +221,7 @@ const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 
 /// The permille of requests that are delivered even if the caller times out or dies, as data already written to a
 /// socket would be.
-const OUTLIVE: u64 = 100;
+const OUTLIVES_CALLER_PERMILLE: u64 = 100;
 
 /// Why a request has no answer.
 enum Lost {
@@ -228,7 +233,7 @@ enum Lost {
 
 impl SimPeers {
     async fn request(&self, there: &Arc<Machine>, call: PeerCall, body: Vec<u8>) -> Result<Vec<u8>, Lost> {
-        let outlives = self.world.chance().chance(OUTLIVE);
+        let outlives = self.world.chance().chance(OUTLIVES_CALLER_PERMILLE);
         if !outlives {
             return self.deliver(there, call, body).await;
         }

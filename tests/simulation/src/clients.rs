@@ -10,7 +10,7 @@ use pkgctl::engine::command::{Command, Reply, StopScope};
 use pkgctl::package::PackageName;
 
 use crate::check::linear::{Answer, History};
-use crate::members::{REQUEST, any_agent, look, submit};
+use crate::members::{REQUEST, any_agent, read_stale, submit};
 use crate::plant::Plant;
 use crate::setup::{REGISTERS, register};
 use crate::world::{World, now, sleep};
@@ -21,7 +21,7 @@ pub struct Pace {
     /// The range of the delay between requests.
     pub pause_ms: (u64, u64),
     /// The permille of requests that run, stop or move a package.
-    pub verbs: u64,
+    pub package_commands: u64,
 }
 
 /// Sends random requests until the given time.
@@ -30,7 +30,7 @@ pub async fn work(world: Arc<World>, history: Arc<History>, packages: usize, pac
         sleep(world.pause(pace.pause_ms.0 * 1000, pace.pause_ms.1 * 1000)).await;
         let (verb, writes) = {
             let mut chance = world.chance();
-            (chance.chance(pace.verbs), chance.chance(600))
+            (chance.chance(pace.package_commands), chance.chance(600))
         };
         if verb {
             change(&world, packages).await;
@@ -122,7 +122,7 @@ pub async fn tune(world: Arc<World>, until: u64) {
 
 /// Switches the cluster to a different, random profile.
 pub async fn another_profile(world: &Arc<World>) {
-    let present = look(world, |state| state.cluster.as_ref().map(|cluster| cluster.profile)).flatten();
+    let present = read_stale(world, |state| state.cluster.as_ref().map(|cluster| cluster.profile)).flatten();
     let others: Vec<Profile> =
         [Profile::Fast, Profile::Default, Profile::Vm].into_iter().filter(|other| Some(*other) != present).collect();
     let profile = others[usize::try_from(world.draw(0, 1)).unwrap_or_default()];
@@ -132,7 +132,7 @@ pub async fn another_profile(world: &Arc<World>) {
 
 /// Checks that every session uses the profile's ttl.
 pub fn has_one_lease_time(world: &World) -> Result<(), String> {
-    let other = look(world, |state| {
+    let other = read_stale(world, |state| {
         let wanted = state.cluster.as_ref()?.profile.ttl();
         let other = state.sessions.iter().find(|(_, session)| session.ttl != wanted)?;
         Some(format!("session {} has leases of {}, the profile of {wanted}", other.0, other.1.ttl))
@@ -141,7 +141,7 @@ pub fn has_one_lease_time(world: &World) -> Result<(), String> {
 }
 
 fn moved(world: &World, package: &PackageName) -> Option<Command> {
-    look(world, |state| {
+    read_stale(world, |state| {
         let entry = state.packages.get(package)?;
         let owner = entry.owner.as_ref()?;
         let to =

@@ -21,7 +21,7 @@ const SECTOR_BYTES: usize = 512;
 
 /// An injected disk fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Trouble {
+pub enum DiskFault {
     #[default]
     None,
     /// Every write fails with ENOSPC.
@@ -35,9 +35,9 @@ pub struct SimDisk(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    trouble: Trouble,
+    trouble: DiskFault,
     /// A planted bug: syncs report success without making data durable.
-    lies: bool,
+    ignores_syncs: bool,
     /// Durable content by inode.
     synced: BTreeMap<u64, Synced>,
     /// The durable entries of each directory.
@@ -54,18 +54,18 @@ enum Synced {
 impl Disk for SimDisk {
     fn admit(&self, _part: Part, _bytes: usize) -> io::Result<()> {
         match self.lock().trouble {
-            Trouble::Full => Err(Errno::ENOSPC.into()),
-            Trouble::None | Trouble::SyncFails => Ok(()),
+            DiskFault::Full => Err(Errno::ENOSPC.into()),
+            DiskFault::None | DiskFault::SyncFails => Ok(()),
         }
     }
 
     fn sync(&self, part: Part, file: &File) -> io::Result<()> {
         let mut inner = self.lock();
         match inner.trouble {
-            Trouble::SyncFails => return Err(Errno::EIO.into()),
-            Trouble::None | Trouble::Full => {}
+            DiskFault::SyncFails => return Err(Errno::EIO.into()),
+            DiskFault::None | DiskFault::Full => {}
         }
-        if inner.lies {
+        if inner.ignores_syncs {
             return Ok(());
         }
         let path = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
@@ -87,17 +87,17 @@ impl SimDisk {
     }
 
     /// Sets or clears the fault.
-    pub fn set_trouble(&self, trouble: Trouble) {
+    pub fn set_trouble(&self, trouble: DiskFault) {
         self.lock().trouble = trouble;
     }
 
-    pub fn trouble(&self) -> Trouble {
+    pub fn trouble(&self) -> DiskFault {
         self.lock().trouble
     }
 
     /// Makes all later syncs succeed without effect.
-    pub fn lie(&self) {
-        self.lock().lies = true;
+    pub fn ignore_syncs(&self) {
+        self.lock().ignores_syncs = true;
     }
 
     /// Marks the current state of all files below `root` as durable.

@@ -29,7 +29,7 @@ const PROBING: Duration = Duration::from_millis(25);
 enum Call {
     Grant { place: Place, reply: oneshot::Sender<Result<(), String>> },
     Revoke { place: Place, reply: oneshot::Sender<()> },
-    Look,
+    Wake,
 }
 
 /// Manages a keeper's floating addresses.
@@ -40,7 +40,7 @@ pub struct Guard {
     calls: async_channel::Sender<Call>,
     lease: Mutex<Option<(HolderTime, Millis)>>,
     /// Addresses that are up or starting, each with the id of its start attempt. A stop removes the entry.
-    there: Mutex<BTreeMap<Place, u64>>,
+    active: Mutex<BTreeMap<Place, u64>>,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -52,16 +52,16 @@ impl Guard {
     pub fn start(world: Arc<World>, machine: Arc<Machine>, to_keeper: async_channel::Sender<Inbox>) -> Arc<Self> {
         let (calls, inbox) = async_channel::unbounded();
         let guard =
-            Arc::new(Self { world, machine, to_keeper, calls, lease: Mutex::default(), there: Mutex::default() });
-        let keep = Keep { guard: guard.clone(), open: BTreeMap::new() };
-        drop(HostRt::spawn(keep.run(inbox)));
+            Arc::new(Self { world, machine, to_keeper, calls, lease: Mutex::default(), active: Mutex::default() });
+        let renewer = Renewer { guard: guard.clone(), open: BTreeMap::new() };
+        drop(HostRt::spawn(renewer.run(inbox)));
         guard
     }
 
     /// Updates the lease and wakes the renewal thread.
     pub fn set_lease(&self, lease: Option<(HolderTime, Millis)>) {
         *locked(&self.lease) = lease;
-        let _ = self.calls.try_send(Call::Look);
+        let _ = self.calls.try_send(Call::Wake);
     }
 
     fn tell(&self, place: &Place, event: AddressEvent) {
@@ -71,19 +71,19 @@ impl Guard {
     /// Starts an address in the background.
     pub fn begin(self: &Arc<Self>, place: Place) {
         let (guard, number) = (self.clone(), self.world.chance().next());
-        locked(&self.there).insert(place.clone(), number);
+        locked(&self.active).insert(place.clone(), number);
         drop(HostRt::spawn(async move { guard.take_over(place, number).await }));
     }
 
     async fn take_over(&self, place: Place, number: u64) {
         HostRt::sleep(self.world.pause(300, 3_000)).await;
-        let fails = self.world.chance().chance(self.world.weather().fails);
-        let wanted = || locked(&self.there).get(&place) == Some(&number);
+        let fails = self.world.chance().chance(self.world.fault_rates().fails);
+        let wanted = || locked(&self.active).get(&place) == Some(&number);
         if !wanted() {
             return;
         }
         if fails {
-            locked(&self.there).remove(&place);
+            locked(&self.active).remove(&place);
             return self.tell(&place, AddressEvent::Failed { why: "its device is missing".to_owned() });
         }
         self.tell(&place, AddressEvent::Set);
@@ -99,8 +99,8 @@ impl Guard {
             // The address was stopped meanwhile, and that stop revokes the grant.
             Ok(()) => {}
             Err(why) => {
-                if locked(&self.there).get(&place) == Some(&number) {
-                    locked(&self.there).remove(&place);
+                if locked(&self.active).get(&place) == Some(&number) {
+                    locked(&self.active).remove(&place);
                     self.tell(&place, AddressEvent::Failed { why });
                 }
             }
@@ -116,10 +116,10 @@ impl Guard {
     async fn give_up(&self, place: Place) {
         HostRt::sleep(self.world.pause(200, 2_000)).await;
         self.revoke(&place).await;
-        if self.world.chance().chance(self.world.weather().hangs / 4) {
+        if self.world.chance().chance(self.world.fault_rates().hangs / 4) {
             return self.tell(&place, AddressEvent::Stuck { why: "it could not be deleted".to_owned() });
         }
-        locked(&self.there).remove(&place);
+        locked(&self.active).remove(&place);
         // Revoke again, in case a grant was in progress when the stop began.
         self.revoke(&place).await;
         self.tell(&place, AddressEvent::Down);
@@ -132,22 +132,22 @@ impl Guard {
     }
 
     fn lost(&self, place: &Place, why: &str) {
-        if locked(&self.there).remove(place).is_some() {
+        if locked(&self.active).remove(place).is_some() {
             self.tell(place, AddressEvent::Lapsed { why: why.to_owned() });
         }
     }
 }
 
 /// The renewal thread.
-struct Keep {
+struct Renewer {
     guard: Arc<Guard>,
     open: BTreeMap<Place, Slice>,
 }
 
-impl Keep {
+impl Renewer {
     async fn run(mut self, inbox: async_channel::Receiver<Call>) {
         loop {
-            let wait = self.look().await;
+            let wait = self.renew_due().await;
             match HostRt::timeout(wait.max(Duration::from_micros(50)), inbox.recv()).await {
                 Ok(Ok(Call::Grant { place, reply })) => drop(reply.send(self.grant(&place).await)),
                 Ok(Ok(Call::Revoke { place, reply })) => {
@@ -155,7 +155,7 @@ impl Keep {
                     self.shut(&place).await;
                     let _ = reply.send(());
                 }
-                Ok(Ok(Call::Look)) | Err(_) => {}
+                Ok(Ok(Call::Wake)) | Err(_) => {}
                 Ok(Err(_closed)) => return,
             }
         }
@@ -170,9 +170,9 @@ impl Keep {
     }
 
     /// A random delay around an nftables transaction. It is occasionally long, as if another transaction blocked it.
-    async fn come_between(&self) {
+    async fn random_delay(&self) {
         let world = &self.guard.world;
-        let held_up = world.weather().held_up;
+        let held_up = world.fault_rates().held_up;
         let pause = if world.chance().chance(held_up) { world.pause(1_000, 400_000) } else { world.pause(10, 120) };
         HostRt::sleep(pause).await;
     }
@@ -182,11 +182,11 @@ impl Keep {
     }
 
     async fn shut(&self, place: &Place) {
-        self.come_between().await;
+        self.random_delay().await;
         element::close(&self.guard.world, &self.guard.machine, place);
     }
 
-    async fn look(&mut self) -> Duration {
+    async fn renew_due(&mut self) -> Duration {
         let Some((until, ttl)) = self.lease() else {
             for place in std::mem::take(&mut self.open).into_keys() {
                 self.shut(&place).await;
@@ -218,9 +218,9 @@ impl Keep {
 
     async fn renew(&mut self, place: &Place, mut slice: Slice, renewal: Renewal) {
         let timeout = self.timeout(renewal.length());
-        self.come_between().await;
+        self.random_delay().await;
         let answer = element::renew(&self.guard.world, &self.guard.machine, place, timeout);
-        self.come_between().await;
+        self.random_delay().await;
         match answer.map(|()| slice.renewed(renewal, self.now())) {
             Ok(Renewed::Held(())) => drop(self.open.insert(place.clone(), slice)),
             Ok(Renewed::Late(())) | Err(element::Absent) => self.lose(place).await,
@@ -234,15 +234,15 @@ impl Keep {
             let pace = Pace::of(ttl);
             let permitting = Permitting::begin(self.now(), until, &pace).ok_or("too little of the lease is left")?;
             let timeout = self.timeout(permitting.length());
-            self.come_between().await;
+            self.random_delay().await;
             element::permit(&self.guard.world, &self.guard.machine, place, timeout);
-            self.come_between().await;
+            self.random_delay().await;
             let permit = permitting.permitted(self.now());
             let granting = permit.grant(until, &pace).ok_or("too little of the lease is left")?;
             let timeout = self.timeout(granting.length());
-            self.come_between().await;
+            self.random_delay().await;
             let answer = element::grant(&self.guard.world, &self.guard.machine, place, timeout);
-            self.come_between().await;
+            self.random_delay().await;
             if answer.is_ok()
                 && let Renewed::Held(slice) = granting.granted(self.now())
             {

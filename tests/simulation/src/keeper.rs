@@ -58,7 +58,7 @@ pub struct Keeper {
 
 /// Starts a keeper process.
 pub fn start(world: &Arc<World>, machine: &Arc<Machine>) -> Keeper {
-    let process = Process::new(machine.ppm(), world.new_chance());
+    let process = Process::new(machine.ppm(), world.fork_random());
     let (to_inbox, inbox) = async_channel::unbounded();
     let keeper = Keeper { process, inbox: to_inbox, ended: Arc::default(), listens: Arc::default() };
     let (world, machine, mine) = (world.clone(), machine.clone(), keeper.clone());
@@ -66,7 +66,7 @@ pub fn start(world: &Arc<World>, machine: &Arc<Machine>) -> Keeper {
         clean(&world, &machine).await;
         mine.listens.store(true, Ordering::Relaxed);
         let ended = mine.ended.clone();
-        Life::new(world, machine, mine).run(inbox).await;
+        KeeperLoop::new(world, machine, mine).run(inbox).await;
         ended.store(true, Ordering::Relaxed);
     }));
     keeper
@@ -84,7 +84,7 @@ async fn clean(world: &World, machine: &Machine) {
     element::close_all(world, machine);
 }
 
-struct Life {
+struct KeeperLoop {
     world: Arc<World>,
     machine: Arc<Machine>,
     keeper: Keeper,
@@ -97,7 +97,7 @@ struct Life {
     done: bool,
 }
 
-impl Life {
+impl KeeperLoop {
     fn new(world: Arc<World>, machine: Arc<Machine>, keeper: Keeper) -> Self {
         let nonce = Nonce(world.chance().next());
         let settings = Settings {
@@ -122,36 +122,36 @@ impl Life {
             match HostRt::timeout(wait, inbox.recv()).await {
                 Ok(Ok(what)) => self.take(what).await,
                 Ok(Err(_closed)) => return,
-                Err(_elapsed) => self.hand_in(Input::Tick).await,
+                Err(_elapsed) => self.handle_input(Input::Tick).await,
             }
         }
     }
 
     async fn take(&mut self, what: Inbox) {
         match what {
-            Inbox::Input(input) => self.hand_in(input).await,
+            Inbox::Input(input) => self.handle_input(input).await,
             Inbox::Connect { to, frames } => {
                 self.connection += 1;
                 self.agent = Some(to);
                 self.releases.clear();
                 follow(self.connection, frames, self.keeper.inbox.clone());
-                self.hand_in(Input::AgentConnected).await;
+                self.handle_input(Input::AgentConnected).await;
             }
             Inbox::Frame(connection, frame) if connection == self.connection => {
                 if let ToKeeper::Do { id, op: Op::Release { package, token } } = &frame {
                     self.releases.insert(*id, (package.clone(), *token));
                 }
-                self.hand_in(Input::Frame(frame)).await;
+                self.handle_input(Input::Frame(frame)).await;
             }
             Inbox::Gone(connection) if connection == self.connection => {
                 self.agent = None;
-                self.hand_in(Input::AgentGone).await;
+                self.handle_input(Input::AgentGone).await;
             }
             Inbox::Frame(..) | Inbox::Gone(_) => {}
         }
     }
 
-    async fn hand_in(&mut self, input: Input) {
+    async fn handle_input(&mut self, input: Input) {
         let effects = self.core.handle(self.machine.times(), input);
         for effect in effects {
             let held_up = self.world.chance().chance(15);

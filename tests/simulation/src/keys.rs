@@ -12,8 +12,8 @@ use pkgctl::engine::kv::{Change, Compare, Condition, Guard, Key, RequestId, Test
 use pkgctl::engine::{LogIndex, State, Token};
 use pkgctl::package::PackageName;
 
-use crate::check::keys::{History, Told};
-use crate::members::{any_agent, look, look_now};
+use crate::check::keys::{History, Response};
+use crate::members::{any_agent, read_linearizable, read_stale};
 use crate::plant::Plant;
 use crate::world::{World, now, sleep};
 
@@ -42,10 +42,10 @@ pub async fn work(world: Arc<World>, history: Arc<History>, packages: usize, unt
         let txn = drawn(&world, &history, packages, &mut tokens);
         let id = history.begin(txn.clone(), now());
         for _ in 0..ATTEMPTS {
-            let told = ask(&world, &txn).await;
-            let known = told.is_some();
-            if let Some(told) = told {
-                history.answer(id, told, now());
+            let response = ask(&world, &txn).await;
+            let known = response.is_some();
+            if let Some(response) = response {
+                history.answer(id, response, now());
             }
             if known && !world.chance().chance(200) {
                 break;
@@ -59,7 +59,7 @@ pub async fn work(world: Arc<World>, history: Arc<History>, packages: usize, unt
 async fn read(world: &Arc<World>, history: &History) {
     let number = world.chance().index(KEYS);
     let begun = now();
-    if let Some(seen) = look_now(world, move |state| held(state, number)).await {
+    if let Some(seen) = read_linearizable(world, move |state| held(state, number)).await {
         history.seen(number, seen, begun, now());
     }
 }
@@ -74,7 +74,7 @@ fn held(state: &State, number: usize) -> (u64, u64) {
 /// Reads the revision and value of every key.
 pub async fn all(world: &Arc<World>) -> Vec<(u64, u64)> {
     loop {
-        match look_now(world, |state| (0..KEYS).map(|number| held(state, number)).collect()).await {
+        match read_linearizable(world, |state| (0..KEYS).map(|number| held(state, number)).collect()).await {
             Some(all) => return all,
             None => sleep(Duration::from_millis(100)).await,
         }
@@ -100,14 +100,14 @@ fn drawn(world: &World, history: &History, packages: usize, tokens: &mut Vec<Gua
 
 /// A condition that the key still has the revision that a random node shows.
 fn unmoved(world: &World, number: usize) -> Vec<Condition> {
-    let revision = look(world, |state| held(state, number).0).unwrap_or_default();
+    let revision = read_stale(world, |state| held(state, number).0).unwrap_or_default();
     vec![Condition { key: key(number), test: Test::Revision(Compare::Equal, LogIndex(revision)) }]
 }
 
 /// The current token of a package according to a random node, or a token seen earlier.
 fn guard(world: &World, package: usize, seen: &mut Vec<Guard>) -> Option<Guard> {
     let package = PackageName::new(format!("p{}", package + 1)).ok()?;
-    let current = look(world, |state| Some(state.packages.get(&package)?.owner.as_ref()?.token)).flatten();
+    let current = read_stale(world, |state| Some(state.packages.get(&package)?.owner.as_ref()?.token)).flatten();
     seen.extend(current.map(|token: Token| Guard { package, token }));
     let mut chance = world.chance();
     let at = if chance.chance(500) { seen.len().checked_sub(1) } else { Some(chance.index(seen.len())) };
@@ -115,7 +115,7 @@ fn guard(world: &World, package: usize, seen: &mut Vec<Guard>) -> Option<Guard> 
 }
 
 /// Submits a transaction once. None if the outcome is unknown.
-async fn ask(world: &Arc<World>, txn: &Txn) -> Option<Told> {
+async fn ask(world: &Arc<World>, txn: &Txn) -> Option<Response> {
     let mut txn = txn.clone();
     if world.has(Plant::Nameless) {
         txn.request = None;
@@ -127,8 +127,8 @@ async fn ask(world: &Arc<World>, txn: &Txn) -> Option<Told> {
     let agent = life.agent()?;
     let done = life.ask(ATTEMPT, async move { agent.submit(Command::Kv(txn), "keys".to_owned()).await }).await;
     match done?.ok()?.1 {
-        Reply::Kv(outcome) => Some(Told::CarriedOut(outcome)),
-        Reply::Rejected(Rejected::TokenMoved { .. }) => Some(Told::Refused),
+        Reply::Kv(outcome) => Some(Response::CarriedOut(outcome)),
+        Reply::Rejected(Rejected::TokenMoved { .. }) => Some(Response::Refused),
         other => {
             world.broken(format!("a change of keys was answered {other:?}"));
             None
@@ -141,8 +141,8 @@ pub async fn settle(world: &Arc<World>, history: &History) -> Result<(), String>
     let until = now() + SETTLED_WITHIN.as_nanos() as u64;
     for (id, txn) in history.open() {
         loop {
-            if let Some(told) = ask(world, &txn).await {
-                history.answer(id, told, now());
+            if let Some(response) = ask(world, &txn).await {
+                history.answer(id, response, now());
                 break;
             }
             if now() > until {

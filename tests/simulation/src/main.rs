@@ -114,7 +114,7 @@ fn report(args: &Args, options: Options, seed: u64, outcome: &Outcome, total: &M
     if let Some(failure) = &outcome.failure {
         total.violations += 1;
         println!("seed {seed}: {failure}");
-        println!("  again: {}", options.again(seed));
+        println!("  again: {}", options.replay_command(seed));
     } else if std::io::stderr().is_terminal() {
         eprint!("\r{} of {} seeds ", total.done, args.seeds);
     }

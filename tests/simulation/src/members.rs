@@ -8,7 +8,7 @@ use pkgctl::api::backend::Backend;
 use pkgctl::engine::command::{Command, NewNode, Reply};
 use pkgctl::engine::{Nonce, State};
 
-use crate::agent::{AgentLife, SimAgent};
+use crate::agent::{AgentProcess, SimAgent};
 use crate::machine::Machine;
 use crate::setup::{NEVER, make_store};
 use crate::world::{World, now, sleep};
@@ -17,9 +17,9 @@ use crate::world::{World, now, sleep};
 pub const REQUEST: Duration = Duration::from_secs(12);
 
 /// A random agent that is serving requests.
-pub fn any_agent(world: &World) -> Option<AgentLife> {
+pub fn any_agent(world: &World) -> Option<AgentProcess> {
     let serving = |machine: &Arc<Machine>| machine.agent().filter(|life| life.agent().is_some());
-    let all: Vec<AgentLife> = world.machines().iter().filter_map(serving).collect();
+    let all: Vec<AgentProcess> = world.machines().iter().filter_map(serving).collect();
     (!all.is_empty()).then(|| all[world.chance().index(all.len())].clone())
 }
 
@@ -32,20 +32,23 @@ pub async fn submit(world: &World, command: Command, by: &str) -> Option<Reply> 
 }
 
 /// Reads a random agent's applied state, which may be stale.
-pub fn look<T>(world: &World, look: impl FnOnce(&State) -> T) -> Option<T> {
+pub fn read_stale<T>(world: &World, query: impl FnOnce(&State) -> T) -> Option<T> {
     let agent: SimAgent = any_agent(world)?.agent()?;
-    Some(agent.consensus.read(look))
+    Some(agent.consensus.read(query))
 }
 
 /// Performs a linearizable read through a random agent.
-pub async fn look_now<T: Send + 'static>(world: &World, look: impl FnOnce(&State) -> T + Send + 'static) -> Option<T> {
+pub async fn read_linearizable<T: Send + 'static>(
+    world: &World,
+    query: impl FnOnce(&State) -> T + Send + 'static,
+) -> Option<T> {
     let life = any_agent(world)?;
     let agent: SimAgent = life.agent()?;
-    let looking = async move {
+    let reading = async move {
         agent.linearize().await.ok()?;
-        Some(agent.read(look))
+        Some(agent.read(query))
     };
-    life.ask(REQUEST, looking).await?
+    life.ask(REQUEST, reading).await?
 }
 
 /// Joins a machine under a new node id and creates its store. Fails if it is not admitted in time.
@@ -80,7 +83,8 @@ pub async fn remove(world: &Arc<World>, machine: &Arc<Machine>, within: Duration
         let _asked = submit(world, Command::RemoveNode { node: machine.name.clone() }, "operator").await;
         sleep(Duration::from_millis(500)).await;
         let name = machine.name.clone();
-        if look_now(world, move |state| state.nodes.values().all(|node| node.name != name)).await == Some(true) {
+        if read_linearizable(world, move |state| state.nodes.values().all(|node| node.name != name)).await == Some(true)
+        {
             return true;
         }
     }

@@ -19,9 +19,9 @@ struct Inner {
     /// Links, as (from, to), that drop all traffic.
     cut: BTreeSet<(usize, usize)>,
     /// Links that drop only datagrams.
-    deaf: BTreeSet<(usize, usize)>,
+    datagrams_blocked: BTreeSet<(usize, usize)>,
     /// Links that block only streams.
-    hushed: BTreeSet<(usize, usize)>,
+    streams_blocked: BTreeSet<(usize, usize)>,
     /// Machines whose outgoing requests are held back. Their incoming requests are unaffected.
     stalled: BTreeSet<usize>,
     /// Each machine's packet loss in both directions, in permille.
@@ -36,8 +36,8 @@ impl Net {
         Self(Mutex::new(Inner {
             chance,
             cut: BTreeSet::new(),
-            deaf: BTreeSet::new(),
-            hushed: BTreeSet::new(),
+            datagrams_blocked: BTreeSet::new(),
+            streams_blocked: BTreeSet::new(),
             stalled: BTreeSet::new(),
             loss: BTreeMap::new(),
             slow: BTreeMap::new(),
@@ -59,22 +59,22 @@ impl Net {
     }
 
     /// Drops datagrams in one direction.
-    pub fn deafen(&self, from: usize, to: usize) {
-        self.lock().deaf.insert((from, to));
+    pub fn block_datagrams(&self, from: usize, to: usize) {
+        self.lock().datagrams_blocked.insert((from, to));
     }
 
-    pub fn undeafen(&self, from: usize, to: usize) {
-        self.lock().deaf.remove(&(from, to));
+    pub fn unblock_datagrams(&self, from: usize, to: usize) {
+        self.lock().datagrams_blocked.remove(&(from, to));
     }
 
     /// Blocks streams between two machines.
-    pub fn hush(&self, from: usize, to: usize) {
-        self.lock().hushed.insert((from, to));
+    pub fn block_streams(&self, from: usize, to: usize) {
+        self.lock().streams_blocked.insert((from, to));
     }
 
     /// Blocks streams between a machine and the first `count` machines.
-    pub fn hush_all(&self, machine: usize, count: usize) {
-        (0..count).for_each(|other| self.hush(machine, other));
+    pub fn block_all_streams(&self, machine: usize, count: usize) {
+        (0..count).for_each(|other| self.block_streams(machine, other));
     }
 
     /// Holds back a machine's outgoing requests until `unstall`.
@@ -104,8 +104,8 @@ impl Net {
     pub fn heal(&self) {
         let mut inner = self.lock();
         inner.cut.clear();
-        inner.deaf.clear();
-        inner.hushed.clear();
+        inner.datagrams_blocked.clear();
+        inner.streams_blocked.clear();
         inner.stalled.clear();
         inner.loss.clear();
         inner.slow.clear();
@@ -119,7 +119,7 @@ impl Net {
     /// The delay of each delivered copy of a datagram.
     pub fn datagram(&self, from: usize, to: usize) -> Vec<Duration> {
         let mut inner = self.lock();
-        let shut = inner.cut.contains(&(from, to)) || inner.deaf.contains(&(from, to));
+        let shut = inner.cut.contains(&(from, to)) || inner.datagrams_blocked.contains(&(from, to));
         if shut || inner.is_lost(from, to) {
             return Vec::new();
         }
@@ -131,7 +131,7 @@ impl Net {
     pub fn stream(&self, from: usize, to: usize) -> Option<Duration> {
         let mut inner = self.lock();
         // A stream also needs the reverse direction for its acknowledgements.
-        let shut = |way| inner.cut.contains(&way) || inner.hushed.contains(&way);
+        let shut = |way| inner.cut.contains(&way) || inner.streams_blocked.contains(&way);
         if shut((from, to)) || shut((to, from)) {
             return None;
         }

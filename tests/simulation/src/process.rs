@@ -74,7 +74,7 @@ struct Inner {
     stopped: bool,
     parked: Vec<Waker>,
     tasks: BTreeMap<u64, Arc<dyn Task>>,
-    born: u64,
+    last_id: u64,
 }
 
 trait Task: Send + Sync {
@@ -111,8 +111,8 @@ impl Process {
         let body = Arc::new(Body(Mutex::new(Some(Box::pin(future)))));
         let id = {
             let mut inner = self.lock();
-            inner.born += 1;
-            let id = inner.born;
+            inner.last_id += 1;
+            let id = inner.last_id;
             if !inner.dead {
                 inner.tasks.insert(id, body.clone());
             }
@@ -138,12 +138,12 @@ impl Process {
         self.lock().dead
     }
 
-    /// Freezes all tasks until [`Self::go_on`].
+    /// Freezes all tasks until [`Self::resume`].
     pub fn stop(&self) {
         self.lock().stopped = true;
     }
 
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         let parked = {
             let mut inner = self.lock();
             inner.stopped = false;

@@ -33,7 +33,7 @@ const IDLE_MS: i64 = 6 * 60_000;
 /// # Errors
 /// A package that was running is down.
 pub async fn play(world: &Arc<World>, members: usize) -> Result<(), String> {
-    let mut operator = Operator { world, members, chance: Mutex::new(world.new_chance()), healthy: Vec::new() };
+    let mut operator = Operator { world, members, chance: Mutex::new(world.fork_random()), healthy: Vec::new() };
     setup::set_up(world, Plan { members, packages: 0 }).await?;
     while operator.state().await?.level < Level::PROGRAM {
         sleep(POLL).await;
@@ -63,7 +63,7 @@ impl Operator<'_> {
     }
 
     async fn state(&self) -> Result<State, String> {
-        members::look_now(self.world, State::clone).await.ok_or_else(|| "the state cannot be read".to_owned())
+        members::read_linearizable(self.world, State::clone).await.ok_or_else(|| "the state cannot be read".to_owned())
     }
 
     /// Returns whether the command was accepted.

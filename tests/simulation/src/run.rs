@@ -25,7 +25,7 @@ use crate::setup::{self, Plan, REGISTERS, register};
 use crate::storm::plot::Plot;
 use crate::storm::{Storm, fault, heal};
 use crate::trace::Trace;
-use crate::world::{Weather, World, now, sleep, spawn};
+use crate::world::{FaultRates, World, now, sleep, spawn};
 use test_support::Random;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,7 +47,7 @@ pub struct Options {
 
 impl Options {
     /// The command that replays a seed with these options and a full log.
-    pub fn again(self, seed: u64) -> String {
+    pub fn replay_command(self, seed: u64) -> String {
         // Destructure every field, so that a new option cannot be forgotten.
         let Self { plant, plot, tunes, routine, replicated, tolerance, log: _ } = self;
         let mut words = format!("cargo run --release -p pkgctl-sim -- --seeds 1 --first {seed}");
@@ -89,12 +89,12 @@ thread_local! {
 fn note_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let tell = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panicked| {
             let noted = PANICS
                 .with_borrow_mut(|panics| panics.as_mut().map(|panics| panics.push(panicked.to_string())).is_some());
             if !noted {
-                tell(panicked);
+                previous_hook(panicked);
             }
         }));
     });
@@ -109,7 +109,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     note_panics();
     PANICS.set(Some(Vec::new()));
     let mut runtime = SimRuntime::with_seed(seed);
-    let outcome = panic::catch_unwind(AssertUnwindSafe(|| runtime.block_on(whole(seed, options))));
+    let outcome = panic::catch_unwind(AssertUnwindSafe(|| runtime.block_on(simulate(seed, options))));
     let outcome = outcome.unwrap_or_else(|_| {
         let failure = panicked().unwrap_or_else(|| "the run panicked".to_owned());
         Outcome { failure: Some(failure), ..Outcome::default() }
@@ -153,7 +153,7 @@ fn shape(chance: &mut Random, plot: Option<Plot>) -> Shape {
     shape
 }
 
-async fn whole(seed: u64, options: Options) -> Outcome {
+async fn simulate(seed: u64, options: Options) -> Outcome {
     let mut chance = Random::new(seed);
     let shape = shape(&mut chance, options.plot);
     let scratch = match tempfile::Builder::new().prefix("pkgctl-sim").tempdir_in(scratch_root()) {
@@ -167,7 +167,7 @@ async fn whole(seed: u64, options: Options) -> Outcome {
     let (storm, history) = (Arc::<Storm>::default(), Arc::<History>::default());
     let keys = Arc::<key_check::History>::default();
     spawn(states::watch(world.clone()));
-    let mut story = Story {
+    let mut scenario = Scenario {
         world: world.clone(),
         shape,
         storm: storm.clone(),
@@ -176,8 +176,8 @@ async fn whole(seed: u64, options: Options) -> Outcome {
         healed: Duration::ZERO,
         tunes: options.tunes,
     };
-    let told = {
-        let story = async {
+    let result = {
+        let scenario = async {
             if options.routine {
                 crate::routine::play(&world, shape.members).await
             } else if options.tolerance {
@@ -185,16 +185,16 @@ async fn whole(seed: u64, options: Options) -> Outcome {
             } else if options.replicated {
                 crate::replicated::play(&world, &storm, shape.members).await
             } else {
-                story.tell().await
+                scenario.play().await
             }
         };
-        let (story, failing) = (std::pin::pin!(story), std::pin::pin!(failing(&world)));
-        match select(story, failing).await {
-            Either::Left((told, _)) => told,
+        let (scenario, failing) = (std::pin::pin!(scenario), std::pin::pin!(failing(&world)));
+        match select(scenario, failing).await {
+            Either::Left((result, _)) => result,
             Either::Right((why, _)) => Err(why),
         }
     };
-    if let Err(why) = told {
+    if let Err(why) = result {
         world.broken(why);
     }
     let failure = panicked().or_else(|| world.failure());
@@ -208,7 +208,7 @@ async fn whole(seed: u64, options: Options) -> Outcome {
         faults: storm.begun(),
         acts: world.acts.count(),
         answered: history.answered() + keys.answered() + world.writes.count(),
-        healed_within: story.healed,
+        healed_within: scenario.healed,
     };
     world.machines().iter().for_each(|machine| machine.kill(&world, Part::Both));
     outcome
@@ -234,7 +234,7 @@ fn machine(world: &World, shape: &Shape, scratch: &std::path::Path, index: usize
     }
     let machine = Arc::new(Machine::new(index, clock, dir));
     if world.has(Plant::LostFsync) {
-        machine.disk.lie();
+        machine.disk.ignore_syncs();
     }
     machine
 }
@@ -250,7 +250,7 @@ async fn failing(world: &World) -> String {
 }
 
 /// The default sequence of a run.
-struct Story {
+struct Scenario {
     world: Arc<World>,
     shape: Shape,
     storm: Arc<Storm>,
@@ -260,23 +260,23 @@ struct Story {
     tunes: bool,
 }
 
-impl Story {
-    async fn tell(&mut self) -> Result<(), String> {
+impl Scenario {
+    async fn play(&mut self) -> Result<(), String> {
         let plan = Plan { members: self.shape.members, packages: self.shape.packages };
         setup::set_up(&self.world, plan).await?;
-        self.comes_to_life().await?;
+        self.wait_for_recovery().await?;
         for _ in 0..self.shape.rounds {
             self.plot().await?;
             self.storm().await?;
             self.quiet().await?;
         }
         self.power_loss_of_all().await?;
-        self.last_judgement().await?;
+        self.check_definitions().await?;
         self.keys().await
     }
 
     /// Waits for recovery (I4) and records the time taken.
-    async fn comes_to_life(&mut self) -> Result<(), String> {
+    async fn wait_for_recovery(&mut self) -> Result<(), String> {
         let took = live::wait(&self.world).await?;
         self.world.log(format_args!("everything runs after {took:?}"));
         self.healed = self.healed.max(took);
@@ -294,22 +294,22 @@ impl Story {
     async fn heals(&mut self) -> Result<(), String> {
         heal::heal(&self.world, &self.storm, self.shape.members).await?;
         clients::run_all(&self.world, self.shape.packages).await;
-        self.comes_to_life().await
+        self.wait_for_recovery().await
     }
 
     async fn storm(&mut self) -> Result<(), String> {
         let until = now() + Duration::from_millis(self.world.draw(6_000, 25_000)).as_nanos() as u64;
         self.world.log(format_args!("a storm begins"));
-        self.world.set_weather(Weather::STORMY);
+        self.world.set_fault_rates(FaultRates::LOW);
         for _ in 0..2 {
-            let pace = Pace { pause_ms: (50, 700), verbs: 120 };
+            let pace = Pace { pause_ms: (50, 700), package_commands: 120 };
             let (world, history, packages) = (self.world.clone(), self.history.clone(), self.shape.packages);
             spawn(clients::work(world, history, packages, pace, until));
         }
         if self.tunes {
             spawn(clients::tune(self.world.clone(), until));
         }
-        self.storm.rage(&self.world, self.shape.members, until).await;
+        self.storm.inject_until(&self.world, self.shape.members, until).await;
         self.heals().await
     }
 
@@ -326,10 +326,10 @@ impl Story {
         }
         for _ in 0..2 {
             let idle = Idle::now(&self.world);
-            let what = self.something_harmless().await;
+            let what = self.harmless_operation().await;
             sleep(Duration::from_secs(3)).await;
             idle.check(&self.world, what)?;
-            self.comes_to_life().await?;
+            self.wait_for_recovery().await?;
         }
         Ok(())
     }
@@ -346,7 +346,7 @@ impl Story {
         Err("I4 does not hold: what runs changes again and again although nothing is wrong".to_owned())
     }
 
-    async fn something_harmless(&self) -> &'static str {
+    async fn harmless_operation(&self) -> &'static str {
         let at = self.world.chance().index(self.shape.members);
         let machine = &self.world.machines()[at];
         let drawn = self.world.draw(0, 5);
@@ -365,7 +365,7 @@ impl Story {
                 "leadership was handed over"
             }
             3 => {
-                let pace = Pace { pause_ms: (5, 60), verbs: 0 };
+                let pace = Pace { pause_ms: (5, 60), package_commands: 0 };
                 let (world, until) = (self.world.clone(), now() + 2_000_000_000);
                 clients::work(world, self.history.clone(), self.shape.packages, pace, until).await;
                 "definitions of others were changed"
@@ -403,13 +403,13 @@ impl Story {
         for machine in self.world.machines().iter().filter(|machine| machine.node().is_some()) {
             machine.power_on(&self.world);
         }
-        self.comes_to_life().await
+        self.wait_for_recovery().await
     }
 
     /// Checks that the history of the definitions is linearizable and that no acknowledged update was lost.
-    async fn last_judgement(&self) -> Result<(), String> {
+    async fn check_definitions(&self) -> Result<(), String> {
         let last = loop {
-            let found = crate::members::look_now(&self.world, |state| {
+            let found = crate::members::read_linearizable(&self.world, |state| {
                 let held = |number: usize| {
                     let entry = state.packages.get(&register(number, 0).name)?;
                     Some((number, (entry.revision.0, entry.definition.description.parse().ok()?)))
@@ -433,14 +433,14 @@ impl Story {
     async fn keys(&mut self) -> Result<(), String> {
         let until = now() + Duration::from_millis(self.world.draw(4_000, 12_000)).as_nanos() as u64;
         self.world.log(format_args!("a storm over keys begins"));
-        self.world.set_weather(Weather::STORMY);
+        self.world.set_fault_rates(FaultRates::LOW);
         for _ in 0..3 {
             spawn(keys::work(self.world.clone(), self.keys.clone(), self.shape.packages, until));
         }
         // Move packages frequently, so that tokens become outdated.
-        let pace = Pace { pause_ms: (200, 900), verbs: 1000 };
+        let pace = Pace { pause_ms: (200, 900), package_commands: 1000 };
         spawn(clients::work(self.world.clone(), self.history.clone(), self.shape.packages, pace, until));
-        self.storm.rage(&self.world, self.shape.members, until).await;
+        self.storm.inject_until(&self.world, self.shape.members, until).await;
         self.heals().await?;
         self.settles().await?;
         let idle = Idle::now(&self.world);

@@ -95,7 +95,7 @@ async fn recover(world: &World, victim: &Machine) -> Result<(), String> {
     let begun = now();
     loop {
         sleep(10 * POLL).await;
-        let problem = match members::look_now(world, State::clone).await {
+        let problem = match members::read_linearizable(world, State::clone).await {
             None => Some("there is no leader".to_owned()),
             Some(state) if victim.node().is_some_and(|node| state.session_of(node).is_some()) => {
                 Some(format!("its session has not expired; the lease sets are {:?}", state.lease_sets))

@@ -17,7 +17,7 @@ const KEPT_MAX: usize = 128;
 
 /// A datagram as it was on the wire.
 #[derive(Clone, Debug)]
-pub struct Heard {
+pub struct SealedDatagram {
     /// The id of the key that authenticates it.
     key: u32,
     from: NodeId,
@@ -27,24 +27,24 @@ pub struct Heard {
 
 /// Recorded datagrams, keyed by sending and receiving machine.
 #[derive(Default)]
-pub struct Recording(Mutex<BTreeMap<(usize, usize), VecDeque<Heard>>>);
+pub struct Recording(Mutex<BTreeMap<(usize, usize), VecDeque<SealedDatagram>>>);
 
 impl Recording {
-    fn note(&self, way: (usize, usize), heard: Heard) {
+    fn note(&self, way: (usize, usize), datagram: SealedDatagram) {
         // Only renewals extend a promise.
-        if !matches!(heard.message, Message::Renew { .. }) {
+        if !matches!(datagram.message, Message::Renew { .. }) {
             return;
         }
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = all.entry(way).or_default();
-        kept.push_back(heard);
+        kept.push_back(datagram);
         if kept.len() > KEPT_MAX {
             kept.pop_front();
         }
     }
 
     /// The recorded renewals from one machine to another, oldest first.
-    pub fn renewals(&self, from: usize, to: usize) -> Vec<Heard> {
+    pub fn renewals(&self, from: usize, to: usize) -> Vec<SealedDatagram> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(&(from, to)).into_iter().flatten().cloned().collect()
     }
@@ -55,20 +55,20 @@ pub fn send(world: &Arc<World>, machine: &Machine, to: NodeId, message: Message)
     let (Some(from), Some(there)) = (machine.configured_as(), world.machine_of(to).cloned()) else { return };
     let newest = if world.has(Plant::SealsAtOnce) { machine.newest_key() } else { None };
     let Some(key) = newest.or_else(|| machine.sealing_key()) else { return };
-    let heard = Heard { key, from, to, message };
+    let datagram = SealedDatagram { key, from, to, message };
     for delay in world.net.datagram(machine.index, there.index) {
-        let (there, heard, world) = (there.clone(), heard.clone(), world.clone());
+        let (there, datagram, world) = (there.clone(), datagram.clone(), world.clone());
         spawn(async move {
             sleep(delay).await;
-            arrive(&world, &there, heard);
+            arrive(&world, &there, datagram);
         });
     }
-    world.recording.note((machine.index, there.index), heard);
+    world.recording.note((machine.index, there.index), datagram);
 }
 
 /// Delivers an original or replayed datagram.
-pub fn arrive(world: &World, there: &Machine, heard: Heard) {
-    let Heard { key, from, to, message } = heard;
+pub fn arrive(world: &World, there: &Machine, datagram: SealedDatagram) {
+    let SealedDatagram { key, from, to, message } = datagram;
     world.mix(&[now(), from.0, to.0]);
     // A keeper cannot authenticate the datagram if it is unconfigured, has a new node id, or lacks the key.
     let opens = there.configured_as() == Some(to) && there.accepts_key(key);

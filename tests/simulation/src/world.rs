@@ -10,7 +10,7 @@ use openraft_rt_sim::{SimInstant, SimRuntime};
 use pkgctl::engine::lease::Rules;
 use pkgctl::engine::{NodeId, Profile};
 
-use crate::acts::Acts;
+use crate::acts::Activities;
 use crate::check::writes::Writes;
 use crate::machine::Machine;
 use crate::net::Net;
@@ -21,7 +21,7 @@ use test_support::Random;
 
 /// The rates of resource faults, in permille.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Weather {
+pub struct FaultRates {
     /// Starts that fail.
     pub fails: u64,
     /// Starts and stops that hang.
@@ -33,15 +33,15 @@ pub struct Weather {
     /// Transactions of the address guard that are blocked by another transaction.
     pub held_up: u64,
     /// Intervals in which a machine's health checks fail.
-    pub ill: u64,
+    pub unhealthy: u64,
 }
 
-impl Weather {
-    pub const CALM: Self = Self { fails: 0, hangs: 0, late: 0, ends: 0, held_up: 0, ill: 0 };
+impl FaultRates {
+    pub const NONE: Self = Self { fails: 0, hangs: 0, late: 0, ends: 0, held_up: 0, unhealthy: 0 };
     /// The baseline during a storm.
-    pub const STORMY: Self = Self { held_up: 2, ill: 50, ..Self::CALM };
+    pub const LOW: Self = Self { held_up: 2, unhealthy: 50, ..Self::NONE };
     /// High rates of every fault.
-    pub const FOUL: Self = Self { fails: 100, hangs: 100, late: 200, ends: 300, held_up: 5, ill: 200 };
+    pub const HIGH: Self = Self { fails: 100, hangs: 100, late: 200, ends: 300, held_up: 5, unhealthy: 200 };
 }
 
 /// The state that all tasks of a run share.
@@ -52,13 +52,13 @@ pub struct World {
     pub net: Net,
     /// Recorded renewals.
     pub recording: Recording,
-    pub acts: Acts,
+    pub acts: Activities,
     /// The writes that the replicated database has acknowledged.
     pub writes: Writes,
     pub plant: Option<Plant>,
     /// The initial timing profile.
     pub profile: Profile,
-    weather: Mutex<Weather>,
+    fault_rates: Mutex<FaultRates>,
     machines: OnceLock<Vec<Arc<Machine>>>,
     broken: Mutex<Option<String>>,
     /// The directory of the machines' files. Its name is random, so it is removed from the trace.
@@ -94,11 +94,11 @@ impl World {
             chance: Mutex::new(Random::new(chance.next())),
             trace: Mutex::new(trace),
             recording: Recording::default(),
-            acts: Acts::default(),
+            acts: Activities::default(),
             writes: Writes::default(),
             plant,
             profile,
-            weather: Mutex::default(),
+            fault_rates: Mutex::default(),
             machines: OnceLock::new(),
             broken: Mutex::default(),
             scratch: scratch.display().to_string(),
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Derives an independent generator.
-    pub fn new_chance(&self) -> Random {
+    pub fn fork_random(&self) -> Random {
         Random::new(self.chance().next())
     }
 
@@ -155,12 +155,12 @@ impl World {
         self.plant.is_some_and(|planted| planted.includes(plant))
     }
 
-    pub fn weather(&self) -> Weather {
-        *self.weather.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn fault_rates(&self) -> FaultRates {
+        *self.fault_rates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn set_weather(&self, weather: Weather) {
-        *self.weather.lock().unwrap_or_else(PoisonError::into_inner) = weather;
+    pub fn set_fault_rates(&self, fault_rates: FaultRates) {
+        *self.fault_rates.lock().unwrap_or_else(PoisonError::into_inner) = fault_rates;
     }
 
     /// Adds a line to the trace.

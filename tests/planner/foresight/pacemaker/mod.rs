@@ -50,14 +50,14 @@ fn plan(imported: &Imported, lost: Option<u64>) -> Placement {
     // A package is refused until those that it names exist. The world has no replicas or every-node instances.
     for package in packages.iter().cycle().take(packages.len().pow(2)) {
         let definition = Package { resources: program.resources.clone(), ..package.clone() };
-        world.say(Command::DefinePackage { definition, replaces: None });
+        world.commit(Command::DefinePackage { definition, replaces: None });
     }
     for package in &packages {
-        world.say(Command::RunPackage { package: package.name.clone(), node: None });
+        world.commit(Command::RunPackage { package: package.name.clone(), node: None });
     }
-    world.rest().unwrap();
+    world.settle().unwrap();
     world.seen.silent.extend(lost.map(SessionId));
-    world.rest().unwrap();
+    world.settle().unwrap();
     let (owners, mut placement) = (world.owners(), Placement::new());
     for (package, owner) in packages.iter().filter_map(|package| Some((package, owners.get(&package.name)?))) {
         for resource in &package.resources {

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::acts::{Act, ActId};
+use crate::acts::{Activity, ActivityId};
 use crate::world::{World, now};
 
 /// A snapshot of the running resources, taken before an operation that must not interrupt them.
-pub struct Idle(BTreeMap<ActId, Act>);
+pub struct Idle(BTreeMap<ActivityId, Activity>);
 
 impl Idle {
     pub fn now(world: &World) -> Self {

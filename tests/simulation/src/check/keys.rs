@@ -20,7 +20,7 @@ pub type Tokens = BTreeMap<PackageName, BTreeSet<Token>>;
 
 /// A definite response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum Response {
     /// The transaction was evaluated.
     CarriedOut(Outcome),
     /// The transaction's token is not the current owner's.
@@ -28,17 +28,17 @@ pub enum Told {
 }
 
 #[derive(Clone, Debug)]
-struct Asked {
+struct Submitted {
     txn: Txn,
     value: u64,
     invoked: u64,
-    told: Option<(u64, Told)>,
+    response: Option<(u64, Response)>,
 }
 
 #[derive(Default)]
 struct Inner {
     values: u64,
-    asked: Vec<Asked>,
+    asked: Vec<Submitted>,
     reads: Vec<Request>,
     broken: Option<String>,
 }
@@ -63,19 +63,19 @@ impl History {
     pub fn begin(&self, txn: Txn, at: u64) -> usize {
         let mut inner = self.lock();
         let value = put_by(&txn).unwrap_or_default();
-        inner.asked.push(Asked { txn, value, invoked: at, told: None });
+        inner.asked.push(Submitted { txn, value, invoked: at, response: None });
         inner.asked.len() - 1
     }
 
     /// Records a response. A retry must get the same response as the first attempt.
-    pub fn answer(&self, id: usize, told: Told, at: u64) {
+    pub fn answer(&self, id: usize, response: Response, at: u64) {
         let mut inner = self.lock();
         let asked = &mut inner.asked[id];
-        match &asked.told {
-            None => asked.told = Some((at, told)),
-            Some((_, first)) if *first == told || (changed_nothing(first) && changed_nothing(&told)) => {}
+        match &asked.response {
+            None => asked.response = Some((at, response)),
+            Some((_, first)) if *first == response || (changed_nothing(first) && changed_nothing(&response)) => {}
             Some((_, first)) => {
-                let what = format!("a request was told {first:?}, and when it was repeated {told:?}");
+                let what = format!("a request was told {first:?}, and when it was repeated {response:?}");
                 inner.broken.get_or_insert(what);
             }
         }
@@ -90,14 +90,14 @@ impl History {
     /// Requests whose outcome is not known.
     pub fn open(&self) -> Vec<(usize, Txn)> {
         let inner = self.lock();
-        let open = inner.asked.iter().enumerate().filter(|(_, asked)| asked.told.is_none());
+        let open = inner.asked.iter().enumerate().filter(|(_, asked)| asked.response.is_none());
         open.map(|(id, asked)| (id, asked.txn.clone())).collect()
     }
 
     /// The number of requests with a definite response.
     pub fn answered(&self) -> usize {
         let inner = self.lock();
-        inner.reads.len() + inner.asked.iter().filter(|asked| asked.told.is_some()).count()
+        inner.reads.len() + inner.asked.iter().filter(|asked| asked.response.is_some()).count()
     }
 
     /// Checks the history once every outcome is known, and returns the first violation. `last` has each key's final
@@ -121,8 +121,8 @@ impl History {
 
 /// Whether the transaction's condition failed. The store does not deduplicate such requests, because they changed
 /// nothing. Revisions never recur, so a retry cannot succeed either.
-fn changed_nothing(told: &Told) -> bool {
-    matches!(told, Told::CarriedOut(Outcome { unmet: Some(_), .. }))
+fn changed_nothing(response: &Response) -> bool {
+    matches!(response, Response::CarriedOut(Outcome { unmet: Some(_), .. }))
 }
 
 fn put_by(txn: &Txn) -> Option<u64> {
@@ -136,7 +136,7 @@ fn put_by(txn: &Txn) -> Option<u64> {
 fn requests(inner: &Inner, number: usize) -> Vec<Request> {
     let mut all: Vec<Request> = inner.reads.iter().filter(|read| read.register == number).cloned().collect();
     for asked in &inner.asked {
-        let Some((at, Told::CarriedOut(outcome))) = &asked.told else { continue };
+        let Some((at, Response::CarriedOut(outcome))) = &asked.response else { continue };
         let request = |replaces: u64, answer| Request {
             register: number,
             write: Some((asked.value, replaces)),
@@ -197,8 +197,10 @@ fn one_chain(requests: &[Request], last: u64) -> Result<(), String> {
 
 /// Checks that no newer token was issued before a guarded write. Tokens are log indexes, so they are comparable with
 /// revisions.
-fn under_its_token(asked: &Asked, tokens: &Tokens) -> Result<(), String> {
-    let (Some(Guard { package, token }), Some((_, Told::CarriedOut(outcome)))) = (&asked.txn.guard, &asked.told) else {
+fn under_its_token(asked: &Submitted, tokens: &Tokens) -> Result<(), String> {
+    let (Some(Guard { package, token }), Some((_, Response::CarriedOut(outcome)))) =
+        (&asked.txn.guard, &asked.response)
+    else {
         return Ok(());
     };
     let later = tokens.get(package).and_then(|all| all.range(Token(token.0 + 1)..=Token(outcome.revision.0)).next());

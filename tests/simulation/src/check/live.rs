@@ -71,14 +71,14 @@ fn missing(world: &World) -> Option<String> {
     if let Some(lags) = states.iter().find(|state| state.applied.0 + 50 < newest.applied.0) {
         return Some(format!("a node is at entry {} of {}", lags.applied, newest.applied));
     }
-    if let Some(what) = not_at_rest(newest) {
+    if let Some(what) = pending_cluster_change(newest) {
         return Some(what);
     }
     newest.packages.values().find_map(|entry| not_running(world, newest, entry))
 }
 
 /// Describes any membership change or key rotation in progress, or a voter whose keeper is not granting leases.
-fn not_at_rest(state: &State) -> Option<String> {
+fn pending_cluster_change(state: &State) -> Option<String> {
     let promising: Vec<_> = state.lease_sets.values().collect();
     if promising != [&state.raft_voters] || !state.leaving.is_empty() {
         return Some(format!("voters are {:?}, lease sets {:?}", state.raft_voters, state.lease_sets));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pkgctl::keeper::protocol::Place;
 
-use crate::acts::{Act, ActId};
+use crate::acts::{Activity, ActivityId};
 use crate::machine::Machine;
 use crate::plant::Plant;
 use crate::world::{World, now};
@@ -17,7 +17,7 @@ const FOR_EVER: u64 = u64::MAX / 4;
 #[derive(Clone, Copy, Debug)]
 pub struct Element {
     expiry: u64,
-    act: ActId,
+    act: ActivityId,
 }
 
 /// The transaction's precondition failed: an entry was missing or already present.
@@ -57,7 +57,7 @@ pub fn grant(world: &World, machine: &Machine, place: &Place, length: Duration) 
 fn open(world: &World, machine: &Machine, place: &Place, length: Duration) {
     let expiry = after(world, machine, length);
     close(world, machine, place);
-    let act = world.acts.begin(Act {
+    let act = world.acts.begin(Activity {
         package: place.package.clone(),
         resource: place.resource.to_string(),
         machine: machine.index,

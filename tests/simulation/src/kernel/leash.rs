@@ -8,7 +8,7 @@ use pkgctl::engine::HolderTime;
 use pkgctl::keeper::core::{Input, ProgramEvent};
 use pkgctl::keeper::protocol::{Exit, Place};
 
-use crate::acts::{Act, ActId};
+use crate::acts::{Activity, ActivityId};
 use crate::keeper::Inbox;
 use crate::machine::Machine;
 use crate::plant::Plant;
@@ -25,7 +25,7 @@ pub const FOR_EVER: u64 = u64::MAX / 4;
 /// A handle for controlling one program.
 pub struct Leash {
     orders: Mutex<Orders>,
-    bell: (async_channel::Sender<()>, async_channel::Receiver<()>),
+    wake: (async_channel::Sender<()>, async_channel::Receiver<()>),
 }
 
 struct Orders {
@@ -34,7 +34,7 @@ struct Orders {
     killed: bool,
     /// The status with which its [`Program`] has exited.
     exit: Option<i32>,
-    act: Option<ActId>,
+    act: Option<ActivityId>,
     /// The program is running.
     up: bool,
 }
@@ -43,28 +43,28 @@ impl Leash {
     /// Creates a leash that is already armed.
     pub fn new(deadline: HolderTime) -> Arc<Self> {
         let orders = Orders { deadline, asked: false, killed: false, exit: None, act: None, up: false };
-        Arc::new(Self { orders: Mutex::new(orders), bell: async_channel::bounded(1) })
+        Arc::new(Self { orders: Mutex::new(orders), wake: async_channel::bounded(1) })
     }
 
     fn orders(&self) -> MutexGuard<'_, Orders> {
         self.orders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn ring(&self) {
+    fn notify(&self) {
         // If the channel is full, a wake-up is already pending.
-        let _ = self.bell.0.try_send(());
+        let _ = self.wake.0.try_send(());
     }
 
     /// Moves its deadline.
     pub fn arm(&self, deadline: HolderTime) {
         self.orders().deadline = deadline;
-        self.ring();
+        self.notify();
     }
 
     /// Sends the stop signal.
     pub fn ask(&self) {
         self.orders().asked = true;
-        self.ring();
+        self.notify();
     }
 
     /// Whether the stop signal has been sent.
@@ -75,7 +75,7 @@ impl Leash {
     /// The program exits with that status.
     pub fn exit(&self, status: i32) {
         self.orders().exit.get_or_insert(status);
-        self.ring();
+        self.notify();
     }
 
     pub fn is_up(&self) -> bool {
@@ -84,12 +84,12 @@ impl Leash {
 
     pub fn kill(&self) {
         self.orders().killed = true;
-        self.ring();
+        self.notify();
     }
 }
 
 /// The randomly chosen behaviour of a program.
-struct Character {
+struct Behaviour {
     starts_after: Duration,
     fails: bool,
     hangs: bool,
@@ -98,17 +98,17 @@ struct Character {
     dies_after: Duration,
 }
 
-fn character(world: &World) -> Character {
-    let weather = world.weather();
+fn behaviour(world: &World) -> Behaviour {
+    let fault_rates = world.fault_rates();
     let mut chance = world.chance();
-    let late = chance.chance(weather.late);
+    let late = chance.chance(fault_rates.late);
     let starts_us = if late { chance.between(200_000, 4_000_000) } else { chance.between(500, 8_000) };
-    let stubborn = chance.chance(weather.hangs);
-    Character {
+    let stubborn = chance.chance(fault_rates.hangs);
+    Behaviour {
         starts_after: Duration::from_micros(starts_us),
-        fails: chance.chance(weather.fails),
-        hangs: chance.chance(weather.hangs),
-        ends_after: chance.chance(weather.ends).then(|| Duration::from_millis(chance.between(5, 8_000))),
+        fails: chance.chance(fault_rates.fails),
+        hangs: chance.chance(fault_rates.hangs),
+        ends_after: chance.chance(fault_rates.ends).then(|| Duration::from_millis(chance.between(5, 8_000))),
         obeys_after: (!stubborn).then(|| Duration::from_micros(chance.between(300, 60_000))),
         dies_after: Duration::from_micros(if stubborn {
             chance.between(1_000, 6_000_000)
@@ -135,17 +135,17 @@ pub async fn run(
     command: Option<Vec<String>>,
     to: async_channel::Sender<Inbox>,
 ) {
-    let character = character(&world);
+    let behaviour = behaviour(&world);
     let tell = |event| {
         let input = Input::Program { place: place.clone(), event };
         // The keeper may have exited.
         let _ = to.try_send(Inbox::Input(input));
     };
     let late = world.lateness(LATENESS_MAX_US);
-    let begins = now() + character.starts_after.as_nanos() as u64;
-    let end = match wait(&world, &machine, &leash, late, Some(begins).filter(|_| !character.hangs), None).await {
+    let begins = now() + behaviour.starts_after.as_nanos() as u64;
+    let end = match wait(&world, &machine, &leash, late, Some(begins).filter(|_| !behaviour.hangs), None).await {
         Some(end) => end,
-        None if command.is_none() || character.fails => {
+        None if command.is_none() || behaviour.fails => {
             tell(ProgramEvent::Failed { why: "it could not be executed".to_owned() });
             wait(&world, &machine, &leash, late, None, None).await.unwrap_or(End::Killed)
         }
@@ -154,8 +154,8 @@ pub async fn run(
             let pid = (FIRST_PID + world.acts.count()) as i32;
             let program = command.and_then(|command| Program::start(&world, &machine, &leash, &command, pid));
             tell(ProgramEvent::Started { pid });
-            let ends = character.ends_after.map(|after| now() + after.as_nanos() as u64);
-            let obeys_after = character.obeys_after.filter(|_| program.is_none());
+            let ends = behaviour.ends_after.map(|after| now() + after.as_nanos() as u64);
+            let obeys_after = behaviour.obeys_after.filter(|_| program.is_none());
             let end = wait(&world, &machine, &leash, late, ends, obeys_after).await;
             program.into_iter().for_each(Program::end);
             act.map(|act| world.acts.end(act, now()));
@@ -166,7 +166,7 @@ pub async fn run(
     if let End::Itself(exit) = end {
         tell(ProgramEvent::Exited { exit, left_others: false });
     }
-    sleep(character.dies_after).await;
+    sleep(behaviour.dies_after).await;
     let mine = |there: &Arc<Leash>| Arc::ptr_eq(there, &leash);
     machine.kernel().leashes.retain(|_, there| !mine(there));
     tell(ProgramEvent::Gone { by_deadline: matches!(end, End::Deadline) });
@@ -174,14 +174,14 @@ pub async fn run(
 
 /// Marks the program as running and records its activity. Every-node resources are not exclusive, so they are not
 /// recorded.
-fn begin(world: &World, machine: &Machine, place: &Place, leash: &Leash, late: u64) -> Option<ActId> {
+fn begin(world: &World, machine: &Machine, place: &Place, leash: &Leash, late: u64) -> Option<ActivityId> {
     leash.orders().up = true;
     if !place.is_leased() {
         return None;
     }
     let deadline = leash.orders().deadline;
     let until = ends_by(world, machine, deadline, late);
-    let act = world.acts.begin(Act {
+    let act = world.acts.begin(Activity {
         package: place.package.clone(),
         resource: place.resource.to_string(),
         machine: machine.index,
@@ -234,15 +234,15 @@ async fn wait(
             return Some(End::Itself(Exit::Code(0)));
         }
         if at.is_some_and(|at| at <= now()) {
-            if !leash.is_up() || world.weather().ends > 0 {
+            if !leash.is_up() || world.fault_rates().ends > 0 {
                 return None;
             }
             // Random exits have been disabled since the start, so the program keeps running.
             at = None;
         }
         let next = [Some(dies_at), obeys_at, at].into_iter().flatten().min().unwrap_or(FOR_EVER);
-        let (time, bell) = (std::pin::pin!(sleep_until(next)), std::pin::pin!(leash.bell.1.recv()));
-        match select(time, bell).await {
+        let (time, wake) = (std::pin::pin!(sleep_until(next)), std::pin::pin!(leash.wake.1.recv()));
+        match select(time, wake).await {
             Either::Left(((), _)) | Either::Right((Ok(()), _)) => {}
             Either::Right((Err(_), _)) => return Some(End::Killed),
         }

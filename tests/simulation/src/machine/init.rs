@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Machine;
-use crate::agent::{self, Ended};
-use crate::disk::Trouble;
+use crate::agent::{self, ExitReason};
+use crate::disk::DiskFault;
 use crate::keeper;
 use crate::plant::Plant;
 use crate::world::{World, sleep};
 
-const LOOK: Duration = Duration::from_millis(20);
+const POLL: Duration = Duration::from_millis(20);
 
 /// Runs until the machine loses power.
 pub async fn run(world: Arc<World>, machine: Arc<Machine>, boot: u64) {
@@ -29,7 +29,7 @@ pub async fn run(world: Arc<World>, machine: Arc<Machine>, boot: u64) {
             }
             keep_agent(&world, &machine).await;
         }
-        sleep(LOOK).await;
+        sleep(POLL).await;
     }
 }
 
@@ -61,7 +61,7 @@ async fn keep_agent(world: &Arc<World>, machine: &Arc<Machine>) {
     sleep(world.pause(50_000, 900_000)).await;
     let again = machine.has_power() && machine.agent().is_none() && machine.has_store();
     if again {
-        let takes = machine.running().disk_takes;
+        let takes = machine.running().disk_latency;
         if world.has(Plant::RestartsAll) {
             machine.kernel().leashes.values().for_each(|leash| leash.kill());
         }
@@ -72,18 +72,18 @@ async fn keep_agent(world: &Arc<World>, machine: &Arc<Machine>) {
 
 /// Handles an agent's exit. After a disk failure, unsynced data is lost and the agent is not restarted until the disk
 /// is repaired.
-fn after_end(world: &World, machine: &Machine, ended: Ended) {
+fn after_end(world: &World, machine: &Machine, ended: ExitReason) {
     match ended {
-        Ended::Refused(why) => {
+        ExitReason::Refused(why) => {
             world.broken(format!("I3 does not hold: n{} refuses its own store: {why}", machine.index + 1));
             machine.running().out_of_order = true;
         }
-        Ended::NoDisk(_) => {}
-        Ended::Retired { disk, .. } => {
+        ExitReason::NoDisk(_) => {}
+        ExitReason::Retired { disk, .. } => {
             if disk {
                 // The disk may already have been repaired.
-                machine.running().out_of_order = machine.disk.trouble() != Trouble::None;
-                let mut chance = world.new_chance();
+                machine.running().out_of_order = machine.disk.trouble() != DiskFault::None;
+                let mut chance = world.fork_random();
                 if let Err(error) = machine.disk.lose(&machine.dir, &mut chance) {
                     world.broken(format!("the simulated disk of n{} does not work: {error}", machine.index + 1));
                 }

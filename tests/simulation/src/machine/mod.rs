@@ -18,7 +18,7 @@ use pkgctl::keeper::protocol::Configuration;
 use pkgctl::package::NodeName;
 use pkgctl::raft::store::identity::IDENTITY_FILE;
 
-use crate::agent::AgentLife;
+use crate::agent::AgentProcess;
 use crate::clock::Clock;
 use crate::disk::SimDisk;
 use crate::keeper::Keeper;
@@ -49,7 +49,7 @@ struct Running {
     boot: u64,
     frozen: bool,
     keeper: Option<Keeper>,
-    agent: Option<AgentLife>,
+    agent: Option<AgentProcess>,
     /// None until the machine has joined the cluster.
     node: Option<NodeId>,
     /// The keeper's configuration, with its node id and datagram keys.
@@ -58,7 +58,7 @@ struct Running {
     out_of_order: bool,
     /// The agent cannot reconnect to its keeper.
     link_held: bool,
-    disk_takes: Duration,
+    disk_latency: Duration,
     wall_offset_ms: i64,
     /// The copies of the replicated resource that were wiped here.
     wiped: Vec<CopyId>,
@@ -72,7 +72,7 @@ impl Machine {
     pub fn new(index: usize, clock: Clock, dir: PathBuf) -> Self {
         let name = NodeName::new(format!("n{}", index + 1)).expect("a name");
         let address = SocketAddr::from(([10, 0, 0, index as u8 + 1], 7420));
-        let running = Running { disk_takes: Duration::from_micros(300), ..Running::default() };
+        let running = Running { disk_latency: Duration::from_micros(300), ..Running::default() };
         let (kernel, running) = (Mutex::default(), Mutex::new(running));
         let breaks = async_channel::bounded(1);
         Self {
@@ -173,7 +173,7 @@ impl Machine {
         self.running().keeper.clone()
     }
 
-    pub fn agent(&self) -> Option<AgentLife> {
+    pub fn agent(&self) -> Option<AgentProcess> {
         self.running().agent.clone()
     }
 
@@ -196,12 +196,12 @@ impl Machine {
 
     /// The node id in the keeper's configuration.
     pub fn configured_as(&self) -> Option<NodeId> {
-        self.running().configured.as_ref().map(|as_told| as_told.node)
+        self.running().configured.as_ref().map(|configuration| configuration.node)
     }
 
     /// The id of the key with which the keeper authenticates its datagrams.
     pub fn sealing_key(&self) -> Option<u32> {
-        self.running().configured.as_ref().and_then(|as_told| as_told.sealing_key)
+        self.running().configured.as_ref().and_then(|configuration| configuration.sealing_key)
     }
 
     /// The id of the keeper's newest datagram key.
@@ -211,7 +211,7 @@ impl Machine {
 
     /// Whether the keeper accepts datagrams that use this key.
     pub fn accepts_key(&self, key: u32) -> bool {
-        self.running().configured.as_ref().is_some_and(|as_told| as_told.keys.contains_key(&key))
+        self.running().configured.as_ref().is_some_and(|configuration| configuration.keys.contains_key(&key))
     }
 
     /// Whether the machine has a log store, which an agent needs in order to start.
@@ -220,7 +220,7 @@ impl Machine {
     }
 
     /// Sets the disk latency, which takes effect when the agent next starts.
-    pub fn set_disk_takes(&self, takes: Duration) {
-        self.running().disk_takes = takes;
+    pub fn set_disk_latency(&self, takes: Duration) {
+        self.running().disk_latency = takes;
     }
 }

@@ -55,7 +55,7 @@ impl Machine {
         }
         self.end_acts(world);
         self.running().frozen = false;
-        let mut chance = world.new_chance();
+        let mut chance = world.fork_random();
         if let Err(error) = self.disk.lose(&self.dir, &mut chance) {
             world.broken(format!("the simulated disk of n{} does not work: {error}", self.index + 1));
         }
@@ -119,12 +119,12 @@ impl Machine {
     /// Resumes the frozen daemons.
     pub fn thaw(&self) {
         self.running().frozen = false;
-        self.processes(Part::Both).iter().for_each(|process| process.go_on());
+        self.processes(Part::Both).iter().for_each(|process| process.resume());
     }
 
     /// Clears the disk fault and allows the agent to restart.
     pub fn repair(&self) {
-        self.disk.set_trouble(crate::disk::Trouble::None);
+        self.disk.set_trouble(crate::disk::DiskFault::None);
         self.running().out_of_order = false;
     }
 

@@ -63,7 +63,7 @@ pub async fn exchange(machine: &Machine, pid: i32, request: Request) -> Result<O
 
 impl Controller {
     pub(super) fn start(world: &Arc<World>, machine: &Arc<Machine>, leash: &Arc<Leash>, pid: i32) -> Arc<Self> {
-        let process = Process::new(machine.ppm(), world.new_chance());
+        let process = Process::new(machine.ppm(), world.fork_random());
         let (world, machine, leash) = (world.clone(), machine.clone(), leash.clone());
         let controller = Arc::new(Self { process, leash, world, machine, pid, shared: Mutex::default() });
         controller.lock().seen.positions = Some(Positions::default());

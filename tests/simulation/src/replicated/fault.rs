@@ -59,5 +59,5 @@ async fn freeze(world: &World, process: Option<Arc<Process>>) {
     let Some(process) = process else { return };
     process.stop();
     sleep(world.pause(10_000, 5_000_000)).await;
-    process.go_on();
+    process.resume();
 }

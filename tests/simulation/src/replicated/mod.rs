@@ -25,7 +25,7 @@ use crate::clients::{self, Pace};
 use crate::members;
 use crate::setup::{self, Plan};
 use crate::storm::{Storm, heal};
-use crate::world::{Weather, World, now, sleep, spawn};
+use crate::world::{FaultRates, World, now, sleep, spawn};
 
 const STORMS: usize = 3;
 const POLL: Duration = Duration::from_millis(300);
@@ -38,7 +38,7 @@ const IN_SYNC_WITHIN: Duration = live::WITHIN.saturating_add(Duration::from_secs
 /// Fails if the cluster does not recover. A violation of I7 goes to [`World::broken`].
 pub async fn play(world: &Arc<World>, storm: &Arc<Storm>, members: usize) -> Result<(), String> {
     setup::set_up(world, Plan { members, packages: 0 }).await?;
-    while members::look(world, |state| state.level < Level::PROGRAM) != Some(false) {
+    while members::read_stale(world, |state| state.level < Level::PROGRAM) != Some(false) {
         sleep(POLL).await;
     }
     let definition = package(world, members)?;
@@ -48,9 +48,15 @@ pub async fn play(world: &Arc<World>, storm: &Arc<Storm>, members: usize) -> Res
     for _ in 0..STORMS {
         let until = now() + world.draw(6_000, 25_000) * crate::MS;
         world.log(format_args!("a storm begins"));
-        world.set_weather(Weather::STORMY);
-        spawn(clients::work(world.clone(), Arc::default(), 1, Pace { pause_ms: (200, 1_500), verbs: 300 }, until));
-        futures::join!(storm.rage(world, members, until), fault::inject(world, members, until));
+        world.set_fault_rates(FaultRates::LOW);
+        spawn(clients::work(
+            world.clone(),
+            Arc::default(),
+            1,
+            Pace { pause_ms: (200, 1_500), package_commands: 300 },
+            until,
+        ));
+        futures::join!(storm.inject_until(world, members, until), fault::inject(world, members, until));
         heal::heal(world, storm, members).await?;
         recover(world, &name, members).await?;
     }
@@ -93,7 +99,7 @@ async fn recover(world: &Arc<World>, name: &PackageName, members: usize) -> Resu
     loop {
         let writes = world.writes.count();
         sleep(POLL).await;
-        let state = members::look_now(world, State::clone).await;
+        let state = members::read_linearizable(world, State::clone).await;
         let missing = match &state {
             None => Some("the state cannot be read".to_owned()),
             Some(state) if is_lost(world, state, name) => {

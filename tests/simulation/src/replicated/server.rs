@@ -82,7 +82,7 @@ pub async fn request<T: Send + 'static>(
 impl Server {
     /// Starts a server as a replica.
     pub fn start(world: &Arc<World>, machine: &Arc<Machine>) -> Arc<Self> {
-        let process = Process::new(machine.ppm(), world.new_chance());
+        let process = Process::new(machine.ppm(), world.fork_random());
         let server =
             Arc::new(Self { process, world: world.clone(), machine: machine.clone(), memory: Mutex::default() });
         drop(server.process.spawn(server.clone().run()));

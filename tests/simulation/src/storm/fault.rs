@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::disk::Trouble;
+use crate::disk::DiskFault;
 use crate::machine::Machine;
 use crate::machine::power::Part;
 use crate::members;
-use crate::world::{Weather, World, now, sleep};
+use crate::world::{FaultRates, World, now, sleep};
 
 /// The direction in which a machine is isolated.
 #[derive(Clone, Copy, Debug)]
-pub enum Way {
+pub enum Direction {
     Both,
     /// Inbound traffic is dropped.
     In,
@@ -29,9 +29,9 @@ pub enum Fault {
     /// These machines lose power.
     Power(Vec<usize>),
     /// A machine is cut off from all others.
-    Cut(usize, Way),
+    Cut(usize, Direction),
     /// Two machines do not reach each other, one way or both.
-    Between(usize, usize, Way),
+    Between(usize, usize, Direction),
     /// A machine's link repeatedly goes down and up.
     Flap(usize),
     /// Packet loss, in permille.
@@ -73,7 +73,7 @@ pub fn drawn(world: &World, members: usize) -> Fault {
     let at = if chance.chance(250) { 0 } else { drawn };
     let other = (at + 1 + chance.index(members.max(2) - 1)) % members;
     let part = [Part::Agent, Part::Keeper, Part::Both][chance.index(3)];
-    let way = [Way::Both, Way::In, Way::Out][chance.index(3)];
+    let way = [Direction::Both, Direction::In, Direction::Out][chance.index(3)];
     match chance.below(28) {
         0 | 1 => Fault::Crash(at, part),
         2..=4 => Fault::Freeze(at, part),
@@ -101,7 +101,7 @@ pub fn drawn(world: &World, members: usize) -> Fault {
 
 impl Fault {
     /// Injects the fault and later reverts it. `until` is the end of the storm.
-    pub async fn happen(&self, world: &Arc<World>, lasts: Duration, until: u64) {
+    pub async fn inject(&self, world: &Arc<World>, lasts: Duration, until: u64) {
         let machine = |at: &usize| &world.machines()[*at];
         match self {
             Self::Crash(at, part) => machine(at).kill(world, *part),
@@ -146,13 +146,13 @@ impl Fault {
             Self::CutAndRestart(at) => cut_and_restart(world, *at).await,
             Self::Transfer => transfer(world).await,
             Self::Replace(at) => replace(world, machine(at), until).await,
-            Self::Full(at) => trouble(machine(at), Trouble::Full, lasts).await,
-            Self::SyncFails(at) => trouble(machine(at), Trouble::SyncFails, lasts).await,
+            Self::Full(at) => trouble(machine(at), DiskFault::Full, lasts).await,
+            Self::SyncFails(at) => trouble(machine(at), DiskFault::SyncFails, lasts).await,
             Self::SlowDisk(at) => {
-                machine(at).set_disk_takes(Duration::from_millis(world.draw(20, 400)));
+                machine(at).set_disk_latency(Duration::from_millis(world.draw(20, 400)));
                 machine(at).kill(world, Part::Agent);
                 sleep(lasts).await;
-                machine(at).set_disk_takes(Duration::from_micros(300));
+                machine(at).set_disk_latency(Duration::from_micros(300));
                 machine(at).kill(world, Part::Agent);
             }
             Self::Upgrade(at) => upgrade(world, machine(at)).await,
@@ -165,9 +165,9 @@ impl Fault {
                 machine(at).step_wall(-by);
             }
             Self::Weather => {
-                world.set_weather(Weather::FOUL);
+                world.set_fault_rates(FaultRates::HIGH);
                 sleep(lasts).await;
-                world.set_weather(Weather::STORMY);
+                world.set_fault_rates(FaultRates::LOW);
             }
         }
     }
@@ -175,7 +175,7 @@ impl Fault {
     async fn flap(&self, world: &Arc<World>, at: usize, lasts: Duration) {
         let until = now() + lasts.as_nanos() as u64;
         while now() < until {
-            isolate(world, at, Way::Both);
+            isolate(world, at, Direction::Both);
             sleep(world.pause(5_000, 900_000)).await;
             reconnect(world, at);
             sleep(world.pause(5_000, 900_000)).await;
@@ -188,7 +188,7 @@ fn others(world: &World, at: usize) -> impl Iterator<Item = usize> {
 }
 
 /// Cuts a machine off from all others.
-pub fn isolate(world: &World, at: usize, way: Way) {
+pub fn isolate(world: &World, at: usize, way: Direction) {
     others(world, at).for_each(|other| cut(world, at, other, way));
 }
 
@@ -205,7 +205,7 @@ async fn late_then_cut(world: &Arc<World>, at: usize) {
     let ttl_us = world.profile.ttl().0 * 1_000;
     world.net.slow(at, Duration::from_micros(world.draw(ttl_us / 8, ttl_us / 3)));
     sleep(leases(world, 2)).await;
-    isolate(world, at, Way::Both);
+    isolate(world, at, Direction::Both);
     sleep(leases(world, 3)).await;
     world.net.slow(at, Duration::ZERO);
     reconnect(world, at);
@@ -215,7 +215,7 @@ async fn late_then_cut(world: &Arc<World>, at: usize) {
 /// majority throughout.
 async fn dance(world: &Arc<World>) {
     let owner =
-        members::look(world, |state| state.packages.values().find_map(|entry| Some(entry.owner.as_ref()?.node)));
+        members::read_stale(world, |state| state.packages.values().find_map(|entry| Some(entry.owner.as_ref()?.node)));
     let Some(owner) = owner.flatten().and_then(|node| world.machine_of(node).cloned()) else { return };
     let leads = |machine: &&Arc<Machine>| {
         machine.agent().and_then(|life| life.agent()).is_some_and(|agent| agent.consensus.status().is_leader())
@@ -229,35 +229,35 @@ async fn dance(world: &Arc<World>) {
     voters.rotate_left(drawn);
     let ttl_us = world.profile.ttl().0 * 1_000;
     owner.freeze(Part::Agent);
-    world.net.deafen(owner.index, leader);
+    world.net.block_datagrams(owner.index, leader);
     for at in voters {
-        world.net.deafen(owner.index, at);
+        world.net.block_datagrams(owner.index, at);
         sleep(world.pause(ttl_us, ttl_us * 3 / 2)).await;
-        world.net.undeafen(owner.index, at);
+        world.net.unblock_datagrams(owner.index, at);
         // Continue either before or after the voter's fence is cleared (rule 11).
         let healed = world.chance().chance(500);
         sleep(if healed { world.pause(ttl_us, ttl_us * 3) } else { world.pause(0, ttl_us / 8) }).await;
     }
-    world.net.undeafen(owner.index, leader);
+    world.net.unblock_datagrams(owner.index, leader);
     owner.thaw();
 }
 
 async fn cut_and_restart(world: &Arc<World>, at: usize) {
-    isolate(world, at, Way::Both);
+    isolate(world, at, Direction::Both);
     sleep(world.pause(0, 60_000)).await;
     others(world, at).for_each(|other| world.machines()[other].kill(world, Part::Keeper));
     sleep(leases(world, 3)).await;
     reconnect(world, at);
 }
 
-fn cut(world: &World, at: usize, other: usize, way: Way) {
+fn cut(world: &World, at: usize, other: usize, way: Direction) {
     match way {
-        Way::Both => {
+        Direction::Both => {
             world.net.cut(at, other);
             world.net.cut(other, at);
         }
-        Way::In => world.net.cut(other, at),
-        Way::Out => world.net.cut(at, other),
+        Direction::In => world.net.cut(other, at),
+        Direction::Out => world.net.cut(at, other),
     }
 }
 
@@ -266,7 +266,7 @@ fn mend(world: &World, at: usize, other: usize) {
     world.net.mend(other, at);
 }
 
-async fn trouble(machine: &Machine, trouble: Trouble, lasts: Duration) {
+async fn trouble(machine: &Machine, trouble: DiskFault, lasts: Duration) {
     machine.disk.set_trouble(trouble);
     sleep(lasts).await;
     machine.repair();

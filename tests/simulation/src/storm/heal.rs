@@ -8,7 +8,7 @@ use pkgctl::engine::State;
 
 use crate::machine::Machine;
 use crate::members;
-use crate::world::{Weather, World, now, sleep};
+use crate::world::{FaultRates, World, now, sleep};
 
 /// The timeout for a removed machine to rejoin.
 const REJOIN: Duration = Duration::from_secs(90);
@@ -18,7 +18,7 @@ pub async fn heal(world: &Arc<World>, storm: &Storm, members: usize) -> Result<(
     world.log(format_args!("everything is healed"));
     undo(world, members);
     let begun = now();
-    while storm.is_raging() {
+    while storm.has_active_faults() {
         sleep(Duration::from_millis(100)).await;
         if now() - begun > REJOIN.as_nanos() as u64 {
             return Err(format!("a fault was still going on {REJOIN:?} after the storm"));
@@ -33,12 +33,12 @@ pub async fn heal(world: &Arc<World>, storm: &Storm, members: usize) -> Result<(
 
 fn undo(world: &Arc<World>, members: usize) {
     world.net.heal();
-    world.set_weather(Weather::CALM);
+    world.set_fault_rates(FaultRates::NONE);
     for machine in &world.machines()[..members] {
         machine.repair();
         machine.thaw();
         machine.hold_link(false);
-        machine.set_disk_takes(Duration::from_micros(300));
+        machine.set_disk_latency(Duration::from_micros(300));
         if machine.node().is_some() {
             machine.power_on(world);
         }
@@ -52,8 +52,8 @@ async fn bring_back(world: &Arc<World>, machine: &Arc<Machine>) -> Result<(), St
         let member = match machine.node() {
             None => Some((false, false)),
             Some(id) => {
-                let look = move |state: &State| (state.nodes.contains_key(&id), state.leaving.contains(&id));
-                members::look_now(world, look).await
+                let query = move |state: &State| (state.nodes.contains_key(&id), state.leaving.contains(&id));
+                members::read_linearizable(world, query).await
             }
         };
         match member {

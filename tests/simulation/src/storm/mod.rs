@@ -17,13 +17,13 @@ use crate::world::{World, now, sleep, spawn};
 /// Counters of injected and active faults.
 #[derive(Default)]
 pub struct Storm {
-    under_way: AtomicUsize,
+    active: AtomicUsize,
     replacing: AtomicUsize,
     begun: AtomicUsize,
 }
 
 /// The maximum number of concurrent faults.
-const AT_ONCE_MAX: usize = 3;
+const CONCURRENT_FAULTS_MAX: usize = 3;
 
 impl Storm {
     /// The number of faults injected so far.
@@ -31,8 +31,8 @@ impl Storm {
         self.begun.load(Ordering::Relaxed)
     }
 
-    pub fn is_raging(&self) -> bool {
-        self.under_way.load(Ordering::Relaxed) > 0
+    pub fn has_active_faults(&self) -> bool {
+        self.active.load(Ordering::Relaxed) > 0
     }
 
     /// Whether a machine is being replaced.
@@ -41,33 +41,33 @@ impl Storm {
     }
 
     /// Injects random faults until the given time.
-    pub async fn rage(self: &Arc<Self>, world: &Arc<World>, members: usize, until: u64) {
+    pub async fn inject_until(self: &Arc<Self>, world: &Arc<World>, members: usize, until: u64) {
         while now() < until {
             sleep(world.pause(100_000, 2_500_000)).await;
-            if self.under_way.load(Ordering::Relaxed) >= AT_ONCE_MAX || now() >= until {
+            if self.active.load(Ordering::Relaxed) >= CONCURRENT_FAULTS_MAX || now() >= until {
                 continue;
             }
             let fault = fault::drawn(world, members);
-            self.strike(world, fault, until);
+            self.start_fault(world, fault, until);
         }
     }
 
-    fn strike(self: &Arc<Self>, world: &Arc<World>, fault: fault::Fault, until: u64) {
+    fn start_fault(self: &Arc<Self>, world: &Arc<World>, fault: fault::Fault, until: u64) {
         let replaces = matches!(fault, fault::Fault::Replace(_));
         if replaces && self.is_replacing() {
             return;
         }
-        self.under_way.fetch_add(1, Ordering::Relaxed);
+        self.active.fetch_add(1, Ordering::Relaxed);
         self.begun.fetch_add(1, Ordering::Relaxed);
         self.replacing.fetch_add(usize::from(replaces), Ordering::Relaxed);
         world.log(format_args!("fault: {fault:?}"));
         let (storm, world) = (self.clone(), world.clone());
         spawn(async move {
             let lasts = storm.length(&world, until);
-            fault.happen(&world, lasts, until).await;
+            fault.inject(&world, lasts, until).await;
             world.log(format_args!("over: {fault:?}"));
             storm.replacing.fetch_sub(usize::from(replaces), Ordering::Relaxed);
-            storm.under_way.fetch_sub(1, Ordering::Relaxed);
+            storm.active.fetch_sub(1, Ordering::Relaxed);
         });
     }
 

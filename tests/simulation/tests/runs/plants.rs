@@ -38,7 +38,7 @@ fn a_read_that_asks_no_leader_is_found() {
 }
 
 #[test]
-fn an_agent_that_restarts_what_runs_is_found() {
+fn an_agent_that_restarts_running_programs_is_found() {
     // Earlier seeds find nothing and would take most of this file's time.
     is_found_among(13..23, "RestartsAll", None);
 }
@@ -49,12 +49,12 @@ fn a_key_that_is_used_before_every_keeper_has_it_is_found() {
 }
 
 #[test]
-fn a_repeated_change_of_keys_that_is_carried_out_again_is_found() {
+fn a_retried_transaction_that_executes_twice_is_found() {
     is_found_within(4, "Nameless", None);
 }
 
 #[test]
-fn a_write_under_a_token_that_is_over_is_found() {
+fn a_write_under_an_outdated_token_is_found() {
     is_found_within(4, "Unguarded", None);
 }
 
@@ -85,7 +85,7 @@ fn a_primary_that_stops_waiting_early_or_outlives_its_anchor_is_found() {
 /// Rules whose absence random faults rarely reveal, each with its plot and the first of eight seeds. Two more rules are
 /// tested only in tests/lease_model/seeded.rs, because here the agent masks them by releasing a package that it cannot
 /// start.
-const ARRANGED: [(&str, Plot, u64); 10] = [
+const SCRIPTED: [(&str, Plot, u64); 10] = [
     ("TwoClocksErr", Plot::Drift, 0),
     ("PromiseLapsed", Plot::Drift, 0),
     ("Fence", Plot::Dance, 0),
@@ -99,12 +99,12 @@ const ARRANGED: [(&str, Plot, u64); 10] = [
 ];
 
 #[test]
-fn a_lease_rule_that_is_dropped_is_found_by_the_plot_that_it_stands_against() {
+fn each_dropped_lease_rule_is_found_by_its_plot() {
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, std::num::NonZero::get) {
             scope.spawn(|| {
-                while let Some((rule, plot, first)) = ARRANGED.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
+                while let Some((rule, plot, first)) = SCRIPTED.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     is_found_among(*first..first + 8, rule, Some(*plot));
                 }
             });

@@ -27,7 +27,7 @@ fn all_hold(seeds: &[(u64, Option<Plot>)], tunes: bool) {
                         failed
                             .lock()
                             .unwrap()
-                            .push(format!("seed {seed}: {failure}\n  again: {}", options.again(*seed)));
+                            .push(format!("seed {seed}: {failure}\n  again: {}", options.replay_command(*seed)));
                     }
                 }
             });
@@ -45,7 +45,7 @@ fn a_fixed_set_of_seeds_and_each_plot_hold() {
 }
 
 #[test]
-fn whatever_the_lease_time_is_given_meanwhile() {
+fn invariants_hold_while_the_profile_changes() {
     all_hold(&(200..202).map(|seed| (seed, None)).collect::<Vec<_>>(), true);
 }
 
@@ -53,7 +53,7 @@ fn whatever_the_lease_time_is_given_meanwhile() {
 fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
     let options = Options { routine: true, ..Options::default() };
     for seed in 0..3 {
-        assert_eq!(run(seed, options).failure, None, "again: {}", options.again(seed));
+        assert_eq!(run(seed, options).failure, None, "again: {}", options.replay_command(seed));
     }
 }
 
@@ -62,7 +62,7 @@ fn a_replicated_database_keeps_every_acknowledged_write_and_recovers() {
     let options = Options { replicated: true, ..Options::default() };
     for seed in 0..2 {
         let outcome = run(seed, options);
-        assert_eq!(outcome.failure, None, "again: {}", options.again(seed));
+        assert_eq!(outcome.failure, None, "again: {}", options.replay_command(seed));
         assert!(outcome.faults > 0 && outcome.answered > 0, "seed {seed} tested nothing: {outcome:?}");
     }
 }
@@ -71,7 +71,7 @@ fn a_replicated_database_keeps_every_acknowledged_write_and_recovers() {
 fn the_reported_tolerance_holds_during_membership_changes() {
     let options = Options { tolerance: true, ..Options::default() };
     for seed in 0..12 {
-        assert_eq!(run(seed, options).failure, None, "again: {}", options.again(seed));
+        assert_eq!(run(seed, options).failure, None, "again: {}", options.replay_command(seed));
     }
 }
 
@@ -86,8 +86,12 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn a_seed_is_run_again_with_every_option_that_decides_what_happens() {
+fn replay_command_includes_the_options() {
     let options = Options { plant: Some(Plant::LostFsync), tunes: true, ..Options::default() };
-    assert!(options.again(7).ends_with(" --seeds 1 --first 7 --plant LostFsync --tunes --log"), "{}", options.again(7));
-    assert!(Options::default().again(8).ends_with(" --seeds 1 --first 8 --log"));
+    assert!(
+        options.replay_command(7).ends_with(" --seeds 1 --first 7 --plant LostFsync --tunes --log"),
+        "{}",
+        options.replay_command(7)
+    );
+    assert!(Options::default().replay_command(8).ends_with(" --seeds 1 --first 8 --log"));
 }

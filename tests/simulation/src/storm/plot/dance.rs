@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Trouble;
-use super::cast::{Absent, Wanted, assemble, hush, lease, until, until_so};
+use super::PlotError;
+use super::roles::{UnmetPrecondition, Wanted, assemble, block_streams, lease, until, until_true};
 use crate::machine::power::Part;
 use crate::world::{World, sleep};
 
@@ -24,44 +24,46 @@ pub enum Between {
 /// The timeout for a keeper to restart and commit its `VoterUp`.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(4);
 /// Enough time for an agent to send its state to a new keeper.
-const TOLD: Duration = Duration::from_millis(150);
+const ATTACH_DELAY: Duration = Duration::from_millis(150);
 
-pub async fn play(world: &Arc<World>, between: Between) -> Result<(), Trouble> {
-    let cast = assemble(world, Wanted::Anybody).await?;
-    let [first, second, witness] = &cast.others[..] else { return Err(Absent("three other voters").into()) };
-    let (owner, leader) = (&cast.owner, &cast.leader);
+pub async fn play(world: &Arc<World>, between: Between) -> Result<(), PlotError> {
+    let roles = assemble(world, Wanted::Anybody).await?;
+    let [first, second, witness] = &roles.others[..] else {
+        return Err(UnmetPrecondition("three other voters").into());
+    };
+    let (owner, leader) = (&roles.owner, &roles.leader);
     // In the worst case, the owner never learns that it lost the package.
     owner.freeze(Part::Agent);
-    world.net.deafen(owner.index, leader.index);
-    world.net.deafen(owner.index, first.index);
+    world.net.block_datagrams(owner.index, leader.index);
+    world.net.block_datagrams(owner.index, first.index);
     // The leader and the first voter agree to the expiry. The owner and the other two voters keep renewing the lease.
     sleep(lease(world, 1_200)).await;
-    let before = super::cast::state_at(leader).ok_or(Absent("the leader"))?;
+    let before = super::roles::state_at(leader).ok_or(UnmetPrecondition("the leader"))?;
     match between {
         Between::Nothing => {
-            world.net.deafen(owner.index, second.index);
+            world.net.block_datagrams(owner.index, second.index);
             sleep(world.pause(0, world.profile.ttl().0 * 300)).await;
         }
         Between::Restart => {
-            let node = first.node().ok_or(Absent("a voter"))?;
+            let node = first.node().ok_or(UnmetPrecondition("a voter"))?;
             let life = before.voter_lives.get(&node).copied();
             first.kill(world, Part::Keeper);
             until("the voter's new life", RESTARTS_WITHIN, leader, |s| s.voter_lives.get(&node).copied() != life)
                 .await?;
-            sleep(TOLD).await;
+            sleep(ATTACH_DELAY).await;
         }
         Between::MuteRestart => {
-            hush(world, first);
+            block_streams(world, first);
             first.kill(world, Part::Keeper);
             let listens = || first.keeper().is_some_and(|keeper| keeper.listens.load(Ordering::Relaxed));
-            until_so("the voter's new life", RESTARTS_WITHIN, listens).await?;
-            sleep(TOLD).await;
+            until_true("the voter's new life", RESTARTS_WITHIN, listens).await?;
+            sleep(ATTACH_DELAY).await;
         }
     }
-    world.net.undeafen(owner.index, first.index);
+    world.net.unblock_datagrams(owner.index, first.index);
     if between != Between::Nothing {
         sleep(lease(world, 300)).await;
-        world.net.deafen(owner.index, second.index);
+        world.net.block_datagrams(owner.index, second.index);
     }
     // The voters that now renew the lease learn of the expiry late.
     [first, witness].into_iter().for_each(|voter| voter.hold_link(true));

@@ -3,26 +3,26 @@
 
 use std::sync::Arc;
 
-use super::Trouble;
-use super::cast::{Wanted, assemble, lease};
+use super::PlotError;
+use super::roles::{Wanted, assemble, lease};
 use crate::check::live;
 use crate::machine::power::Part;
-use crate::storm::fault::{self, Way};
+use crate::storm::fault::{self, Direction};
 use crate::world::{World, sleep};
 
 /// Repeated, because a violation needs the whole takeover to fit within the few milliseconds of one clock's error.
 const TIMES: u32 = 3;
 
-pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {
+pub async fn play(world: &Arc<World>) -> Result<(), PlotError> {
     for _ in 0..TIMES {
         let owner = assemble(world, Wanted::Machine(0)).await?.owner;
         sleep(world.pause(0, 150_000)).await;
-        fault::isolate(world, owner.index, Way::Both);
+        fault::isolate(world, owner.index, Direction::Both);
         owner.freeze(Part::Both);
         sleep(lease(world, 1_500)).await;
         owner.thaw();
         fault::reconnect(world, owner.index);
-        live::wait(world).await.map_err(Trouble::Violation)?;
+        live::wait(world).await.map_err(PlotError::Violation)?;
     }
     Ok(())
 }

@@ -2,14 +2,14 @@
 //! particular rule, most of them in docs/internals/leases.md. A seed selects at most one plot, which runs before each
 //! storm.
 //!
-//! [`cast`] assigns the machines' roles. The other modules implement the plots.
+//! [`roles`] assigns the machines' roles. The other modules implement the plots.
 
-mod cast;
 mod dance;
 mod drift;
 mod rekeyed;
 mod released;
 mod replay;
+mod roles;
 mod shrink;
 mod stale;
 
@@ -24,7 +24,7 @@ use crate::run::Shape;
 use crate::world::World;
 use test_support::Random;
 
-use self::cast::Absent;
+use self::roles::UnmetPrecondition;
 
 /// A scripted fault sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,26 +116,26 @@ impl Plot {
         };
         match played {
             Ok(()) => Ok(()),
-            Err(Trouble::Absent(Absent(what))) => {
+            Err(PlotError::UnmetPrecondition(UnmetPrecondition(what))) => {
                 world.log(format_args!("{self} is not played to its end: {what}"));
                 Ok(())
             }
-            Err(Trouble::Violation(what)) => Err(what),
+            Err(PlotError::Violation(what)) => Err(what),
         }
     }
 }
 
 /// The reason why a plot ended early.
-enum Trouble {
+enum PlotError {
     /// A precondition was not met.
-    Absent(Absent),
+    UnmetPrecondition(UnmetPrecondition),
     /// An invariant was violated.
     Violation(String),
 }
 
-impl From<Absent> for Trouble {
-    fn from(absent: Absent) -> Self {
-        Self::Absent(absent)
+impl From<UnmetPrecondition> for PlotError {
+    fn from(absent: UnmetPrecondition) -> Self {
+        Self::UnmetPrecondition(absent)
     }
 }
 

@@ -4,22 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Trouble;
-use super::cast::{Cast, Wanted, acts_on, assemble, lease};
+use super::PlotError;
+use super::roles::{Roles, Wanted, acts_on, assemble, lease};
 use crate::machine::power::Part;
-use crate::storm::fault::{self, Way};
+use crate::storm::fault::{self, Direction};
 use crate::wire;
 use crate::world::{World, now, sleep};
 
 /// Added to ten ttls as the bound for a takeover (I4), to allow for keeper restarts and program starts.
-const BEYOND: Duration = Duration::from_secs(4);
+const TAKEOVER_MARGIN: Duration = Duration::from_secs(4);
 
 /// Cuts the owner off and replays its earlier renewals.
-pub async fn replays(world: &Arc<World>, voters_restart: bool) -> Result<(), Trouble> {
-    let cast = assemble(world, Wanted::Anybody).await?;
-    let owner = cast.owner.index;
-    fault::isolate(world, owner, Way::Both);
-    let voters: Vec<_> = cast.others.iter().chain([&cast.leader]).cloned().collect();
+pub async fn replays(world: &Arc<World>, voters_restart: bool) -> Result<(), PlotError> {
+    let roles = assemble(world, Wanted::Anybody).await?;
+    let owner = roles.owner.index;
+    fault::isolate(world, owner, Direction::Both);
+    let voters: Vec<_> = roles.others.iter().chain([&roles.leader]).cloned().collect();
     let heard = |to: usize| world.recording.renewals(owner, to);
     let heard: Vec<_> = voters.iter().map(|voter| (voter.clone(), heard(voter.index))).collect();
     if voters_restart {
@@ -31,31 +31,31 @@ pub async fn replays(world: &Arc<World>, voters_restart: bool) -> Result<(), Tro
             renewal.into_iter().for_each(|renewal| wire::arrive(world, voter, renewal));
         }
     };
-    taken_over(world, &cast, again).await
+    taken_over(world, &roles, again).await
 }
 
 /// The owner's keeper can send datagrams but not receive them.
-pub async fn deaf(world: &Arc<World>) -> Result<(), Trouble> {
+pub async fn deaf(world: &Arc<World>) -> Result<(), PlotError> {
     // The preferred node is assigned the package repeatedly for as long as it appears healthy.
-    let cast = assemble(world, Wanted::Preferred).await?;
-    let owner = cast.owner.index;
+    let roles = assemble(world, Wanted::Preferred).await?;
+    let owner = roles.owner.index;
     let others = world.machines().iter().filter(|other| other.index != owner);
-    others.for_each(|other| world.net.deafen(other.index, owner));
-    taken_over(world, &cast, |_| {}).await
+    others.for_each(|other| world.net.block_datagrams(other.index, owner));
+    taken_over(world, &roles, |_| {}).await
 }
 
 /// Waits until another machine runs the package, and calls `against` twice per ttl meanwhile.
-async fn taken_over(world: &World, cast: &Cast, against: impl Fn(usize)) -> Result<(), Trouble> {
-    let (begun, within) = (now(), lease(world, 10_000) + BEYOND);
+async fn taken_over(world: &World, roles: &Roles, against: impl Fn(usize)) -> Result<(), PlotError> {
+    let (begun, within) = (now(), lease(world, 10_000) + TAKEOVER_MARGIN);
     for nth in 0.. {
-        if acts_on(world, &cast.star, |machine| machine != cast.owner.index) {
+        if acts_on(world, &roles.subject, |machine| machine != roles.owner.index) {
             break;
         }
         if Duration::from_nanos(now() - begun) > within {
-            return Err(Trouble::Violation(format!(
+            return Err(PlotError::Violation(format!(
                 "I4 does not hold: {within:?} after n{} was lost, nobody runs '{}'",
-                cast.owner.index + 1,
-                cast.star
+                roles.owner.index + 1,
+                roles.subject
             )));
         }
         against(nth);

@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use pkgctl::engine::{Command, State};
 
-use super::Trouble;
-use super::cast::{Absent, Wanted, ask, assemble, deafen, lease, session_of, until};
+use super::PlotError;
+use super::roles::{UnmetPrecondition, Wanted, ask, assemble, block_datagrams, lease, session_of, until};
 use crate::machine::power::Part;
 use crate::world::{World, sleep};
 
 /// Enough time for the reachability query, in which a keeper waits one second for an unresponsive peer.
-const ASKED: Duration = Duration::from_millis(1_300);
+const REACH_QUERY_TIME: Duration = Duration::from_millis(1_300);
 /// The timeout for the new lease set to be committed.
 const CHANGES_WITHIN: Duration = Duration::from_secs(4);
 
-pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {
-    let cast = assemble(world, Wanted::Anybody).await?;
-    let [one, two, stays] = &cast.others[..] else { return Err(Absent("three other voters").into()) };
-    let (owner, leader) = (&cast.owner, &cast.leader);
+pub async fn play(world: &Arc<World>) -> Result<(), PlotError> {
+    let roles = assemble(world, Wanted::Anybody).await?;
+    let [one, two, stays] = &roles.others[..] else { return Err(UnmetPrecondition("three other voters").into()) };
+    let (owner, leader) = (&roles.owner, &roles.leader);
     // Freeze two agents, and let their keepers reach only the owner's. Their sessions expire, but they remain voters.
     for leaver in [one, two] {
         leaver.freeze(Part::Agent);
-        [leader, stays].into_iter().for_each(|other| deafen(world, leaver, other));
+        [leader, stays].into_iter().for_each(|other| block_datagrams(world, leaver, other));
     }
-    deafen(world, one, two);
+    block_datagrams(world, one, two);
     let gone = |s: &State| [one, two].into_iter().all(|leaver| session_of(s, leaver.node()).is_none());
     until("the end of two sessions", lease(world, 6_000), leader, gone).await?;
 
@@ -35,10 +35,10 @@ pub async fn play(world: &Arc<World>) -> Result<(), Trouble> {
     for leaver in [one, two] {
         ask(world, leader, Command::RemoveNode { node: leaver.name.clone() }).await;
     }
-    sleep(ASKED).await;
+    sleep(REACH_QUERY_TIME).await;
     owner.hold_link(true);
     sleep(world.pause(1_000, 10_000)).await;
-    [leader, stays].into_iter().for_each(|other| deafen(world, owner, other));
+    [leader, stays].into_iter().for_each(|other| block_datagrams(world, owner, other));
     stays.hold_link(false);
     let staying: BTreeSet<_> = [owner, leader, stays].into_iter().filter_map(|machine| machine.node()).collect();
     let changed = |s: &State| s.lease_sets.values().next_back() == Some(&staying);

@@ -47,7 +47,7 @@ fn a_lost_write_is_found() {
 }
 
 #[test]
-fn a_value_from_nowhere_is_found() {
+fn a_value_that_was_never_written_is_found() {
     let history = History::default();
     read(&history, (0, 1), 7, 99);
     assert!(check(&history, 7, 99).is_err());

@@ -2,12 +2,12 @@
 //! version.
 
 use super::machine::{Group, Machine};
-use crate::import::draft::{ImportOutcome, Imported, name_of};
+use crate::import::draft::{ImportOutcome, Imported, sanitize_name};
 
 /// Notes how a later file differs from the file from which the package was generated.
 pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), imported: &mut Imported) {
-    let ((made_of, first), (machine, group)) = (first, later);
-    let package = format!("{}.toml", name_of(&first.name));
+    let ((first_machine, first), (machine, group)) = (first, later);
+    let package = format!("{}.toml", sanitize_name(&first.name));
     let file = machine.file.as_str();
     for (instance, address) in group.addresses() {
         let at = (file, instance.line);
@@ -18,8 +18,10 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
             }
             Some((_, known)) => {
                 if (&address.text, &address.label) != (&known.text, &known.label) {
-                    let why =
-                        format!("its prefix or label differs in {}, from which {package} was generated", made_of.file);
+                    let why = format!(
+                        "its prefix or label differs in {}, from which {package} was generated",
+                        first_machine.file
+                    );
                     imported.note(at, ImportOutcome::Differs, &address.text, why);
                 }
                 if let (Some(device), Some(known)) = (&address.device, &known.device)
@@ -28,14 +30,14 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
                     let why = format!(
                         "the interface is {known} in {}, but `device` must be the same on all nodes: remove `device` \
                          from {package}, so that each node uses its interface on that subnet",
-                        made_of.file
+                        first_machine.file
                     );
                     imported.note(at, ImportOutcome::ToFillIn, &format!("interface {device}"), why);
                 }
             }
         }
     }
-    let other = format!("this is different or missing in {}, from which {package} was generated", made_of.file);
+    let other = format!("this is different or missing in {}, from which {package} was generated", first_machine.file);
     for tracked in &group.tracked {
         if !first.tracked.iter().any(|known| known.is_same(tracked)) {
             let at = (file, tracked.line);

@@ -14,7 +14,7 @@ use crate::world::{World, now, sleep};
 
 /// A precondition of a plot was not met.
 #[derive(Debug)]
-pub struct Absent(pub &'static str);
+pub struct UnmetPrecondition(pub &'static str);
 
 /// The machine that must own the package under test.
 #[derive(Clone, Copy, Debug)]
@@ -27,9 +27,9 @@ pub enum Wanted {
 }
 
 /// The machines of a plot, by role.
-pub struct Cast {
+pub struct Roles {
     /// The package under test, which every member can run.
-    pub star: PackageName,
+    pub subject: PackageName,
     /// The package's owner, which is not the leader.
     pub owner: Arc<Machine>,
     pub leader: Arc<Machine>,
@@ -38,24 +38,24 @@ pub struct Cast {
 }
 
 const ATTEMPTS_MAX: u32 = 12;
-const LOOK: Duration = Duration::from_millis(1);
+const POLL: Duration = Duration::from_millis(1);
 
 /// Assigns the roles, moving the package and transferring leadership if necessary.
-pub async fn assemble(world: &Arc<World>, wanted: Wanted) -> Result<Cast, Absent> {
-    let star = PackageName::new("p1").map_err(|_| Absent("a name"))?;
+pub async fn assemble(world: &Arc<World>, wanted: Wanted) -> Result<Roles, UnmetPrecondition> {
+    let subject = PackageName::new("p1").map_err(|_| UnmetPrecondition("a name"))?;
     for _ in 0..ATTEMPTS_MAX {
-        if let Some(cast) = attempt(world, &star, wanted).await {
-            return Ok(cast);
+        if let Some(roles) = attempt(world, &subject, wanted).await {
+            return Ok(roles);
         }
         sleep(Duration::from_millis(700)).await;
     }
-    Err(Absent("an owner that does not lead"))
+    Err(UnmetPrecondition("an owner that does not lead"))
 }
 
-async fn attempt(world: &Arc<World>, star: &PackageName, wanted: Wanted) -> Option<Cast> {
+async fn attempt(world: &Arc<World>, subject: &PackageName, wanted: Wanted) -> Option<Roles> {
     let leader = leader(world)?;
     let state = state_at(&leader)?;
-    let entry = state.packages.get(star)?;
+    let entry = state.packages.get(subject)?;
     let owner = world.machine_of(entry.owner.as_ref()?.node)?.clone();
     let preferred = entry.definition.nodes.first();
     let fits = match wanted {
@@ -64,14 +64,14 @@ async fn attempt(world: &Arc<World>, star: &PackageName, wanted: Wanted) -> Opti
         Wanted::Machine(index) => world.machines().get(index),
     };
     if let Some(fit) = fits.filter(|fit| fit.index != owner.index) {
-        move_to(world, &leader, star, fit).await;
+        move_to(world, &leader, subject, fit).await;
         return None;
     }
     if leader.index == owner.index {
         fault::transfer(world).await;
         return None;
     }
-    if !acts_on(world, star, |machine| machine == owner.index) {
+    if !acts_on(world, subject, |machine| machine == owner.index) {
         return None;
     }
     let apart = |machine: &&Arc<Machine>| machine.index != owner.index && machine.index != leader.index;
@@ -79,7 +79,7 @@ async fn attempt(world: &Arc<World>, star: &PackageName, wanted: Wanted) -> Opti
     let mut others: Vec<Arc<Machine>> = members.filter(apart).cloned().collect();
     let drawn = world.chance().index(others.len().max(1));
     others.rotate_left(drawn);
-    Some(Cast { star: star.clone(), owner, leader, others })
+    Some(Roles { subject: subject.clone(), owner, leader, others })
 }
 
 /// An operator moves a package.
@@ -113,9 +113,9 @@ pub fn state_at(machine: &Machine) -> Option<Arc<State>> {
 }
 
 /// Whether both resources of the package are active on a machine that satisfies the predicate.
-pub fn acts_on(world: &World, package: &PackageName, such: impl Fn(usize) -> bool) -> bool {
+pub fn acts_on(world: &World, package: &PackageName, is_wanted: impl Fn(usize) -> bool) -> bool {
     let acts = world.acts.now(now());
-    acts.values().filter(|act| act.package == *package && such(act.machine)).count() >= 2
+    acts.values().filter(|act| act.package == *package && is_wanted(act.machine)).count() >= 2
 }
 
 /// The live session of a node.
@@ -128,19 +128,23 @@ pub async fn until(
     what: &'static str,
     within: Duration,
     at: &Machine,
-    so: impl Fn(&State) -> bool,
-) -> Result<(), Absent> {
-    until_so(what, within, || state_at(at).is_some_and(|state| so(&state))).await
+    condition: impl Fn(&State) -> bool,
+) -> Result<(), UnmetPrecondition> {
+    until_true(what, within, || state_at(at).is_some_and(|state| condition(&state))).await
 }
 
 /// Waits until a condition holds.
-pub async fn until_so(what: &'static str, within: Duration, so: impl Fn() -> bool) -> Result<(), Absent> {
+pub async fn until_true(
+    what: &'static str,
+    within: Duration,
+    condition: impl Fn() -> bool,
+) -> Result<(), UnmetPrecondition> {
     let end = now() + u64::try_from(within.as_nanos()).unwrap_or(u64::MAX);
-    while !so() {
+    while !condition() {
         if now() > end {
-            return Err(Absent(what));
+            return Err(UnmetPrecondition(what));
         }
-        sleep(LOOK).await;
+        sleep(POLL).await;
     }
     Ok(())
 }
@@ -151,12 +155,12 @@ pub fn lease(world: &World, permille: u64) -> Duration {
 }
 
 /// Drops datagrams between two machines in both directions.
-pub fn deafen(world: &World, one: &Machine, other: &Machine) {
-    world.net.deafen(one.index, other.index);
-    world.net.deafen(other.index, one.index);
+pub fn block_datagrams(world: &World, one: &Machine, other: &Machine) {
+    world.net.block_datagrams(one.index, other.index);
+    world.net.block_datagrams(other.index, one.index);
 }
 
 /// Blocks streams between a machine and all others.
-pub fn hush(world: &World, machine: &Machine) {
-    world.net.hush_all(machine.index, world.machines().len());
+pub fn block_streams(world: &World, machine: &Machine) {
+    world.net.block_all_streams(machine.index, world.machines().len());
 }
