@@ -69,12 +69,12 @@ pub fn read_lives(path: &Path) -> Result<Vec<Life>> {
 }
 
 /// Records the heartbeats of one program.
-pub(super) struct Pen {
+pub(super) struct HeartbeatWriter {
     map: Map,
     base: usize,
 }
 
-impl Pen {
+impl HeartbeatWriter {
     /// Registers a new incarnation in the map at `path`.
     pub(super) fn begin(path: &Path, node: &str, token: u64) -> Result<Self> {
         if node.len() > MAX_NAME_BYTES {
@@ -182,11 +182,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_by_several_pens_is_read_back_life_by_life() {
+    fn heartbeats_are_read_back_per_incarnation() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("beats");
         create(&path).unwrap();
-        let (one, two) = (Pen::begin(&path, "n1", 7).unwrap(), Pen::begin(&path, "a-longer-name", 9).unwrap());
+        let (one, two) = (
+            HeartbeatWriter::begin(&path, "n1", 7).unwrap(),
+            HeartbeatWriter::begin(&path, "a-longer-name", 9).unwrap(),
+        );
         one.beat(Moment(10));
         two.beat(Moment(11));
         one.beat(Moment(12));
@@ -199,13 +202,13 @@ mod tests {
     }
 
     #[test]
-    fn a_full_ring_forgets_its_oldest_beats_and_says_how_many() {
+    fn full_ring_drops_and_counts_its_oldest_heartbeats() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("beats");
         create(&path).unwrap();
-        let pen = Pen::begin(&path, "n1", 1).unwrap();
+        let writer = HeartbeatWriter::begin(&path, "n1", 1).unwrap();
         let written = RING as u64 + 100;
-        (0..written).for_each(|beat| pen.beat(Moment(beat)));
+        (0..written).for_each(|beat| writer.beat(Moment(beat)));
         let life = read_lives(&path).unwrap().remove(0);
         assert_eq!(life.forgotten, 101);
         assert_eq!(life.beats.first(), Some(&Moment(101)));
@@ -215,6 +218,6 @@ mod tests {
     #[test]
     fn another_file_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        assert!(Pen::begin(file.path(), "n1", 1).is_err());
+        assert!(HeartbeatWriter::begin(file.path(), "n1", 1).is_err());
     }
 }

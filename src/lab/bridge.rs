@@ -2,8 +2,8 @@
 
 use std::io::{Error, Result};
 
-use super::cut::Wrong;
-use super::line::Line;
+use super::cut::LinkFaults;
+use super::line::DelayLine;
 use super::spec::Wiring;
 use super::{cut, link};
 
@@ -21,7 +21,7 @@ pub(super) fn build() -> Result<()> {
 
 /// Connects the network namespace of process `pid` to the bridge. A node with added latency gets two veth pairs with a
 /// delay line between them.
-pub(super) fn plug(wiring: &Wiring, pid: i32) -> Result<Option<Line>> {
+pub(super) fn plug(wiring: &Wiring, pid: i32) -> Result<Option<DelayLine>> {
     if wiring.delay.is_zero() {
         link::add_cable(&wiring.port, Some(BRIDGE), DEVICE, wiring.mac, pid)?;
         link::set_up(&wiring.port, true)?;
@@ -32,7 +32,7 @@ pub(super) fn plug(wiring: &Wiring, pid: i32) -> Result<Option<Line>> {
     link::add_cable(&wiring.port, Some(BRIDGE), &near, [0x02, 0x78, 0, 0, 0, wiring.mac[5]], own)?;
     link::add_cable(&far, None, DEVICE, wiring.mac, pid)?;
     [&wiring.port, &near, &far].into_iter().try_for_each(|end| link::set_up(end, true))?;
-    Line::lay([&near, &far], wiring.delay).map(Some)
+    DelayLine::start([&near, &far], wiring.delay).map(Some)
 }
 
 /// The names of the interfaces at both ends of the delay line.
@@ -41,7 +41,7 @@ fn ends(wiring: &Wiring) -> [String; 2] {
 }
 
 /// Takes the bridge port down, which stops all traffic to and from the node.
-pub(super) fn darken(wiring: &Wiring) -> Result<()> {
+pub(super) fn take_port_down(wiring: &Wiring) -> Result<()> {
     link::set_up(&wiring.port, false)
 }
 
@@ -55,6 +55,6 @@ pub(super) fn unplug(wiring: &Wiring) -> Result<()> {
 }
 
 /// Replaces the faults on a node's link.
-pub(super) fn change(wiring: &Wiring, from: &Wrong, to: &Wrong) -> Result<()> {
+pub(super) fn change(wiring: &Wiring, from: &LinkFaults, to: &LinkFaults) -> Result<()> {
     cut::change(&wiring.port, from, to)
 }

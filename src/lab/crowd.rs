@@ -156,12 +156,12 @@ impl<'l> Crowd<'l> {
             stream,
             "{method} {path} HTTP/1.0\r\nHost: pkgctl\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
         )?;
-        let mut said = String::new();
-        stream.read_to_string(&mut said)?;
-        let (head, answer) = said.split_once("\r\n\r\n").unwrap_or((&said, ""));
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        let (head, answer) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
         match head.split(' ').nth(1) {
             Some("200") => Ok(answer.to_owned()),
-            _ => Err(Error::other(format!("{method} {path} on {node}: {said}"))),
+            _ => Err(Error::other(format!("{method} {path} on {node}: {response}"))),
         }
     }
 

@@ -31,7 +31,7 @@ const SOURCE: u32 = 6;
 
 /// The faults on a port: a [`super::order::Cable`] with node names resolved to MAC addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Wrong {
+pub(super) struct LinkFaults {
     pub(super) cut: Option<Direction>,
     pub(super) loss_percent: u8,
     pub(super) apart_from: Vec<[u8; 6]>,
@@ -44,20 +44,20 @@ pub(super) fn prepare() -> Result<()> {
 }
 
 /// Moves `port` from one state to another in one transaction, so that no packet slips through between.
-pub(super) fn change(port: &str, from: &Wrong, to: &Wrong) -> Result<()> {
+pub(super) fn change(port: &str, from: &LinkFaults, to: &LinkFaults) -> Result<()> {
     let mut steps = Vec::new();
     for hook in [DevHookNumber::Ingress, DevHookNumber::Egress] {
-        let (old, new) = (way(from, hook), way(to, hook));
+        let (old, new) = (hook_chain(from, hook), hook_chain(to, hook));
         if old == new {
             continue;
         }
         if old.is_some() {
             steps.push((NfTablesMessage::DeleteChain(named(port, hook)), 0));
         }
-        if let Some(way) = new {
-            steps.push((NfTablesMessage::NewChain(chain(port, hook, way.policy)), NLM_F_CREATE));
+        if let Some(hook_chain) = new {
+            steps.push((NfTablesMessage::NewChain(chain(port, hook, hook_chain.policy)), NLM_F_CREATE));
             let rule = |expressions| NfTablesMessage::NewRule(rule(port, hook, expressions));
-            steps.extend(way.rules.into_iter().map(|drop| (rule(drop), NLM_F_CREATE | NLM_F_APPEND)));
+            steps.extend(hook_chain.rules.into_iter().map(|drop| (rule(drop), NLM_F_CREATE | NLM_F_APPEND)));
         }
     }
     if steps.is_empty() { Ok(()) } else { batch(steps) }
@@ -65,30 +65,30 @@ pub(super) fn change(port: &str, from: &Wrong, to: &Wrong) -> Result<()> {
 
 /// The chain on one hook of a port.
 #[derive(PartialEq)]
-struct Way {
+struct HookChain {
     policy: u32,
     rules: Vec<Vec<Expression>>,
 }
 
 /// The chain needed on one hook of the bridge port; `None` if that direction has no faults.
-fn way(wrong: &Wrong, hook: DevHookNumber) -> Option<Way> {
+fn hook_chain(faults: &LinkFaults, hook: DevHookNumber) -> Option<HookChain> {
     let sending = hook == DevHookNumber::Ingress;
-    let closed = match wrong.cut {
+    let closed = match faults.cut {
         None => false,
         Some(Direction::Both) => true,
         Some(Direction::In) => !sending,
         Some(Direction::Out) => sending,
     };
     if closed {
-        return Some(Way { policy: POLICY_DROP, rules: Vec::new() });
+        return Some(HookChain { policy: POLICY_DROP, rules: Vec::new() });
     }
     let drop = |matches: [Expression; 2]| matches.into_iter().chain([judge(&Judgement::Drop)]).collect::<Vec<_>>();
     let far = if sending { DESTINATION } else { SOURCE };
-    let mut rules: Vec<_> = wrong.apart_from.iter().map(|mac| drop(payload_is(Base::Link, far, mac))).collect();
-    if wrong.loss_percent > 0 {
-        rules.push(drop(by_chance(wrong.loss_percent)));
+    let mut rules: Vec<_> = faults.apart_from.iter().map(|mac| drop(payload_is(Base::Link, far, mac))).collect();
+    if faults.loss_percent > 0 {
+        rules.push(drop(by_chance(faults.loss_percent)));
     }
-    (!rules.is_empty()).then_some(Way { policy: POLICY_ACCEPT, rules })
+    (!rules.is_empty()).then_some(HookChain { policy: POLICY_ACCEPT, rules })
 }
 
 fn name(port: &str, hook: DevHookNumber) -> String {

@@ -22,8 +22,8 @@ impl SharedDisk {
     /// Fails without root, mkfs.ext4 or losetup.
     pub fn make(image: &Path) -> io::Result<Self> {
         File::create(image)?.set_len(SIZE_BYTES)?;
-        said(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(image))?;
-        let device = said(Command::new("losetup").args(["--find", "--show"]).arg(image))?;
+        output_of(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(image))?;
+        let device = output_of(Command::new("losetup").args(["--find", "--show"]).arg(image))?;
         Ok(Self { device: device.trim().to_owned(), image: image.to_path_buf() })
     }
 
@@ -35,12 +35,12 @@ impl SharedDisk {
 
 impl Drop for SharedDisk {
     fn drop(&mut self) {
-        let _ = said(Command::new("losetup").args(["--detach", &self.device]));
+        let _ = output_of(Command::new("losetup").args(["--detach", &self.device]));
         let _ = std::fs::remove_file(&self.image);
     }
 }
 
-fn said(command: &mut Command) -> io::Result<String> {
+fn output_of(command: &mut Command) -> io::Result<String> {
     let name = command.get_program().display().to_string();
     let named = |why: String| io::Error::other(format!("{name}: {why}"));
     let output = command.output().map_err(|e| named(e.to_string()))?;

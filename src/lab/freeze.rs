@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::front::{Lab, LabError};
+use super::handle::{Lab, LabError};
 use super::moment::{Moment, wait_until};
 use super::process::NodeProcess;
 

@@ -21,21 +21,21 @@ const FRAME_BYTES: usize = 1 << 17;
 const PACKET_VNET_HDR: i32 = 15;
 const PACKET_IGNORE_OUTGOING: i32 = 23;
 /// Maximum number of frames in flight in both directions together. Further frames are dropped.
-const UNDER_WAY_MAX: usize = 4096;
+const IN_FLIGHT_MAX: usize = 4096;
 
 /// The forwarding process, which is killed on drop.
-pub(super) struct Line(Child);
+pub(super) struct DelayLine(Child);
 
-impl Line {
+impl DelayLine {
     /// Starts forwarding between two interfaces that are up in this network namespace.
-    pub(super) fn lay(ends: [&str; 2], delay: Duration) -> io::Result<Self> {
+    pub(super) fn start(ends: [&str; 2], delay: Duration) -> io::Result<Self> {
         let mut command = Command::new("/proc/self/exe");
         command.arg("lab-line").args(ends).arg(delay.as_millis().to_string()).stdin(Stdio::null());
         command.spawn().map(Self)
     }
 }
 
-impl Drop for Line {
+impl Drop for DelayLine {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -46,7 +46,7 @@ impl Drop for Line {
 pub fn main(args: &[String]) -> ExitCode {
     let [one, other, delay] = args else { return ExitCode::from(2) };
     let Ok(delay) = delay.parse().map(Duration::from_millis) else { return ExitCode::from(2) };
-    match carry([one, other], delay) {
+    match forward([one, other], delay) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
             eprintln!("lab-line: {e}");
@@ -55,19 +55,19 @@ pub fn main(args: &[String]) -> ExitCode {
     }
 }
 
-fn carry(ends: [&str; 2], delay: Duration) -> io::Result<()> {
+fn forward(ends: [&str; 2], delay: Duration) -> io::Result<()> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
     let ends = [open(ends[0])?, open(ends[1])?];
-    let mut under_way: VecDeque<(Moment, usize, Vec<u8>)> = VecDeque::new();
+    let mut in_flight: VecDeque<(Moment, usize, Vec<u8>)> = VecDeque::new();
     let mut buffer = vec![0; FRAME_BYTES];
     loop {
-        while under_way.front().is_some_and(|(came, ..)| Moment::now().since(*came) >= delay) {
-            if let Some((_, to, frame)) = under_way.pop_front() {
+        while in_flight.front().is_some_and(|(came, ..)| Moment::now().since(*came) >= delay) {
+            if let Some((_, to, frame)) = in_flight.pop_front() {
                 // A frame that cannot be sent is dropped.
                 let _ = nix::unistd::write(&ends[to], &frame);
             }
         }
-        let next = under_way.front().map(|(came, ..)| delay.saturating_sub(Moment::now().since(*came)));
+        let next = in_flight.front().map(|(came, ..)| delay.saturating_sub(Moment::now().since(*came)));
         // Round up, because waking early would busy-loop.
         let timeout = next.map(|left| PollTimeout::try_from(left + Duration::from_millis(1)));
         let mut fds = ends.each_ref().map(|end| PollFd::new(end.as_fd(), PollFlags::POLLIN));
@@ -75,8 +75,8 @@ fn carry(ends: [&str; 2], delay: Duration) -> io::Result<()> {
         for (from, end) in ends.iter().enumerate() {
             loop {
                 match nix::unistd::read(end, &mut buffer).map_err(io::Error::from) {
-                    Ok(length) if under_way.len() < UNDER_WAY_MAX => {
-                        under_way.push_back((Moment::now(), 1 - from, buffer[..length].to_vec()));
+                    Ok(length) if in_flight.len() < IN_FLIGHT_MAX => {
+                        in_flight.push_back((Moment::now(), 1 - from, buffer[..length].to_vec()));
                     }
                     Ok(_) => {}
                     Err(e) if e.kind() == ErrorKind::Interrupted => {}

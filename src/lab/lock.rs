@@ -12,28 +12,28 @@ use nix::fcntl::{Flock, FlockArg};
 /// Not in TMPDIR: it must be one file for all users of the machine.
 const LOCK: &str = "/tmp/pkgctl-lab.lock";
 /// Held by the next lab in line, so that shared holders cannot starve an exclusive one.
-const DOOR: &str = "/tmp/pkgctl-lab.door";
+const QUEUE_LOCK: &str = "/tmp/pkgctl-lab.door";
 
 /// Acquires the lab lock, exclusively if `is_alone`. Before each wait, calls `waiting` with a description of the
 /// holder.
 ///
 /// The lock is released when the result is dropped or the process exits.
 pub(super) fn acquire(is_alone: bool, waiting: impl Fn(&str) -> Result<()>) -> Result<Flock<File>> {
-    let (at_once, blocking) = match is_alone {
+    let (nonblocking, blocking) = match is_alone {
         true => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
         false => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
     };
-    let _door = match Flock::lock(open(Path::new(DOOR))?, FlockArg::LockExclusiveNonblock) {
-        Ok(door) => door,
-        Err((door, Errno::EWOULDBLOCK)) => {
+    let _queue_lock = match Flock::lock(open(Path::new(QUEUE_LOCK))?, FlockArg::LockExclusiveNonblock) {
+        Ok(queue_lock) => queue_lock,
+        Err((queue_lock, Errno::EWOULDBLOCK)) => {
             // The caller treats a long wait that is not reported as a hang.
             waiting("others are queued")?;
-            wait_for(door, FlockArg::LockExclusive)?
+            wait_for(queue_lock, FlockArg::LockExclusive)?
         }
         Err((_, errno)) => return Err(errno.into()),
     };
     let file = open(Path::new(LOCK))?;
-    let mut lock = match Flock::lock(file, at_once) {
+    let mut lock = match Flock::lock(file, nonblocking) {
         Ok(lock) => lock,
         Err((mut file, Errno::EWOULDBLOCK)) => {
             let mut holder = String::new();

@@ -17,7 +17,7 @@ use crate::host::clock::wall_now;
 pub struct Moment(pub u64);
 
 /// Polling interval of [`wait_until`].
-const LOOK_EVERY_MS: u16 = 2;
+const POLL_INTERVAL_MS: u16 = 2;
 
 impl Moment {
     pub fn now() -> Self {
@@ -58,6 +58,6 @@ pub fn wait_until<T>(limit: Duration, mut condition: impl FnMut() -> Option<T>) 
             return None;
         }
         // An empty poll serves as a sleep. A signal merely shortens it.
-        let _ = poll(&mut [], PollTimeout::from(LOOK_EVERY_MS));
+        let _ = poll(&mut [], PollTimeout::from(POLL_INTERVAL_MS));
     }
 }

@@ -13,9 +13,9 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, execv};
 
 use super::bridge;
-use super::cut::Wrong;
+use super::cut::LinkFaults;
 use super::init::{InitReport, InitSpec};
-use super::line::Line;
+use super::line::DelayLine;
 use super::order::{TestbedNode, receive, send};
 use super::process::Handle;
 use crate::host::loopback_demo::INIT_ARGUMENTS;
@@ -33,7 +33,7 @@ const MACHINE: i32 =
 pub(super) struct Running {
     init: Handle,
     /// The delay line of a node with added latency.
-    line: Option<Line>,
+    line: Option<DelayLine>,
     is_loopback: bool,
 }
 
@@ -64,22 +64,22 @@ pub(super) fn power_on(node: &TestbedNode, command: Vec<String>, is_loopback: bo
     match up {
         Ok(()) => Ok(running),
         Err(e) => {
-            let _ = power_off(node, running, &Wrong::default());
+            let _ = power_off(node, running, &LinkFaults::default());
             Err(e)
         }
     }
 }
 
 /// Simulates a power failure: blocks the node's traffic, then kills its processes, then deletes its link.
-pub(super) fn power_off(node: &TestbedNode, running: Running, wrong: &Wrong) -> Result<()> {
+pub(super) fn power_off(node: &TestbedNode, running: Running, faults: &LinkFaults) -> Result<()> {
     if running.is_loopback {
         return end_init(&running);
     }
-    let dark = bridge::darken(&node.wiring);
+    let port_down = bridge::take_port_down(&node.wiring);
     end_init(&running)?;
-    bridge::change(&node.wiring, wrong, &Wrong::default())?;
+    bridge::change(&node.wiring, faults, &LinkFaults::default())?;
     bridge::unplug(&node.wiring)?;
-    dark
+    port_down
 }
 
 /// The signal that ends an init and its node. Without a PID namespace, init has to kill the other processes itself.

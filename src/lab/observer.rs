@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::front::{Lab, LabError};
+use super::handle::{Lab, LabError};
 use super::moment::Moment;
 use super::probe::PROBE_EVERY;
 use super::spec::CLIENT;

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_is_found_with_its_arguments_and_the_start_time_tells_it_from_a_later_one() {
+    fn own_process_is_read_and_start_time_detects_pid_reuse() {
         let me = read(std::process::id().cast_signed()).unwrap();
         assert_eq!(me.argv, std::env::args().collect::<Vec<_>>());
         let later = NodeProcess { started: me.started + 1, ..me.clone() };
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn ours_are_agent_keeper_and_leash_and_neither_the_program_nor_the_lab() {
+    fn system_under_test_excludes_programs_and_lab_processes() {
         assert!(process(&["/x/pkgctl", "agent"]).is_ours());
         assert!(process(&["pkgctl", "leash", "3"]).is_ours());
         assert!(!process(&["/x/pkgctl", "demo-program"]).is_ours());

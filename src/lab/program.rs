@@ -15,7 +15,7 @@ use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use serde::{Deserialize, Serialize};
 
-use super::beats::Pen;
+use super::beats::HeartbeatWriter;
 use super::moment::Moment;
 
 /// The heartbeat interval.
@@ -101,14 +101,15 @@ fn serve(arguments: &Arguments) -> Result<std::convert::Infallible> {
 
 /// Records one heartbeat immediately, and the rest from a dedicated thread that a stuck client cannot delay.
 fn start_beating(map: &Path, node: &str, token: u64) -> Result<()> {
-    let pen = Pen::begin(map, node, token).map_err(|e| Error::other(format!("{}: {e}", map.display())))?;
-    pen.beat(Moment::now());
+    let writer =
+        HeartbeatWriter::begin(map, node, token).map_err(|e| Error::other(format!("{}: {e}", map.display())))?;
+    writer.beat(Moment::now());
     let tick = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?;
     tick.set(Expiration::Interval(TimeSpec::from_duration(BEAT_EVERY)), TimerSetTimeFlags::empty())?;
     thread::Builder::new().name("beats".to_owned()).spawn(move || {
         // Ticks missed during a pause produce a single heartbeat after it.
         while tick.wait().is_ok() {
-            pen.beat(Moment::now());
+            writer.beat(Moment::now());
         }
     })?;
     Ok(())

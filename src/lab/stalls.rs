@@ -9,18 +9,18 @@ use super::Moment;
 use crate::host::stalls::{CoreWatch, TICK};
 
 /// A stall this long can hold up a renewal (a slice of the lease is 600 ms), or two voters that respond in turn.
-const BEARABLE: Duration = Duration::from_millis(200);
+const STALL_THRESHOLD: Duration = Duration::from_millis(200);
 
 /// Monitors every core until dropped. The monitoring threads have a higher priority than keepers and leashes, which
 /// therefore cannot delay them. If the kernel denies that priority, a busy core counts as stalled.
 pub struct Stalls {
-    found: Arc<Found>,
+    found: Arc<StallLog>,
     _watch: Option<CoreWatch>,
 }
 
 impl Stalls {
     pub fn watch() -> Self {
-        let found = Arc::<Found>::default();
+        let found = Arc::<StallLog>::default();
         let slept = found.clone();
         let watch = CoreWatch::begin(Moment::now, move |from, to| slept.slept(from..to));
         Self { found, _watch: Some(watch) }
@@ -42,18 +42,18 @@ impl Stalls {
     }
 }
 
-/// The intervals in which a core was late by more than [`BEARABLE`].
+/// The intervals in which a core was late by more than [`STALL_THRESHOLD`].
 #[derive(Default)]
-struct Found(Mutex<Vec<Range<Moment>>>);
+struct StallLog(Mutex<Vec<Range<Moment>>>);
 
-impl Found {
+impl StallLog {
     fn all(&self) -> MutexGuard<'_, Vec<Range<Moment>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the interval between two wakeups of a monitoring thread, if it is a stall.
     fn slept(&self, time: Range<Moment>) {
-        if time.end.since(time.start) > BEARABLE + TICK {
+        if time.end.since(time.start) > STALL_THRESHOLD + TICK {
             self.all().push(time);
         }
     }
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_was_late_for_too_long_is_found_in_that_time_and_told_once() {
+    fn long_stall_is_recorded_and_reported_once() {
         let stalls = Stalls { found: Arc::default(), _watch: None };
         stalls.found.slept(at(1000)..at(1200));
         assert!(!stalls.met(&(at(0)..at(9000))), "late, but bearably");

@@ -16,7 +16,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sys::prctl;
 use nix::unistd::setsid;
 
-use super::cut::Wrong;
+use super::cut::LinkFaults;
 use super::moment::Moment;
 use super::node::Running;
 use super::order::{Cable, Order, TestbedNode, TestbedResponse, TestbedSpec, receive, send};
@@ -79,7 +79,7 @@ fn prepare(spec: &TestbedSpec) -> std::result::Result<bool, String> {
     }
     let privileged = userns::isolate()?;
     for (dir, bytes) in &spec.small {
-        make_small(dir, *bytes)
+        mount_size_limited(dir, *bytes)
             .map_err(|e| format!("cannot mount a size-limited filesystem at {} ({e})", dir.display()))?;
     }
     bridge::build().map_err(|e| {
@@ -92,7 +92,7 @@ fn prepare(spec: &TestbedSpec) -> std::result::Result<bool, String> {
 }
 
 /// Mounts a size-limited tmpfs, which all nodes inherit and which survives power-off.
-fn make_small(dir: &Path, bytes: u64) -> Result<()> {
+fn mount_size_limited(dir: &Path, bytes: u64) -> Result<()> {
     fs::create_dir_all(dir)?;
     // The agent refuses a directory that other users can read.
     let options = format!("size={bytes},mode=700");
@@ -107,7 +107,7 @@ fn realtime() -> bool {
 struct Testbed {
     nodes: BTreeMap<String, TestbedNode>,
     running: BTreeMap<String, Running>,
-    cables: BTreeMap<String, Wrong>,
+    cables: BTreeMap<String, LinkFaults>,
     is_loopback: bool,
 }
 
@@ -119,13 +119,13 @@ impl Testbed {
 
     fn serve(&mut self, socket: &UnixStream, orders: &mut BufReader<UnixStream>) -> Result<()> {
         while let Some(order) = receive::<Order>(&mut *orders)? {
-            let answer = self.obey(order).unwrap_or_else(|reason| TestbedResponse::Failed { reason });
+            let answer = self.execute(order).unwrap_or_else(|reason| TestbedResponse::Failed { reason });
             send(socket, &answer)?;
         }
         Ok(())
     }
 
-    fn obey(&mut self, order: Order) -> std::result::Result<TestbedResponse, String> {
+    fn execute(&mut self, order: Order) -> std::result::Result<TestbedResponse, String> {
         match order {
             Order::PowerOn { node, command } => self.power_on(&node, command),
             Order::PowerOff { node } => self.power_off(&node),
@@ -168,15 +168,15 @@ impl Testbed {
         }
         let at = Moment::now();
         let apart = cable.apart_from.iter().map(|other| self.node(other).map(|other| other.wiring.mac));
-        let wrong = Wrong {
+        let faults = LinkFaults {
             cut: cable.cut,
             loss_percent: cable.loss_percent,
             apart_from: apart.collect::<std::result::Result<_, _>>()?,
         };
         let from = self.cables.get(name).cloned().unwrap_or_default();
-        bridge::change(&node.wiring, &from, &wrong)
+        bridge::change(&node.wiring, &from, &faults)
             .map_err(|e| format!("cannot change the network link of {name}: {e}"))?;
-        self.cables.insert(name.to_owned(), wrong);
+        self.cables.insert(name.to_owned(), faults);
         Ok(TestbedResponse::Done { at, pid: None })
     }
 

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn here_is_no_lab_node() {
+    fn test_process_is_not_on_a_lab_node() {
         assert!(!on_a_lab_node());
     }
 }

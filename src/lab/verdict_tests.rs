@@ -70,7 +70,7 @@ fn a_probe_answered_late_does_not_shorten_the_outage_it_was_sent_in() {
 }
 
 #[test]
-fn a_machine_that_stood_still_shows_as_a_stall() {
+fn gap_in_probes_is_reported_as_a_stall() {
     let probes: Vec<Probe> = [0, 5, 10, 130, 135].map(|sent| answered(sent, 1, "n1", 3)).into();
     let verdict = judge(&window(10, 135), &probes, &[], EVERY);
     assert_eq!((verdict.outage, verdict.stall), (ms(120), ms(115)));
@@ -83,13 +83,13 @@ fn the_old_owners_answers_do_not_count_as_another_nodes() {
 }
 
 #[test]
-fn one_after_the_other_is_no_double_activity() {
+fn consecutive_owners_are_not_double_activity() {
     assert_eq!(double(&[life("n1", 3, 0..=100), life("n2", 9, 101..=200)]), Duration::ZERO);
     assert_eq!(double(&[life("n1", 3, 0..=100), life("n2", 9, 100..=200)]), Duration::ZERO, "touching");
 }
 
 #[test]
-fn two_at_once_count_for_as_long_as_both_beat() {
+fn double_activity_lasts_while_heartbeats_overlap() {
     assert_eq!(double(&[life("n1", 3, 0..=100), life("n2", 9, 60..=200)]), ms(40));
     let third = life("n3", 11, 80..=90);
     assert_eq!(double(&[life("n1", 3, 0..=100), life("n2", 9, 60..=200), third]), ms(40), "three count once");
@@ -107,7 +107,7 @@ fn a_restart_in_place_and_a_return_are_no_double_activity() {
 }
 
 #[test]
-fn a_program_that_was_stopped_acts_only_at_its_own_moments() {
+fn frozen_time_does_not_count_as_activity() {
     // n1 is frozen from 100 to 300 and dies without another heartbeat, so only n2 was active.
     assert_eq!(double(&[life("n1", 3, 0..=100), life("n2", 9, 200..=400)]), Duration::ZERO);
     // n1 is thawed and records three heartbeats while n2 runs. Those count, but the preceding 200 ms do not.

@@ -23,43 +23,44 @@ pub enum Arrived {
 
 /// Identifies the snapshot that a chunk belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Name {
+struct SnapshotId {
     vote: Vote,
     last: Option<LogMark>,
     total: u64,
 }
 
-enum UnderWay {
+enum TransferState {
     Nothing,
     /// A chunk is being written.
     Busy,
-    Some(Name, Incoming),
+    Some(SnapshotId, Incoming),
 }
 
 /// Assembles an incoming snapshot from its chunks.
 pub struct Arrivals {
     files: SnapshotFiles,
     disk_time: DiskTime,
-    under_way: Arc<Mutex<UnderWay>>,
+    state: Arc<Mutex<TransferState>>,
 }
 
 /// Exclusive access to the incoming snapshot while a chunk is written. Dropping it always clears the busy state.
-struct Taken {
-    name: Name,
+struct TransferGuard {
+    id: SnapshotId,
     incoming: Option<Incoming>,
-    place: Arc<Mutex<UnderWay>>,
+    slot: Arc<Mutex<TransferState>>,
 }
 
-impl Drop for Taken {
+impl Drop for TransferGuard {
     fn drop(&mut self) {
-        let back = self.incoming.take().map_or(UnderWay::Nothing, |incoming| UnderWay::Some(self.name, incoming));
-        *self.place.lock().unwrap_or_else(PoisonError::into_inner) = back;
+        let back =
+            self.incoming.take().map_or(TransferState::Nothing, |incoming| TransferState::Some(self.id, incoming));
+        *self.slot.lock().unwrap_or_else(PoisonError::into_inner) = back;
     }
 }
 
 impl Arrivals {
     pub fn new(files: SnapshotFiles, disk_time: DiskTime) -> Self {
-        Self { files, disk_time, under_way: Arc::new(Mutex::new(UnderWay::Nothing)) }
+        Self { files, disk_time, state: Arc::new(Mutex::new(TransferState::Nothing)) }
     }
 
     /// Stores a chunk. The first chunk of a different snapshot replaces the transfer in progress.
@@ -67,10 +68,10 @@ impl Arrivals {
     /// # Errors
     /// When the snapshot is damaged, or the disk fails.
     pub async fn take<Rt: AsyncRuntime>(&self, part: SnapshotPart) -> io::Result<Arrived> {
-        let Some(mut taken) = self.begin(&part)? else { return Ok(Arrived::UpTo(0)) };
+        let Some(mut guard) = self.begin(&part)? else { return Ok(Arrived::UpTo(0)) };
         let files = self.files.clone();
         let write = move || {
-            let mut incoming = match taken.incoming.take() {
+            let mut incoming = match guard.incoming.take() {
                 Some(incoming) => incoming,
                 None => files.incoming()?,
             };
@@ -82,24 +83,24 @@ impl Arrivals {
                 }
             }
             let arrived = Arrived::UpTo(incoming.at);
-            taken.incoming = Some(incoming);
+            guard.incoming = Some(incoming);
             Ok(arrived)
         };
         self.disk_time.aside::<Rt, _>(write).await
     }
 
-    fn begin(&self, part: &SnapshotPart) -> io::Result<Option<Taken>> {
-        let name = Name { vote: part.vote, last: part.last, total: part.total };
-        let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        let incoming = match std::mem::replace(&mut *under_way, UnderWay::Busy) {
-            UnderWay::Busy => return Err(io::Error::other("the previous snapshot chunk is still being written")),
-            UnderWay::Some(found, incoming) if found == name => Some(incoming),
-            other @ (UnderWay::Nothing | UnderWay::Some(..)) if part.at > 0 => {
-                *under_way = other;
+    fn begin(&self, part: &SnapshotPart) -> io::Result<Option<TransferGuard>> {
+        let id = SnapshotId { vote: part.vote, last: part.last, total: part.total };
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let incoming = match std::mem::replace(&mut *state, TransferState::Busy) {
+            TransferState::Busy => return Err(io::Error::other("the previous snapshot chunk is still being written")),
+            TransferState::Some(found, incoming) if found == id => Some(incoming),
+            other @ (TransferState::Nothing | TransferState::Some(..)) if part.at > 0 => {
+                *state = other;
                 return Ok(None);
             }
-            UnderWay::Nothing | UnderWay::Some(..) => None,
+            TransferState::Nothing | TransferState::Some(..) => None,
         };
-        Ok(Some(Taken { name, incoming, place: self.under_way.clone() }))
+        Ok(Some(TransferGuard { id, incoming, slot: self.state.clone() }))
     }
 }

@@ -13,7 +13,7 @@ use super::store::log::LogStore;
 const WRITTEN_WITHIN: Duration = Duration::from_millis(100);
 
 /// Spawns a task that writes the mark until the store is closed or fails.
-pub(super) fn keep_marked<Rt: AsyncRuntime>(log: LogStore) {
+pub(super) fn spawn_commit_mark_writer<Rt: AsyncRuntime>(log: LogStore) {
     let run = async move {
         while log.write_committed().is_ok() {
             Rt::sleep(WRITTEN_WITHIN).await;

@@ -31,7 +31,7 @@ use crate::engine::NodeId;
 /// Default number of entries between snapshots.
 pub const SNAPSHOT_PERIOD_DEFAULT: u32 = 4000;
 /// A snapshot is worth writing once the log since the last one reaches that snapshot's size divided by this.
-const SHARE: u64 = 2;
+const SNAPSHOT_TO_LOG_RATIO: u64 = 2;
 /// Memory used by entries since the last snapshot that forces a new one, regardless of entry count and snapshot size.
 pub const UNCOVERED_MAX_BYTES: u64 = 64 << 20;
 /// Entries kept although a snapshot covers them, for members that are a little behind.
@@ -47,11 +47,11 @@ const HEARD_WITHIN_MILLIS: u64 = 10_000;
 /// Applied entries between two compaction checks.
 pub const LOOK_EVERY: u64 = 64;
 /// Maximum time between two compaction checks.
-const LOOK_AFTER: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether a snapshot is due, `since` being the log after the last one.
 fn due(period: u64, since: LogSize, snapshot_bytes: u64) -> bool {
-    let worth = (snapshot_bytes / SHARE).min(UNCOVERED_MAX_BYTES);
+    let worth = (snapshot_bytes / SNAPSHOT_TO_LOG_RATIO).min(UNCOVERED_MAX_BYTES);
     (since.entries >= period && since.bytes >= worth) || since.bytes >= UNCOVERED_MAX_BYTES
 }
 
@@ -76,7 +76,7 @@ struct Sending {
 
 /// Keeps a transfer registered. Dropping it before the snapshot has arrived unregisters the transfer.
 pub struct Sent {
-    sendings: Sendings,
+    transfers: Sendings,
     to: NodeId,
 }
 
@@ -84,27 +84,27 @@ impl Sendings {
     /// Registers the transfer of a snapshot that ends at index `last`.
     pub fn begin(&self, to: NodeId, last: u64) -> Sent {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(to, Sending { last, arrived: false });
-        Sent { sendings: self.clone(), to }
+        Sent { transfers: self.clone(), to }
     }
 
     /// The last indexes of the snapshots that are not yet reflected in their recipients' progress. Later entries must
     /// be retained.
     fn held(&self, status: &RaftStatus) -> Vec<u64> {
-        let mut sendings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        sendings.retain(|to, sending| {
+        let mut transfers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        transfers.retain(|to, sending| {
             let peer = status.peers.get(to);
             let seen = peer.is_none_or(|peer| peer.matched.is_some_and(|matched| matched.0 >= sending.last));
             let silent = peer.is_some_and(|peer| peer.heard.is_none_or(|ago| ago.0 > HEARD_WITHIN_MILLIS));
             !sending.arrived || !(seen || silent)
         });
-        sendings.values().map(|sending| sending.last).collect()
+        transfers.values().map(|sending| sending.last).collect()
     }
 }
 
 impl Sent {
     /// Marks the transfer as complete. It stays registered until the member's progress reflects it.
     pub fn arrived(self) {
-        if let Some(sending) = self.sendings.0.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&self.to) {
+        if let Some(sending) = self.transfers.0.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&self.to) {
             sending.arrived = true;
         }
     }
@@ -112,27 +112,29 @@ impl Sent {
 
 impl Drop for Sent {
     fn drop(&mut self) {
-        let mut sendings = self.sendings.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if sendings.get(&self.to).is_some_and(|sending| !sending.arrived) {
-            sendings.remove(&self.to);
+        let mut transfers = self.transfers.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if transfers.get(&self.to).is_some_and(|sending| !sending.arrived) {
+            transfers.remove(&self.to);
         }
     }
 }
 
-/// Spawns a task that takes snapshots and purges entries until `bell` is closed or Raft stops.
-pub(super) fn keep_compact<Rt: AsyncRuntime, P: Peers>(
+/// Spawns a task that takes snapshots and purges entries until `wakeup` is closed or Raft stops.
+pub(super) fn spawn_compaction<Rt: AsyncRuntime, P: Peers>(
     consensus: Consensus<Rt, P>,
     period: u32,
-    sendings: Sendings,
-    bell: Receiver<()>,
+    transfers: Sendings,
+    wakeup: Receiver<()>,
 ) {
     drop(Rt::spawn(async move {
-        let mut compaction = Compaction { period: u64::from(period), sendings, asked_at: None };
+        let mut compaction = Compaction { period: u64::from(period), transfers, asked_at: None };
         loop {
-            if let Select2::First(Err(_)) = Rt::select2(Box::pin(bell.recv()), Box::pin(Rt::sleep(LOOK_AFTER))).await {
+            if let Select2::First(Err(_)) =
+                Rt::select2(Box::pin(wakeup.recv()), Box::pin(Rt::sleep(CHECK_INTERVAL))).await
+            {
                 return;
             }
-            if !compaction.look(&consensus).await {
+            if !compaction.check(&consensus).await {
                 return;
             }
         }
@@ -141,14 +143,14 @@ pub(super) fn keep_compact<Rt: AsyncRuntime, P: Peers>(
 
 struct Compaction {
     period: u64,
-    sendings: Sendings,
+    transfers: Sendings,
     /// The applied index at which a pending snapshot was requested.
     asked_at: Option<u64>,
 }
 
 impl Compaction {
     /// Triggers a snapshot or purge if one is due. Returns false if Raft has stopped.
-    async fn look<Rt: AsyncRuntime, P: Peers>(&mut self, consensus: &Consensus<Rt, P>) -> bool {
+    async fn check<Rt: AsyncRuntime, P: Peers>(&mut self, consensus: &Consensus<Rt, P>) -> bool {
         let status = consensus.status();
         let log = &consensus.inner.log;
         let newest = consensus.inner.snapshots.newest();
@@ -176,7 +178,7 @@ impl Compaction {
         let heard = |ago: u64| ago <= HEARD_WITHIN_MILLIS;
         let near = status.peers.values().filter(|peer| peer.heard.is_some_and(|ago| heard(ago.0)));
         let near = near.filter_map(|peer| peer.matched.map(|matched| matched.0)).filter(|matched| matched + 1 >= first);
-        drop_upto(first, least, log.size_after(None), near.chain(self.sendings.held(status)))
+        drop_upto(first, least, log.size_after(None), near.chain(self.transfers.held(status)))
     }
 }
 
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_made_by_entries_unless_it_would_cost_more_than_the_log() {
+    fn snapshot_is_due_by_entry_count_unless_size_overrides_it() {
         assert!(due(4000, size(4000, 1 << 20), 0));
         assert!(!due(4000, size(3999, 1 << 20), 0));
         assert!(!due(4000, size(4000, 1 << 20), 100 << 20));
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_go_when_nobody_near_needs_them_or_when_they_outgrow_memory() {
+    fn entries_are_purged_when_unneeded_or_over_the_memory_limit() {
         let log = size(9000, 9 << 20);
         assert_eq!(drop_upto(0, 3000, log, [].into_iter()), Some(3000));
         assert_eq!(drop_upto(3001, 3000, log, [].into_iter()), None);
@@ -210,20 +212,20 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_snapshot_on_its_way_is_held_until_the_member_has_it() {
+    fn entries_after_a_snapshot_in_transfer_are_retained() {
         use crate::engine::LogIndex;
         use crate::package::Millis;
         use crate::raft::status::{PeerProgress, Role};
         let mut status = RaftStatus::empty(NodeId(1), Role::Leader);
         status.peers.insert(NodeId(2), PeerProgress { matched: None, heard: Some(Millis(5)) });
-        let sendings = Sendings::default();
-        drop(sendings.begin(NodeId(2), 70));
-        assert_eq!(sendings.held(&status), [0; 0], "one that failed holds nothing");
-        let sent = sendings.begin(NodeId(2), 70);
-        assert_eq!(sendings.held(&status), [70]);
+        let transfers = Sendings::default();
+        drop(transfers.begin(NodeId(2), 70));
+        assert_eq!(transfers.held(&status), [0; 0], "one that failed holds nothing");
+        let sent = transfers.begin(NodeId(2), 70);
+        assert_eq!(transfers.held(&status), [70]);
         sent.arrived();
-        assert_eq!(sendings.held(&status), [70]);
+        assert_eq!(transfers.held(&status), [70]);
         status.peers.get_mut(&NodeId(2)).unwrap().matched = Some(LogIndex(70));
-        assert_eq!(sendings.held(&status), [0; 0]);
+        assert_eq!(transfers.held(&status), [0; 0]);
     }
 }

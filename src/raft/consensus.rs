@@ -17,8 +17,8 @@ use super::bind::machine::{Machine, Shared};
 use super::bind::network::Network;
 use super::bind::settings;
 use super::bind::types::Types;
-use super::commit_mark::keep_marked;
-use super::compact::{SNAPSHOT_PERIOD_DEFAULT, Sendings, keep_compact};
+use super::commit_mark::spawn_commit_mark_writer;
+use super::compact::{SNAPSHOT_PERIOD_DEFAULT, Sendings, spawn_compaction};
 use super::feed::{Changes, Feed};
 use super::peers::Peers;
 use super::record::LogMark;
@@ -37,7 +37,7 @@ use crate::engine::lease::Rules;
 use crate::engine::{LogIndex, NodeId, Profile, State};
 
 /// Polling interval while waiting for watches to close.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Options for starting Raft on a node.
 #[derive(Clone)]
@@ -149,7 +149,7 @@ pub(super) struct Inner<Rt: AsyncRuntime, P: Peers> {
     pub(super) arrivals: Arrivals,
     pub(super) acknowledgements: Acknowledgements,
     /// Wakes the compaction task. Closing it stops the task.
-    bell: async_channel::Sender<()>,
+    wakeup: async_channel::Sender<()>,
     pub(super) health: Health,
     pub(super) shared: Arc<Shared>,
 }
@@ -198,19 +198,19 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let tolerates_reversion = matches!(disk_time, DiskTime::Threads);
         Arc::make_mut(&mut config).allow_log_reversion = Some(tolerates_reversion);
         let acknowledgements = Acknowledgements::default();
-        let sendings = Sendings::default();
+        let transfers = Sendings::default();
         let network = Network {
             me: identity.node,
             peers: peers.clone(),
             append_within: settings::append_within(profile),
             disk_time,
-            sendings: sendings.clone(),
+            transfers: transfers.clone(),
             acknowledgements: tolerates_reversion.then(|| acknowledgements.clone()),
             runtime: PhantomData,
         };
         let arrivals = Arrivals::new(snapshots.clone(), disk_time);
-        let (bell, rung) = async_channel::bounded(1);
-        let machine = Machine::new(shared.clone(), snapshots.clone(), disk_time, bell.clone());
+        let (wakeup, woken) = async_channel::bounded(1);
+        let machine = Machine::new(shared.clone(), snapshots.clone(), disk_time, wakeup.clone());
         let raft = Raft::new(identity.node.0, config, network, RaftLog::new(log.clone()), machine).await;
         let raft = raft.map_err(|e| raft_error(e.to_string()))?;
         // Wait until openraft runs, after which its metrics reflect this store.
@@ -230,13 +230,13 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             snapshots,
             arrivals,
             acknowledgements,
-            bell,
+            wakeup,
             health,
             shared,
         };
         let consensus = Self { inner: Arc::new(inner) };
-        keep_compact(consensus.clone(), snapshot_period, sendings, rung);
-        keep_marked::<Rt>(consensus.inner.log.clone());
+        spawn_compaction(consensus.clone(), snapshot_period, transfers, woken);
+        spawn_commit_mark_writer::<Rt>(consensus.inner.log.clone());
         Ok(consensus)
     }
 
@@ -287,7 +287,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let deadline = Rt::Instant::now() + within;
         self.inner.shared.watched.close();
         while self.inner.shared.watched.is_watched() && Rt::Instant::now() < deadline {
-            Rt::sleep(LOOK_AGAIN).await;
+            Rt::sleep(WATCH_POLL_INTERVAL).await;
         }
     }
 
@@ -344,7 +344,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         if let Err(e) = closed.await {
             tracing::warn!("cannot close the store: {e}");
         }
-        self.inner.bell.close();
+        self.inner.wakeup.close();
         self.inner.shared.feed.close();
         self.inner.shared.watched.close();
     }

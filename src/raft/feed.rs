@@ -25,92 +25,93 @@ enum Waiting {
 }
 
 /// A subscriber's undelivered changes.
-struct Place {
+struct Backlog {
     waiting: Waiting,
     /// Key/value entries were skipped after the queued steps.
     skipped: bool,
 }
 
-struct Line {
-    waiting: Mutex<Place>,
-    bell: Sender<()>,
+struct Subscriber {
+    waiting: Mutex<Backlog>,
+    wakeup: Sender<()>,
 }
 
 /// The subscribers to one node's log.
 #[derive(Default)]
 pub struct Feed {
-    lines: Mutex<Vec<Weak<Line>>>,
+    subscribers: Mutex<Vec<Weak<Subscriber>>>,
 }
 
 impl Feed {
     /// Adds a subscriber, whose first change is a full update.
     pub fn subscribe(&self, applied: Arc<RwLock<AppliedState>>) -> Changes {
-        let (bell, rung) = async_channel::bounded(1);
-        let line = Arc::new(Line { waiting: Mutex::new(Place { waiting: Waiting::Whole, skipped: false }), bell });
-        line.ring();
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&line));
-        Changes { line, rung, applied }
+        let (wakeup, woken) = async_channel::bounded(1);
+        let subscriber =
+            Arc::new(Subscriber { waiting: Mutex::new(Backlog { waiting: Waiting::Whole, skipped: false }), wakeup });
+        subscriber.wake();
+        self.subscribers.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&subscriber));
+        Changes { subscriber, woken, applied }
     }
 
     /// Publishes an applied entry. Must be called in log order, under the lock of the applied state.
     pub fn step(&self, index: LogIndex, facts: &[Fact]) {
-        self.each(|line| {
-            line.pass(|place| match &mut place.waiting {
-                Waiting::Steps(steps) if steps.len() < FEED_MAX && !place.skipped => {
+        self.each(|subscriber| {
+            subscriber.with_backlog(|backlog| match &mut backlog.waiting {
+                Waiting::Steps(steps) if steps.len() < FEED_MAX && !backlog.skipped => {
                     steps.push_back((index, facts.to_vec()));
                 }
-                Waiting::Steps(_) | Waiting::Whole => place.waiting = Waiting::Whole,
+                Waiting::Steps(_) | Waiting::Whole => backlog.waiting = Waiting::Whole,
             });
-            line.ring();
+            subscriber.wake();
         });
     }
 
     /// Records a key/value entry without waking subscribers. Has the same calling rules as [`Feed::step`].
     pub fn quiet(&self) {
-        self.each(|line| line.pass(|place| place.skipped = true));
+        self.each(|subscriber| subscriber.with_backlog(|backlog| backlog.skipped = true));
     }
 
     /// Schedules a full update for all subscribers, after the state was replaced.
     pub fn whole(&self) {
-        self.each(|line| {
-            line.pass(|place| place.waiting = Waiting::Whole);
-            line.ring();
+        self.each(|subscriber| {
+            subscriber.with_backlog(|backlog| backlog.waiting = Waiting::Whole);
+            subscriber.wake();
         });
     }
 
     /// Closes the feed. Subscribers still receive their queued changes.
     pub fn close(&self) {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.drain(..).filter_map(|line| line.upgrade()).for_each(|line| {
-            line.bell.close();
+        let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        subscribers.drain(..).filter_map(|subscriber| subscriber.upgrade()).for_each(|subscriber| {
+            subscriber.wakeup.close();
         });
     }
 
-    fn each(&self, tell: impl Fn(&Line)) {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.retain(|line| {
-            let Some(line) = line.upgrade() else { return false };
-            tell(&line);
+    fn each(&self, notify: impl Fn(&Subscriber)) {
+        let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        subscribers.retain(|subscriber| {
+            let Some(subscriber) = subscriber.upgrade() else { return false };
+            notify(&subscriber);
             true
         });
     }
 }
 
-impl Line {
-    fn pass<T>(&self, change: impl FnOnce(&mut Place) -> T) -> T {
+impl Subscriber {
+    fn with_backlog<T>(&self, change: impl FnOnce(&mut Backlog) -> T) -> T {
         change(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn ring(&self) {
+    fn wake(&self) {
         // A full channel means that a wakeup is pending, and a closed one that the subscription has ended.
-        let _ = self.bell.try_send(());
+        let _ = self.wakeup.try_send(());
     }
 }
 
 /// A subscription to the feed.
 pub struct Changes {
-    line: Arc<Line>,
-    rung: Receiver<()>,
+    subscriber: Arc<Subscriber>,
+    woken: Receiver<()>,
     applied: Arc<RwLock<AppliedState>>,
 }
 
@@ -121,7 +122,7 @@ impl Changes {
             if let Some(change) = self.take() {
                 return Some(change);
             }
-            if self.rung.recv().await.is_err() {
+            if self.woken.recv().await.is_err() {
                 return self.take();
             }
         }
@@ -131,10 +132,10 @@ impl Changes {
     pub fn take(&mut self) -> Option<Learn> {
         // Lock order: the applied state, then the queue. Holding both ensures that no step is missed.
         let applied = self.applied.read().unwrap_or_else(PoisonError::into_inner);
-        self.line.pass(|place| match &mut place.waiting {
+        self.subscriber.with_backlog(|backlog| match &mut backlog.waiting {
             Waiting::Steps(steps) => steps.pop_front().map(|(index, facts)| Learn::Step { index, facts }),
             Waiting::Whole => {
-                *place = Place { waiting: Waiting::Steps(VecDeque::new()), skipped: false };
+                *backlog = Backlog { waiting: Waiting::Steps(VecDeque::new()), skipped: false };
                 Some(Learn::Whole(Knowledge::of(&applied.state)))
             }
         })
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_gets_the_whole_then_steps_then_the_whole_again_when_it_falls_behind() {
+    fn subscriber_gets_a_full_update_initially_and_after_falling_behind() {
         let feed = Feed::default();
         let applied = Arc::new(RwLock::new(AppliedState::default()));
         let mut changes = feed.subscribe(applied.clone());
@@ -172,19 +173,19 @@ mod tests {
     }
 
     #[test]
-    fn entries_about_keys_alone_wake_nobody_and_leave_no_gap() {
+    fn kv_entries_wake_no_subscriber_and_leave_no_gap() {
         let feed = Feed::default();
         let applied = Arc::new(RwLock::new(AppliedState::default()));
         let mut changes = feed.subscribe(applied.clone());
         changes.take();
         feed.step(LogIndex(1), &fact(1));
-        while changes.rung.try_recv().is_ok() {}
+        while changes.woken.try_recv().is_ok() {}
         feed.quiet();
-        assert!(changes.rung.try_recv().is_err(), "nobody is woken");
+        assert!(changes.woken.try_recv().is_err(), "nobody is woken");
         assert_eq!(changes.take(), Some(Learn::Step { index: LogIndex(1), facts: fact(1) }), "what waited still comes");
         assert_eq!(changes.take(), None);
         feed.step(LogIndex(3), &fact(3));
-        assert!(changes.rung.try_recv().is_ok());
+        assert!(changes.woken.try_recv().is_ok());
         Arc::make_mut(&mut applied.write().unwrap().state).applied = LogIndex(3);
         let Some(Learn::Whole(known)) = changes.take() else { panic!("a gap") };
         assert_eq!(known.index, LogIndex(3));

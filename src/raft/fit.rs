@@ -19,17 +19,12 @@ pub const STALL_MAX: Duration = Duration::from_secs(5);
 pub enum Unfit {
     /// Raft or the store has failed permanently.
     #[error("{why}")]
-    Failed {
-        why: String,
-    },
+    Failed { why: String },
     #[error("the disk has been unresponsive for {0:?}")]
     Stalled(Duration),
     /// This node has not applied all committed entries.
     #[error("this node has applied only {applied} of {committed} committed log entries")]
-    Behind {
-        applied: LogIndex,
-        committed: LogIndex,
-    },
+    Behind { applied: LogIndex, committed: LogIndex },
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {

@@ -30,13 +30,9 @@ pub enum MembersError {
     #[error("another membership change is in progress; wait for it to finish")]
     Busy,
     #[error("the node with ID {node} is not a Raft member")]
-    NotMember {
-        node: NodeId,
-    },
+    NotMember { node: NodeId },
     #[error("the node with ID {node} is not a voter and cannot become the leader")]
-    NotVoter {
-        node: NodeId,
-    },
+    NotVoter { node: NodeId },
     /// The node has not caught up, or its progress is unknown.
     #[error("the node with ID {node} has replicated {matched} of {last} log entries; wait until it has caught up")]
     Behind {
@@ -60,14 +56,10 @@ pub enum MembersError {
     },
     /// The target did not take over in time, so a new election was forced.
     #[error("the node with ID {to} did not take over; the voters are holding a new election")]
-    NotTaken {
-        to: NodeId,
-    },
+    NotTaken { to: NodeId },
     /// The change may or may not have taken effect.
     #[error("the outcome of the Raft operation is unknown: {why}; check `pkgctl raft status`")]
-    Unknown {
-        why: String,
-    },
+    Unknown { why: String },
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
@@ -165,15 +157,15 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let failed = |e: openraft::errors::Fatal<Types<Rt>>| MembersError::Unknown { why: e.to_string() };
         self.inner.raft.trigger().transfer_leader(to.0).await.map_err(failed)?;
         let patience = 2 * self.profile().election().1;
-        if self.leads_no_more(patience).await {
+        if self.wait_for_step_down(patience).await {
             return Ok(());
         }
         // Openraft now rejects writes on this leader, and a transfer cannot be cancelled. Suspend heartbeats to force
         // an election.
         self.inner.raft.runtime_config().heartbeat(false);
-        let silent = self.leads_no_more(4 * patience).await;
+        let stepped_down = self.wait_for_step_down(4 * patience).await;
         self.inner.raft.runtime_config().heartbeat(true);
-        if silent { Err(MembersError::NotTaken { to }) } else { Err(self.unheard(&self.status())) }
+        if stepped_down { Err(MembersError::NotTaken { to }) } else { Err(self.no_successor_error(&self.status())) }
     }
 
     /// Transfers leadership to the most up-to-date voter. A witness is chosen only if no other voter can lead.
@@ -192,7 +184,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         };
         let best = others.max_by_key(rank).copied().ok_or(MembersError::LastVoter)?;
         if all_silent(&status, beyond) {
-            return Err(self.unheard(&status));
+            return Err(self.no_successor_error(&status));
         }
         self.transfer_leader(best).await
     }
@@ -217,11 +209,11 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.inner.raft.trigger().snapshot().await.map_err(|e| MembersError::Unknown { why: e.to_string() })
     }
 
-    fn unheard(&self, status: &RaftStatus) -> MembersError {
-        MembersError::Unheard { nodes: self.read(|state| others_heard(status, |id| state.name_of(id))) }
+    fn no_successor_error(&self, status: &RaftStatus) -> MembersError {
+        MembersError::Unheard { nodes: self.read(|state| describe_last_contacts(status, |id| state.name_of(id))) }
     }
 
-    async fn leads_no_more(&self, within: Duration) -> bool {
+    async fn wait_for_step_down(&self, within: Duration) -> bool {
         let waiting = self.inner.raft.wait(Some(within));
         waiting.metrics(|m| m.state != openraft::ServerState::Leader, "another leader").await.is_ok()
     }
@@ -294,7 +286,7 @@ fn all_silent(status: &RaftStatus, beyond: Duration) -> bool {
 }
 
 /// Lists the other voters with their last response times, for an error message.
-fn others_heard(status: &RaftStatus, name: impl Fn(NodeId) -> String) -> String {
+fn describe_last_contacts(status: &RaftStatus, name: impl Fn(NodeId) -> String) -> String {
     let others = status.voters.iter().filter(|id| **id != status.node);
     let each = others.map(|id| match status.peers.get(id).and_then(|peer| peer.heard) {
         Some(ago) => format!("{} last responded {ago} ago", name(*id)),
@@ -317,14 +309,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_whose_voters_are_silent_names_them_instead_of_saying_that_there_are_none() {
+    fn step_down_error_names_the_unresponsive_voters() {
         let beyond = Duration::from_secs(2);
         for (heard, silent) in
             [(&[Some(9000), Some(2001)][..], true), (&[Some(9000), Some(100)], false), (&[Some(9000), None], false)]
         {
             assert_eq!(all_silent(&leads(heard), beyond), silent, "{heard:?}");
         }
-        let nodes = others_heard(&leads(&[Some(9000), None]), |id| format!("n{id}"));
+        let nodes = describe_last_contacts(&leads(&[Some(9000), None]), |id| format!("n{id}"));
         assert_eq!(nodes, "n2 last responded 9s ago, n3 has not responded yet");
         let said = MembersError::Unheard { nodes }.to_string();
         assert!(said.contains("n2 last responded") && said.contains("nothing was changed"), "{said}");

@@ -55,22 +55,12 @@ impl TryFrom<u8> for PeerCall {
 pub enum PeerError {
     /// No connection could be made; the request was not sent.
     #[error("the node with ID {node} at {address} cannot be reached: {why}")]
-    Unreachable {
-        node: NodeId,
-        address: SocketAddr,
-        why: String,
-    },
+    Unreachable { node: NodeId, address: SocketAddr, why: String },
     #[error("the node with ID {node} did not answer within {within:?}")]
-    Timeout {
-        node: NodeId,
-        within: Duration,
-    },
+    Timeout { node: NodeId, within: Duration },
     /// The connection broke after the request was sent.
     #[error("lost the connection to the node with ID {node}: {why}")]
-    Broken {
-        node: NodeId,
-        why: String,
-    },
+    Broken { node: NodeId, why: String },
 }
 
 /// Requests to other nodes.

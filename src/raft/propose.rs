@@ -32,9 +32,9 @@ use crate::package::Millis;
 pub const ENTRY_MAX_BYTES: usize = 256 << 10;
 
 /// The error of a read that reached a former leader.
-const LEADS_NO_MORE: &str = "the leader has stepped down and no new leader is known yet";
+const STEPPED_DOWN: &str = "the leader has stepped down and no new leader is known yet";
 /// The error of a read that reached a leader without quorum.
-const UNFOLLOWED: &str = "the leader cannot reach a majority of voters";
+const NO_QUORUM: &str = "the leader cannot reach a majority of voters";
 
 /// A committed command and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,17 +60,13 @@ pub enum ProposeError {
          packages keep running only while a majority of keepers is reachable (except in maintenance with \
          --keep-running). `pkgctl status` shows which nodes are down", .within.duration()
     )]
-    NoLeader {
-        within: Millis,
-    },
+    NoLeader { within: Millis },
     /// The command exceeds [`ENTRY_MAX_BYTES`]. It was not appended.
     #[error(
         "the change is too large to replicate: it has {bytes} bytes, and the maximum is {ENTRY_MAX_BYTES}. Nothing \
          was changed"
     )]
-    TooLarge {
-        bytes: usize,
-    },
+    TooLarge { bytes: usize },
     /// Some member might be unable to decode the command. It was not appended.
     #[error(
         "this needs {} or later on every member (`pkgctl cluster status` shows which nodes run an older release); \
@@ -82,14 +78,10 @@ pub enum ProposeError {
     },
     /// The command may have been committed, or may still be committed later.
     #[error("the command may or may not have been applied: {why}. Check `pkgctl status` before you retry")]
-    Unknown {
-        why: String,
-    },
+    Unknown { why: String },
     /// Raft has stopped on this node. The command's outcome is unknown.
     #[error("{why}")]
-    Fatal {
-        why: String,
-    },
+    Fatal { why: String },
 }
 
 fn fits(entry: &Entry) -> Result<(), ProposeError> {
@@ -114,15 +106,10 @@ pub(super) struct Forwarded {
 pub enum ReadError {
     /// No leader responded in time, or this node did not catch up with it.
     #[error("cannot read the current state within {within:?}: {why}; `pkgctl status` shows which nodes are down")]
-    Late {
-        within: Duration,
-        why: String,
-    },
+    Late { within: Duration, why: String },
     /// Raft has stopped on this node.
     #[error("{why}")]
-    Fatal {
-        why: String,
-    },
+    Fatal { why: String },
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
@@ -309,10 +296,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let asking = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex);
         match Rt::timeout(within, asking).await {
             Ok(Ok((read, _))) => Ok(LogIndex(read.index())),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => Err(LEADS_NO_MORE.to_owned()),
-            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => Err(UNFOLLOWED.to_owned()),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => Err(STEPPED_DOWN.to_owned()),
+            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => Err(NO_QUORUM.to_owned()),
             Ok(Err(RaftError::Fatal(fatal))) => Err(self.fatal(&fatal)),
-            Err(_) => Err(UNFOLLOWED.to_owned()),
+            Err(_) => Err(NO_QUORUM.to_owned()),
         }
     }
 
@@ -323,10 +310,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let status = self.status();
         let last = self.last_applied();
         match last.filter(|last| status.is_leader() && last.term == status.term) {
-            Some(_) if !status.leads_within(self.profile().election().1) => Err(UNFOLLOWED.to_owned()),
+            Some(_) if !status.leads_within(self.profile().election().1) => Err(NO_QUORUM.to_owned()),
             Some(last) => Ok(LogIndex(last.index)),
             None if status.is_leader() => Err("the leader was just elected and is not ready yet".to_owned()),
-            None => Err(LEADS_NO_MORE.to_owned()),
+            None => Err(STEPPED_DOWN.to_owned()),
         }
     }
 

@@ -108,7 +108,7 @@ mod tests {
     use crate::engine::codec::{decode, encode};
 
     #[test]
-    fn membership_comes_back_with_addresses_of_both_families() {
+    fn membership_round_trips_with_ipv4_and_ipv6() {
         let members = [(NodeId(1), "10.0.0.1:1"), (NodeId(2), "[fd00::1]:2")];
         let membership = Membership {
             configs: vec![[NodeId(1)].into(), [NodeId(1), NodeId(2)].into()],

@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::arrival::Arrived;
-use super::bind::types::{described, entry_of, log_id, mark, vote, vote_of};
+use super::bind::types::{entry_of, log_id, mark, snapshot_of, vote, vote_of};
 use super::bind::wire::{Answer, Append, Appended, Ask, Asked, SnapshotPart, SnapshotTaken, Transfer, Transferred};
 use super::consensus::Consensus;
 use super::peers::{PeerCall, Peers};
@@ -46,7 +46,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
 
     async fn append(&self, from: NodeId, body: &[u8]) -> Answer<Appended> {
         let append: Append = parse(body)?;
-        speaks_for(from, append.vote)?;
+        check_sender(from, append.vote)?;
         append.entries.iter().try_for_each(readable)?;
         let entries: Result<Vec<_>, String> = append.entries.iter().map(entry_of).collect();
         let request = AppendEntriesRequest {
@@ -81,7 +81,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
 
     fn vote_request(&self, from: NodeId, body: &[u8]) -> Answer<VoteRequest<super::bind::types::Types<Rt>>> {
         let ask: Ask = parse(body)?;
-        speaks_for(from, ask.vote)?;
+        check_sender(from, ask.vote)?;
         self.not_quiet()?;
         let last_log_id = ask.last.map(log_id);
         Ok(VoteRequest { vote: vote_of(ask.vote), last_log_id, leadership_transfer: ask.transfer })
@@ -90,7 +90,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     async fn install(&self, from: NodeId, body: &[u8]) -> Answer<SnapshotTaken> {
         let part: SnapshotPart = parse(body)?;
         let leader = part.vote;
-        speaks_for(from, leader)?;
+        check_sender(from, leader)?;
         let known = vote(&self.inner.raft.metrics().borrow_watched().vote);
         if known.term > leader.term {
             return Ok(SnapshotTaken::Done(known));
@@ -108,13 +108,13 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             return Err(format!("the snapshot belongs to cluster {}", cluster.id));
         }
         drop(state);
-        let done = self.inner.raft.install_full_snapshot(vote_of(leader), described(whole)?).await;
+        let done = self.inner.raft.install_full_snapshot(vote_of(leader), snapshot_of(whole)?).await;
         Ok(SnapshotTaken::Done(vote(&done.map_err(|e| e.to_string())?.vote)))
     }
 
     async fn take_over(&self, from: NodeId, body: &[u8]) -> Answer<Transferred> {
         let transfer: Transfer = parse(body)?;
-        speaks_for(from, transfer.from)?;
+        check_sender(from, transfer.from)?;
         self.not_quiet()?;
         let request = TransferLeaderRequest::new(vote_of(transfer.from), transfer.to.0, transfer.last.map(log_id));
         match self.inner.raft.handle_transfer_leader(request).await {
@@ -168,6 +168,6 @@ fn readable(record: &LogRecord) -> Result<(), String> {
     }
 }
 
-fn speaks_for(from: NodeId, vote: Vote) -> Result<(), String> {
+fn check_sender(from: NodeId, vote: Vote) -> Result<(), String> {
     if vote.node == from { Ok(()) } else { Err(format!("node {from} sent a request on behalf of node {}", vote.node)) }
 }

@@ -62,13 +62,13 @@ struct Recent {
     /// All changes after this entry are kept.
     kept_after: LogIndex,
     closed: bool,
-    bells: Vec<Weak<Sender<()>>>,
+    wakeups: Vec<Weak<Sender<()>>>,
 }
 
 impl Watched {
     /// Creates an empty buffer for the changes after `kept_after`.
     pub fn new(kept_after: LogIndex) -> Self {
-        let recent = Recent { changes: VecDeque::new(), bytes: 0, kept_after, closed: false, bells: Vec::new() };
+        let recent = Recent { changes: VecDeque::new(), bytes: 0, kept_after, closed: false, wakeups: Vec::new() };
         Self { recent: Arc::new(Mutex::new(recent)) }
     }
 
@@ -85,7 +85,7 @@ impl Watched {
             let item = state.kv.get(&key).cloned();
             recent.push(KvChange { revision: state.applied, key, item });
         }
-        recent.ring();
+        recent.wake();
     }
 
     /// Discards all changes, after a snapshot ending at `applied` has replaced the state.
@@ -94,29 +94,29 @@ impl Watched {
         recent.changes.clear();
         recent.bytes = 0;
         recent.kept_after = applied;
-        recent.ring();
+        recent.wake();
     }
 
     /// Ends all watches once they have received their remaining changes.
     pub fn close(&self) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.closed = true;
-        recent.ring();
+        recent.wake();
     }
 
     /// Whether any watch is open.
     pub fn is_watched(&self) -> bool {
         let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        recent.bells.iter().any(|bell| bell.strong_count() > 0)
+        recent.wakeups.iter().any(|wakeup| wakeup.strong_count() > 0)
     }
 
     /// Watches `range` for changes after the entry `after`.
     pub fn watch(&self, range: Range, after: LogIndex) -> Watch {
-        let (bell, rung) = async_channel::bounded(1);
-        let bell = Arc::new(bell);
+        let (wakeup, woken) = async_channel::bounded(1);
+        let wakeup = Arc::new(wakeup);
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        recent.bells.push(Arc::downgrade(&bell));
-        Watch { recent: self.recent.clone(), range, after, _bell: bell, rung }
+        recent.wakeups.push(Arc::downgrade(&wakeup));
+        Watch { recent: self.recent.clone(), range, after, _wakeup: wakeup, woken }
     }
 }
 
@@ -131,11 +131,11 @@ impl Recent {
         }
     }
 
-    fn ring(&mut self) {
-        self.bells.retain(|bell| {
-            let Some(bell) = bell.upgrade() else { return false };
+    fn wake(&mut self) {
+        self.wakeups.retain(|wakeup| {
+            let Some(wakeup) = wakeup.upgrade() else { return false };
             // A full channel means that a wakeup is already pending.
-            let _ = bell.try_send(());
+            let _ = wakeup.try_send(());
             true
         });
     }
@@ -146,8 +146,8 @@ pub struct Watch {
     recent: Arc<Mutex<Recent>>,
     range: Range,
     after: LogIndex,
-    _bell: Arc<Sender<()>>,
-    rung: Receiver<()>,
+    _wakeup: Arc<Sender<()>>,
+    woken: Receiver<()>,
 }
 
 impl Watch {
@@ -161,7 +161,7 @@ impl Watch {
             if !some.is_empty() {
                 return Ok(some);
             }
-            self.rung.recv().await.map_err(|_| WatchEnd::Closed)?;
+            self.woken.recv().await.map_err(|_| WatchEnd::Closed)?;
         }
     }
 
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_hears_of_its_keys_only_in_order_and_from_where_it_asked() {
+    fn watch_delivers_its_range_in_order_from_the_requested_index() {
         let mut log = Log::new();
         let mut all = log.watched.watch(Range::All, LogIndex(0));
         log.put(&["a"]);
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn who_falls_behind_what_is_kept_or_across_a_snapshot_is_told() {
+    fn watch_fails_when_behind_the_buffer_or_a_snapshot() {
         let mut log = Log::new();
         let mut slow = log.watched.watch(Range::Below(key("none")), LogIndex(0));
         let mut asleep = log.watched.watch(Range::All, LogIndex(0));
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_handed_over_whole() {
+    fn batches_never_split_an_entry() {
         let mut log = Log::new();
         let names: Vec<String> = (0..200).map(|at| format!("k{at}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::testbed::{Chance, Testbed};
+use crate::testbed::{Rng, Testbed};
 use openraft::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 use pkgctl::engine::{LogIndex, NodeId};
@@ -23,11 +23,11 @@ fn run(seed: u64) -> Vec<(LogIndex, String)> {
         let disk_time = DiskTime::Simulated(Duration::from_micros(500));
         let testbed = Testbed::<SimRuntime>::new(seed, Duration::from_millis(6), disk_time);
         testbed.cluster(3).await;
-        let mut chance = Chance::new(seed ^ 0xc4a05);
+        let mut rng = Rng::new(seed ^ 0xc4a05);
         let mut leaders = Leaders::new();
         for _ in 0..STEPS {
-            disturb(&testbed, &mut chance).await;
-            write(&testbed, &mut chance).await;
+            inject_fault(&testbed, &mut rng).await;
+            write(&testbed, &mut rng).await;
             one_leader_per_term(&testbed, &mut leaders);
         }
         testbed.heal();
@@ -44,10 +44,10 @@ fn is_up(testbed: &Testbed<SimRuntime>, id: NodeId) -> bool {
     testbed.up().iter().any(|node| node.node() == id)
 }
 
-async fn disturb(testbed: &Testbed<SimRuntime>, chance: &mut Chance) {
-    let id = NODES[usize::try_from(chance.below(3)).unwrap()];
-    let other = NODES[usize::try_from(chance.below(3)).unwrap()];
-    match chance.below(9) {
+async fn inject_fault(testbed: &Testbed<SimRuntime>, rng: &mut Rng) {
+    let id = NODES[usize::try_from(rng.below(3)).unwrap()];
+    let other = NODES[usize::try_from(rng.below(3)).unwrap()];
+    match rng.below(9) {
         0 | 1 if is_up(testbed, id) => testbed.crash(id).await,
         0..=2 if !is_up(testbed, id) => drop(testbed.start(id).await),
         2 | 3 if id != other => testbed.cut_way(id, other),
@@ -60,19 +60,19 @@ async fn disturb(testbed: &Testbed<SimRuntime>, chance: &mut Chance) {
         8 if is_up(testbed, id) => testbed.node(id).trigger_snapshot().await.unwrap(),
         _ => {}
     }
-    SimRuntime::sleep(Duration::from_millis(chance.below(900))).await;
+    SimRuntime::sleep(Duration::from_millis(rng.below(900))).await;
 }
 
 /// Two clients write concurrently through random nodes. Only acknowledged writes are recorded.
-async fn write(testbed: &Testbed<SimRuntime>, chance: &mut Chance) {
+async fn write(testbed: &Testbed<SimRuntime>, rng: &mut Rng) {
     let up = testbed.up();
     if up.is_empty() {
         return;
     }
-    let via = |chance: &mut Chance| up[usize::try_from(chance.below(up.len() as u64)).unwrap()].clone();
-    let (first, second) = (via(chance), via(chance));
-    let within = Duration::from_millis(300 + chance.below(1500));
-    for _ in 0..chance.below(6) {
+    let via = |rng: &mut Rng| up[usize::try_from(rng.below(up.len() as u64)).unwrap()].clone();
+    let (first, second) = (via(rng), via(rng));
+    let within = Duration::from_millis(300 + rng.below(1500));
+    for _ in 0..rng.below(6) {
         let _ = futures::join!(testbed.submit(&first, 1, within), testbed.submit(&second, 2, within));
     }
 }

@@ -21,7 +21,7 @@ const N3: NodeId = NodeId(3);
 /// Long enough for the other nodes to notice a restart, on either runtime.
 const RESTART_TAKES: Duration = Duration::from_millis(400);
 
-macro_rules! in_both_times {
+macro_rules! on_both_runtimes {
     ($($scenario:ident),* $(,)?) => {
         mod simulated {
             $(#[test] fn $scenario() {
@@ -48,19 +48,19 @@ macro_rules! in_both_times {
     };
 }
 
-in_both_times!(
+on_both_runtimes!(
     one_node_keeps_what_it_acknowledged_across_restarts,
     one_grows_to_three_and_any_node_takes_commands,
     losing_the_leader_loses_nothing,
     a_node_far_behind_gets_a_snapshot,
-    a_snapshot_of_many_parts_arrives_while_writes_go_on,
+    a_large_snapshot_is_transferred_during_writes,
     leadership_is_handed_over,
-    a_transfer_to_a_deaf_node_does_not_block_writes_for_ever,
-    a_failed_sync_retires_the_node_and_the_others_go_on,
+    a_transfer_to_an_isolated_node_does_not_block_writes_forever,
+    a_failed_sync_retires_the_node_and_the_others_continue,
     power_lost_everywhere_at_once_loses_nothing,
-    a_minority_refuses_and_says_so,
-    a_leader_that_cannot_hear_is_replaced,
-    a_restarted_voter_keeps_quiet_for_a_while,
+    a_minority_refuses_writes_and_linearizable_reads,
+    a_leader_that_cannot_receive_is_replaced,
+    a_restarted_voter_does_not_vote_immediately,
     the_feed_follows_the_log_across_restarts_and_snapshots,
 );
 
@@ -139,7 +139,7 @@ async fn a_node_far_behind_gets_a_snapshot<Rt: AsyncRuntime>(testbed: Testbed<Rt
     testbed.all_agree().await;
 }
 
-async fn a_snapshot_of_many_parts_arrives_while_writes_go_on<Rt: AsyncRuntime>(mut testbed: Testbed<Rt>) {
+async fn a_large_snapshot_is_transferred_during_writes<Rt: AsyncRuntime>(mut testbed: Testbed<Rt>) {
     testbed.snapshot_period = 100;
     testbed.cluster(2).await;
     let leader = testbed.leader().await;
@@ -188,20 +188,20 @@ async fn leadership_is_handed_over<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.all_agree().await;
 }
 
-async fn a_transfer_to_a_deaf_node_does_not_block_writes_for_ever<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+async fn a_transfer_to_an_isolated_node_does_not_block_writes_forever<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.cluster(3).await;
     let leader = testbed.leader().await;
     testbed.write(&leader, 5).await;
-    let deaf = if leader.node() == N3 { N2 } else { N3 };
-    testbed.isolate(deaf);
-    let handed = leader.transfer_leader(deaf).await;
+    let isolated = if leader.node() == N3 { N2 } else { N3 };
+    testbed.isolate(isolated);
+    let handed = leader.transfer_leader(isolated).await;
     assert!(matches!(handed, Ok(()) | Err(MembersError::NotTaken { .. })), "{handed:?}");
     testbed.write(&leader, 5).await;
     testbed.heal();
     testbed.all_agree().await;
 }
 
-async fn a_failed_sync_retires_the_node_and_the_others_go_on<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+async fn a_failed_sync_retires_the_node_and_the_others_continue<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.cluster(3).await;
     let leader = testbed.leader().await;
     testbed.write(&leader, 10).await;
@@ -248,7 +248,7 @@ async fn power_lost_everywhere_at_once_loses_nothing<Rt: AsyncRuntime>(testbed: 
     }
 }
 
-async fn a_minority_refuses_and_says_so<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+async fn a_minority_refuses_writes_and_linearizable_reads<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.cluster(3).await;
     let leader = testbed.leader().await;
     testbed.write(&leader, 5).await;
@@ -271,7 +271,7 @@ async fn a_minority_refuses_and_says_so<Rt: AsyncRuntime>(testbed: Testbed<Rt>) 
     testbed.write(&leader, 5).await;
 }
 
-async fn a_leader_that_cannot_hear_is_replaced<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+async fn a_leader_that_cannot_receive_is_replaced<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.cluster(3).await;
     let leader = testbed.leader().await;
     for other in [N1, N2, N3].into_iter().filter(|other| *other != leader.node()) {
@@ -285,7 +285,7 @@ async fn a_leader_that_cannot_hear_is_replaced<Rt: AsyncRuntime>(testbed: Testbe
     testbed.all_agree().await;
 }
 
-async fn a_restarted_voter_keeps_quiet_for_a_while<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+async fn a_restarted_voter_does_not_vote_immediately<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.cluster(3).await;
     testbed.leader().await.linearize(PATIENCE).await.unwrap();
     for id in [N1, N2, N3] {
@@ -309,8 +309,8 @@ async fn a_restarted_voter_keeps_quiet_for_a_while<Rt: AsyncRuntime>(testbed: Te
     };
     let quiet = ask().await;
     // In real time, the machine may have stalled past the end of the quiet period.
-    let stood_still = starting.elapsed() >= Profile::Default.election().1;
-    assert!(quiet || stood_still, "it answered at once after its restart");
+    let stalled = starting.elapsed() >= Profile::Default.election().1;
+    assert!(quiet || stalled, "it answered at once after its restart");
     testbed.start(N2).await;
     testbed.eventually("it is a voter again", || node.status().role != Role::Learner).await;
     testbed.leader().await;

@@ -28,9 +28,9 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 pub type Node<Rt> = Consensus<Rt, Wire<Rt>>;
 
 /// A seeded splitmix64 random number generator.
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -53,7 +53,7 @@ pub struct Net<Rt: AsyncRuntime> {
     up: Mutex<BTreeMap<NodeId, Node<Rt>>>,
     /// The (from, to) pairs whose messages are dropped.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
-    chance: Mutex<Chance>,
+    rng: Mutex<Rng>,
     delay_max: Duration,
     snapshots: Mutex<u64>,
 }
@@ -115,7 +115,7 @@ impl<Rt: AsyncRuntime> Peers for Wire<Rt> {
 impl<Rt: AsyncRuntime> Net<Rt> {
     fn delay(&self) -> Duration {
         let micros = u64::try_from(self.delay_max.as_micros()).unwrap();
-        Duration::from_micros(self.chance.lock().unwrap().below(micros.max(1)))
+        Duration::from_micros(self.rng.lock().unwrap().below(micros.max(1)))
     }
 
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
@@ -178,7 +178,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         let net = Net {
             up: Mutex::default(),
             cut: Mutex::default(),
-            chance: Mutex::new(Chance::new(seed)),
+            rng: Mutex::new(Rng::new(seed)),
             delay_max,
             snapshots: Mutex::default(),
         };

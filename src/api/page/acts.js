@@ -1,6 +1,6 @@
 // Operator actions: the dialog that shows a preview, the progress and the result.
 
-import { get, packagePath, poll, Refusal, tell } from "./api.js";
+import { get, packagePath, poll, Refusal, send } from "./api.js";
 import { byId, fill, h } from "./dom.js";
 import { pastOf } from "./history.js";
 import { count, duration, plain } from "./words.js";
@@ -133,7 +133,7 @@ export function moveButton(view, node, asker) {
  * @param {Act} act
  */
 export function button(words, act) {
-  return h("button", { type: "button", click: () => ask(act) }, words);
+  return h("button", { type: "button", click: () => preview(act) }, words);
 }
 
 /**
@@ -178,7 +178,7 @@ export function outcome({ majority, survives, packages }) {
  * Previews an action, and performs it when the user confirms.
  * @param {Act} act
  */
-async function ask(act) {
+async function preview(act) {
   const dialog = /** @type {HTMLDialogElement} */ (byId("act"));
   const close = h("button", { type: "button", click: () => dialog.close() }, "Cancel");
   const body = h("div", { "aria-live": "polite" }, "Loading preview …");
@@ -189,7 +189,7 @@ async function ask(act) {
     /** @type {Forecast | null} */
     const forecast = act.plan ? await get(`v1/plan?${act.plan}`) : null;
     const moves = forecast?.packages.some((one) => one.to);
-    fill(body, act.note && h("p", {}, act.note), forecast && outcome(forecast), moves && (await usual(act)));
+    fill(body, act.note && h("p", {}, act.note), forecast && outcome(forecast), moves && (await lastDowntime(act)));
     const click = () => perform(act, forecast, body, choices, dialog);
     const go = h("button", { type: "button", class: "go", click }, act.verb);
     choices.prepend(go);
@@ -204,7 +204,7 @@ async function ask(act) {
  * Renders the downtime of the package's last switchover.
  * @param {Act} act
  */
-async function usual({ view }) {
+async function lastDowntime({ view }) {
   if (!view?.owner) return null;
   const moved = (await pastOf(view)).find((incident) => incident.kind === "move" && incident.away !== undefined);
   return moved?.away === undefined
@@ -239,7 +239,7 @@ async function perform(act, forecast, body, choices, dialog) {
   step("requested");
   let isAccepted = false;
   try {
-    const { index } = await tell(act.path, act.body, act.method);
+    const { index } = await send(act.path, act.body, act.method);
     isAccepted = true;
     const result = await act.finish(index, step, forecast);
     if (result) step(`done: ${result}`, "done");

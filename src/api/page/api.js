@@ -41,7 +41,7 @@ export async function signIn() {
   try {
     if (token) {
       history.replaceState(null, "", location.pathname + location.hash);
-      secret = await (await ask("session", { method: "POST", headers: { [SECRET]: token } })).text();
+      secret = await (await request("session", { method: "POST", headers: { [SECRET]: token } })).text();
       localStorage.setItem(SECRET, secret);
     }
     secret = localStorage.getItem(SECRET) ?? "";
@@ -68,7 +68,7 @@ export class Refusal extends Error {
  * @param {number} [within]
  * @returns {Promise<Response>}
  */
-async function ask(path, how = {}, within = QUIET_MS) {
+async function request(path, how = {}, within = QUIET_MS) {
   const headers = { ...(secret && { [SECRET]: secret }), ...how.headers };
   const signal = AbortSignal.timeout(within + LATE_MS);
   const answer = await fetch(path, { ...how, headers, signal, cache: "no-store" });
@@ -91,7 +91,7 @@ async function ask(path, how = {}, within = QUIET_MS) {
  * @returns {Promise<any>}
  */
 export async function get(path) {
-  return (await ask(path)).json();
+  return (await request(path)).json();
 }
 
 /**
@@ -117,7 +117,7 @@ export async function poll(path) {
  * @returns {Promise<string>}
  */
 export async function text(path) {
-  return (await ask(path)).text();
+  return (await request(path)).text();
 }
 
 /**
@@ -127,9 +127,9 @@ export async function text(path) {
  * @param {string} [method]
  * @returns {Promise<any>}
  */
-export async function tell(path, body, method = "POST") {
+export async function send(path, body, method = "POST") {
   const headers = { "content-type": "application/json" };
-  return (await ask(path, { method, headers, body: JSON.stringify(body) }, 120_000)).json();
+  return (await request(path, { method, headers, body: JSON.stringify(body) }, 120_000)).json();
 }
 
 /**
@@ -150,7 +150,9 @@ export async function follow(changed, lost) {
   let tag = "";
   for (;;) {
     try {
-      const answer = await ask(`v1/overview?within_ms=${QUIET_MS}`, { headers: tag ? { "if-none-match": tag } : {} });
+      const answer = await request(`v1/overview?within_ms=${QUIET_MS}`, {
+        headers: tag ? { "if-none-match": tag } : {},
+      });
       lost(null);
       if (answer.status !== 304) {
         tag = answer.headers.get("etag") ?? "";

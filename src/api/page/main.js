@@ -87,7 +87,7 @@ async function draw(opened) {
 /** @param {Overview} now */
 function changed(now) {
   const first = overview === null;
-  if (!asker.who) introduce();
+  if (!asker.who) loadIdentity();
   overview = now;
   show(now);
   panel(first);
@@ -128,7 +128,7 @@ setInterval(refreshTimes, TICK_MS);
 listen();
 
 /** Fetches the user's identity and role. Called on each update until it succeeds. */
-async function introduce() {
+async function loadIdentity() {
   try {
     asker = await get("v1/whoami");
     byId("who").textContent = asker.role === "viewer" ? `${asker.who} (read-only)` : asker.who;
@@ -138,5 +138,5 @@ async function introduce() {
 }
 
 await signIn();
-await introduce();
+await loadIdentity();
 follow(changed, lost);

@@ -35,9 +35,9 @@ impl<S: Send + Sync> FromRequestParts<S> for By {
 }
 
 /// The name in the path, decoded once.
-pub struct Called(pub String);
+pub struct PathName(pub String);
 
-impl<S: Send + Sync> FromRequestParts<S> for Called {
+impl<S: Send + Sync> FromRequestParts<S> for PathName {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
@@ -78,7 +78,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, ApiError> {
         let bad = |why: &str| ApiError::bad_request(format!("invalid query string: {why}"));
-        if !is_text(parts.uri.query().unwrap_or_default()) {
+        if !is_utf8(parts.uri.query().unwrap_or_default()) {
             return Err(bad("not UTF-8 (for binary data, use a transaction with `base64`)"));
         }
         Query::try_from_uri(&parts.uri).map(|Query(asked)| Self(asked)).map_err(|e: QueryRejection| bad(&e.body_text()))
@@ -86,7 +86,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
 }
 
 /// Whether a query is valid UTF-8 after percent-decoding. Otherwise the parser would insert replacement characters.
-fn is_text(query: &str) -> bool {
+fn is_utf8(query: &str) -> bool {
     percent_encoding::percent_decode_str(query).decode_utf8().is_ok()
 }
 
@@ -146,12 +146,12 @@ mod tests {
     use crate::net::identity::{ClientName, Subject};
 
     #[test]
-    fn a_query_is_text_once_its_escapes_are_read() {
+    fn query_must_be_utf8_after_percent_decoding() {
         for text in ["", "if_value=%C3%A9", "from=a+b&to=%3C", "a=%", "a=%zz", "a=%2", "é"] {
-            assert!(is_text(text), "{text}");
+            assert!(is_utf8(text), "{text}");
         }
         for bytes in ["if_value=%ff", "if_value=%C3", "from=a%80b"] {
-            assert!(!is_text(bytes), "{bytes}");
+            assert!(!is_utf8(bytes), "{bytes}");
         }
     }
 

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use super::body::{Body, By, Called};
+use super::body::{Body, By, PathName};
 use super::packages::change;
 use crate::api::backend::{Backend, BackendError};
 use crate::api::failure::ApiError;
@@ -16,7 +16,7 @@ use crate::net::identity::{Authority, IdentityError};
 /// `PUT /v1/cluster/clients/NAME`: signs a certificate, and returns it only after the name is committed to the log.
 pub async fn issue<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(asked): Body<ClientRequest>,
 ) -> Result<Json<ClientIssued>, ApiError> {
@@ -27,15 +27,16 @@ pub async fn issue<D: Backend>(
     };
     let cluster = cluster.ok_or_else(unknown)?;
     let authority = Authority::load(cluster.id, &cluster.ca_certificate, &cluster.ca_key);
-    let certificate = authority.and_then(|authority| authority.sign_client(&asked.request, &name)).map_err(unusable)?;
+    let certificate =
+        authority.and_then(|authority| authority.sign_client(&asked.request, &name)).map_err(signing_error)?;
     let Json(_) = change(&backend, Command::AdmitOperator { name, grant: asked.grant }, by).await?;
     Ok(Json(ClientIssued { certificate, authority: cluster.ca_certificate, endpoints }))
 }
 
 /// `PUT /v1/cluster/clients/NAME/role`: changes the permissions of all the user's certificates.
-pub async fn permit<D: Backend>(
+pub async fn set_role<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(grant): Body<Grant>,
 ) -> Result<Json<Changed>, ApiError> {
@@ -49,7 +50,7 @@ pub async fn permit<D: Backend>(
 /// `DELETE /v1/cluster/clients/NAME`.
 pub async fn revoke<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
 ) -> Result<Json<Changed>, ApiError> {
     change(&backend, Command::RevokeOperator { name: name(&given)? }, by).await
@@ -71,7 +72,7 @@ fn name(given: &str) -> Result<ClientName, ApiError> {
     ClientName::new(given).map_err(ApiError::bad_request)
 }
 
-fn unusable(error: IdentityError) -> ApiError {
+fn signing_error(error: IdentityError) -> ApiError {
     match error {
         IdentityError::Request { .. } => ApiError::bad_request(error.to_string()),
         IdentityError::Io { .. }

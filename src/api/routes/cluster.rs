@@ -34,25 +34,25 @@ pub async fn remove<D: Backend>(
     by: By,
     Body(request): Body<RemoveRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    let silent = unheard(&backend).await;
+    let silent = unresponsive_sessions(&backend).await;
     backend.read(|state| removal_waits_for_nobody(state, &request.node, &silent))?;
     change(&backend, Command::RemoveNode { node: request.node }, by).await
 }
 
 /// Sessions whose keeper is unresponsive to this node's keeper, and whose agent is unresponsive to the leader. Both
 /// must agree, because one observer may itself be isolated while a majority still works.
-async fn unheard<D: Backend>(backend: &D) -> BTreeSet<SessionId> {
+async fn unresponsive_sessions<D: Backend>(backend: &D) -> BTreeSet<SessionId> {
     let silent = backend.local().silent;
     if silent.is_empty() {
         return silent;
     }
     match backend.leaders_raft().await {
-        Some(leader) => backend.read(|state| unheard_by_both(state, &silent, &leader.peers)),
+        Some(leader) => backend.read(|state| unresponsive_to_both(state, &silent, &leader.peers)),
         None => BTreeSet::new(),
     }
 }
 
-fn unheard_by_both(
+fn unresponsive_to_both(
     state: &ClusterState,
     silent: &BTreeSet<SessionId>,
     peers: &BTreeMap<NodeId, PeerProgress>,
@@ -171,7 +171,7 @@ mod tests {
     use crate::engine::state::Session;
 
     #[test]
-    fn only_a_node_that_neither_a_keeper_nor_the_leader_hears_is_unheard() {
+    fn node_is_unresponsive_only_if_keeper_and_leader_agree() {
         let session = |node| Session { node: NodeId(node), nonce: Nonce(0), ttl: Millis(1500) };
         let sessions = (1..=4).map(|node| (SessionId(10 + node), session(node))).collect();
         let state = ClusterState { sessions, ..ClusterState::default() };
@@ -180,8 +180,8 @@ mod tests {
         let peers = peers.map(|(node, heard)| (NodeId(node), heard)).into();
         let sessions = |of: &[u64]| of.iter().map(|id| SessionId(*id)).collect::<BTreeSet<_>>();
         // An isolated keeper also lists the leader's session and its own. Session 99 is of an earlier incarnation.
-        let all = unheard_by_both(&state, &sessions(&[11, 12, 13, 14, 99]), &peers);
+        let all = unresponsive_to_both(&state, &sessions(&[11, 12, 13, 14, 99]), &peers);
         assert_eq!(all, sessions(&[13, 14]));
-        assert_eq!(unheard_by_both(&state, &sessions(&[12]), &peers), sessions(&[]));
+        assert_eq!(unresponsive_to_both(&state, &sessions(&[12]), &peers), sessions(&[]));
     }
 }

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_the_description_refers_to_is_there() {
+    fn all_openapi_references_resolve() {
         let described: Value = serde_json::from_str(TEXT).unwrap();
         for reference in TEXT.split("\"$ref\": \"#").skip(1) {
             let pointer = reference.split('"').next().unwrap();

@@ -7,9 +7,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use futures::future::join_all;
 
-use super::body::{Body, By, Called};
+use super::body::{Body, By, PathName};
+use super::confirm_off;
 use super::packages::change;
-use super::still_answers;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView};
@@ -48,11 +48,11 @@ fn view(state: &ClusterState, id: NodeId, node: &NodeName) -> FenceView {
 /// `PUT /v1/fences/N`: validates the device against the fence agent's metadata, from any member that has the agent.
 pub async fn set<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(request): Body<FenceRequest>,
 ) -> Answer<FenceSet> {
-    let (node, _) = named(&backend, &given)?;
+    let (node, _) = resolve_node(&backend, &given)?;
     let device = request.device;
     let missing = validate(&backend, &device, device.problems(), request.unchecked).await?;
     let Json(changed) = change(&backend, Command::SetFence { node, device }, by).await?;
@@ -62,11 +62,11 @@ pub async fn set<D: Backend>(
 /// `POST /v1/fences/N/devices`.
 pub(super) async fn add<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(request): Body<FenceAddRequest>,
 ) -> Answer<FenceSet> {
-    let (node, _) = named(&backend, &given)?;
+    let (node, _) = resolve_node(&backend, &given)?;
     let added = LeveledDevice { level: request.level, device: request.device };
     let missing = validate(&backend, &added.device, added.problems(), request.unchecked).await?;
     let Json(changed) = change(&backend, Command::AddFence { node, added }, by).await?;
@@ -74,9 +74,12 @@ pub(super) async fn add<D: Backend>(
 }
 
 /// `GET /v1/fences/N/devices`, without secrets.
-pub(super) async fn devices<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<Vec<LeveledDevice>> {
+pub(super) async fn devices<D: Backend>(
+    State(backend): State<D>,
+    PathName(given): PathName,
+) -> Answer<Vec<LeveledDevice>> {
     backend.linearize().await?;
-    let (_, node) = named(&backend, &given)?;
+    let (_, node) = resolve_node(&backend, &given)?;
     let devices = backend.read(|state| state.fence_topology(node));
     let shown = |one: &LeveledDevice| LeveledDevice {
         level: one.level,
@@ -98,9 +101,9 @@ async fn validate<D: Backend>(
         let ask = FenceAsk::Metadata { agent: device.agent.clone() };
         let mut known = None;
         let mut keeps_power = leaves_node_running(&device.agent);
-        for (member, said) in everywhere(backend, &ask).await {
-            keeps_power |= matches!(&said, FenceSaid::Ran { output, .. } if needs_unfencing(output));
-            match understood(&said) {
+        for (member, response) in ask_all_members(backend, &ask).await {
+            keeps_power |= matches!(&response, FenceSaid::Ran { output, .. } if needs_unfencing(output));
+            match parse_metadata(&response) {
                 Ok(metadata) => known = known.or(Some(metadata)),
                 Err(why) => drop(missing.insert(member, why)),
             }
@@ -120,70 +123,70 @@ async fn validate<D: Backend>(
     Ok(missing)
 }
 
-fn understood(said: &FenceSaid) -> Result<Metadata, String> {
-    said.expect("metadata", 0)?;
-    let FenceSaid::Ran { output, .. } = said else { return Err("the fence agent did not run".to_owned()) };
+fn parse_metadata(response: &FenceSaid) -> Result<Metadata, String> {
+    response.expect("metadata", 0)?;
+    let FenceSaid::Ran { output, .. } = response else { return Err("the fence agent did not run".to_owned()) };
     Metadata::read(output).ok_or_else(|| "the output is not valid fence agent metadata".to_owned())
 }
 
 /// `DELETE /v1/fences/N`.
-pub async fn delete<D: Backend>(State(backend): State<D>, Called(given): Called, by: By) -> Answer<Changed> {
-    let (node, _) = named(&backend, &given)?;
+pub async fn delete<D: Backend>(State(backend): State<D>, PathName(given): PathName, by: By) -> Answer<Changed> {
+    let (node, _) = resolve_node(&backend, &given)?;
     change(&backend, Command::DeleteFence { node }, by).await
 }
 
 /// `POST /v1/fences/N/test`: runs `monitor` and `status` from every live member.
-pub async fn test<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<Vec<FenceTest>> {
-    let (name, node) = named(&backend, &given)?;
-    has_device(&backend, &name, node)?;
-    let monitor = everywhere(&backend, &FenceAsk::Run { node, verb: FenceVerb::Monitor }).await;
-    let status = everywhere(&backend, &FenceAsk::Run { node, verb: FenceVerb::Status }).await;
+pub async fn test<D: Backend>(State(backend): State<D>, PathName(given): PathName) -> Answer<Vec<FenceTest>> {
+    let (name, node) = resolve_node(&backend, &given)?;
+    require_device(&backend, &name, node)?;
+    let monitor = ask_all_members(&backend, &FenceAsk::Run { node, verb: FenceVerb::Monitor }).await;
+    let status = ask_all_members(&backend, &FenceAsk::Run { node, verb: FenceVerb::Status }).await;
     let both = monitor.into_iter().zip(status);
     Ok(Json(both.map(|((from, monitor), (_, status))| FenceTest { from, monitor, status }).collect()))
 }
 
 /// `POST /v1/fences/N/on`: powers the node on from the first member that has the fence agent.
-pub async fn on<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<FenceSaid> {
-    let (name, node) = named(&backend, &given)?;
-    has_device(&backend, &name, node)?;
-    let mut said = FenceSaid::Absent;
+pub async fn on<D: Backend>(State(backend): State<D>, PathName(given): PathName) -> Answer<FenceSaid> {
+    let (name, node) = resolve_node(&backend, &given)?;
+    require_device(&backend, &name, node)?;
+    let mut response = FenceSaid::Absent;
     for (member, _) in members(&backend) {
-        said = backend.fence_ask(member, FenceAsk::Run { node, verb: FenceVerb::On }).await;
-        if said != FenceSaid::Absent {
+        response = backend.fence_ask(member, FenceAsk::Run { node, verb: FenceVerb::On }).await;
+        if response != FenceSaid::Absent {
             break;
         }
     }
-    Ok(Json(said))
+    Ok(Json(response))
 }
 
 /// `POST /v1/fences/N/order`: orders the leader to fence the node.
 pub async fn order<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(order): Body<FenceOrder>,
 ) -> Answer<Changed> {
-    let (node, _) = named(&backend, &given)?;
+    let (node, _) = resolve_node(&backend, &given)?;
     change(&backend, Command::OrderFence { node, action: order.action, force: order.force }, by).await
 }
 
 /// `POST /v1/fences/N/confirm`: records the operator's confirmation that the node is off.
-pub async fn confirm<D: Backend>(State(backend): State<D>, Called(given): Called, by: By) -> Answer<Changed> {
-    let (node, id) = named(&backend, &given)?;
-    still_answers::check(&backend, id).await?;
+pub async fn confirm<D: Backend>(State(backend): State<D>, PathName(given): PathName, by: By) -> Answer<Changed> {
+    let (node, id) = resolve_node(&backend, &given)?;
+    confirm_off::check(&backend, id).await?;
     let who = by.0.clone();
     let changed = change(&backend, Command::ConfirmFence { node: node.clone() }, by).await?;
     tracing::warn!("{who} confirmed that {node} is powered off");
     Ok(changed)
 }
 
-fn named<D: Backend>(backend: &D, given: &str) -> Result<(NodeName, NodeId), ApiError> {
+fn resolve_node<D: Backend>(backend: &D, given: &str) -> Result<(NodeName, NodeId), ApiError> {
     let name = super::body::node(given)?;
     let found = backend.read(|state| state.to_fence(&name));
     found.map(|id| (name, id)).ok_or_else(|| Rejected::NoSuchNode { node: given.to_owned() }.into())
 }
 
-fn has_device<D: Backend>(backend: &D, name: &NodeName, node: NodeId) -> Result<(), ApiError> {
+fn require_device<D: Backend>(backend: &D, name: &NodeName, node: NodeId) -> Result<(), ApiError> {
     let has = backend.read(|state| state.fence_devices.contains_key(&node));
     if has { Ok(()) } else { Err(Rejected::NoFenceDevice { node: name.clone() }.into()) }
 }
@@ -192,14 +195,14 @@ fn has_device<D: Backend>(backend: &D, name: &NodeName, node: NodeId) -> Result<
 fn members<D: Backend>(backend: &D) -> Vec<(NodeId, NodeName)> {
     let local = backend.local();
     backend.read(|state| {
-        let mut there = state.present(&local.silent);
-        there.remove(&local.node);
-        let all = std::iter::once(local.node).chain(there);
+        let mut live = state.present(&local.silent);
+        live.remove(&local.node);
+        let all = std::iter::once(local.node).chain(live);
         all.filter_map(|id| Some((id, state.nodes.get(&id)?.name.clone()))).collect()
     })
 }
 
-async fn everywhere<D: Backend>(backend: &D, ask: &FenceAsk) -> Vec<(NodeName, FenceSaid)> {
+async fn ask_all_members<D: Backend>(backend: &D, ask: &FenceAsk) -> Vec<(NodeName, FenceSaid)> {
     let one = |(id, name): (NodeId, NodeName)| async move { (name, backend.fence_ask(id, ask.clone()).await) };
     join_all(members(backend).into_iter().map(one)).await
 }

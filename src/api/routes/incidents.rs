@@ -11,7 +11,7 @@ use crate::engine::incident::{Incident, Incidents};
 use crate::engine::{LogIndex, WallMillis};
 
 /// How far before the requested period events are read, to cover incidents that were already in progress.
-const BEFORE_MS: u64 = 60 * 60 * 1000;
+const LOOKBACK_MS: u64 = 60 * 60 * 1000;
 
 /// `GET /v1/incidents?last_ms=MS&package=P&id=N`.
 #[derive(Deserialize)]
@@ -32,7 +32,7 @@ pub async fn list<D: Backend>(
     let package = wanted.package.as_deref().map(name).transpose()?;
     let since = WallMillis(wanted.last_ms.map_or(0, |last| backend.wall().0.saturating_sub(last)));
     let mut incidents = Incidents::default();
-    for event in backend.history(WallMillis(since.0.saturating_sub(BEFORE_MS))).await {
+    for event in backend.history(WallMillis(since.0.saturating_sub(LOOKBACK_MS))).await {
         // Events without a package provide the timing of session expiry.
         if package.is_none() || event.package.is_none() || event.package == package {
             incidents.read(&event);

@@ -10,9 +10,9 @@ use axum::routing::get;
 use axum::{Json, Router};
 
 use super::body::{Body, By, Root};
+use super::confirm_off;
 use super::kv::saved;
 use super::packages::change;
-use super::still_answers;
 use crate::api::backend::{Backend, BackendError};
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
@@ -106,7 +106,7 @@ pub async fn confirm_unlisted<D: Backend>(State(backend): State<D>, Root(by): Ro
 
 /// `POST /v1/raft/whole`: an operator confirms that the old cluster will never return.
 pub async fn end_standalone<D: Backend>(State(backend): State<D>, Root(by): Root) -> Result<Json<Changed>, ApiError> {
-    still_answers::check_formers(&backend).await?;
+    confirm_off::check_formers(&backend).await?;
     let from = backend.read(|state| state.standalone.as_ref().map(|standalone| standalone.from));
     let changed = change(&backend, Command::SayWhole, By(by.clone())).await?;
     let from = from.map_or_else(|| "the old cluster".to_owned(), |from| format!("cluster {from}"));

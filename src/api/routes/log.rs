@@ -11,7 +11,7 @@ use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::Semaphore;
 
-use super::body::{Called, QueryParams, name};
+use super::body::{PathName, QueryParams, name};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{LogPart, LogWindow};
@@ -21,9 +21,9 @@ use crate::engine::{NodeId, Rejected};
 /// Maximum size of one response.
 const CHUNK_MAX_BYTES: u64 = 256 << 10;
 /// Polling interval for a log on this node.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LOCAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Polling interval for a log on another node.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const REMOTE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest a request may wait, in milliseconds.
 const WAIT_MAX_MS: u64 = 30_000;
 /// Header with the offset at which to continue reading.
@@ -44,12 +44,12 @@ pub struct LogQuery {
 /// Returns part of the log, with the next offset in the `x-next-offset` header.
 pub async fn log<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     QueryParams(wanted): QueryParams<LogQuery>,
 ) -> Result<(HeaderMap, Vec<u8>), ApiError> {
     let package = name(&given)?;
     let path = backend.log_file(&package);
-    let elsewhere = wanted.node.as_deref().map(|node| other(&backend, node)).transpose()?.flatten();
+    let elsewhere = wanted.node.as_deref().map(|node| remote_node(&backend, node)).transpose()?.flatten();
     if elsewhere.is_none() && backend.read(|state| !state.packages.contains_key(&package)) {
         let file = path.clone();
         if !blocking::run("log directory", move || file.exists()).await.map_err(|e| failed(&path, &e))? {
@@ -57,7 +57,7 @@ pub async fn log<D: Backend>(
         }
     }
     let window = LogWindow { offset: wanted.offset, tail: wanted.tail };
-    let every = if elsewhere.is_some() { ASK_EVERY } else { LOOK_EVERY };
+    let every = if elsewhere.is_some() { REMOTE_POLL_INTERVAL } else { LOCAL_POLL_INTERVAL };
     let mut left = wanted.within_ms.min(WAIT_MAX_MS) / u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
     loop {
         let part = match elsewhere {
@@ -75,7 +75,7 @@ pub async fn log<D: Backend>(
 }
 
 /// Resolves a node name; `None` if it names this node.
-fn other<D: Backend>(backend: &D, given: &str) -> Result<Option<NodeId>, ApiError> {
+fn remote_node<D: Backend>(backend: &D, given: &str) -> Result<Option<NodeId>, ApiError> {
     let found =
         backend.read(|state| state.nodes.iter().find(|(_, node)| node.name.as_str() == given).map(|(id, _)| *id));
     let node = found.ok_or_else(|| Rejected::NoSuchNode { node: given.to_owned() })?;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_a_log_that_was_just_copied_and_emptied_is_that_of_the_copy() {
+    async fn tail_of_a_rotated_log_includes_the_newest_copy() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("p.log");
         assert_eq!(end(&path, 100).await, (String::new(), 0), "nothing has run here");

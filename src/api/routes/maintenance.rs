@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 
-use super::body::{Body, By, Called, name, node};
+use super::body::{Body, By, PathName, name, node};
 use super::nodes::{TermRequest, end_of_term};
 use super::packages::change;
 use crate::api::backend::Backend;
@@ -14,7 +14,7 @@ use crate::engine::maintenance::Scope;
 use crate::engine::{Command, WallMillis};
 
 /// Default duration, so that forgotten maintenance ends automatically.
-pub const LASTS_MS: u64 = 2 * 3_600_000;
+pub const DEFAULT_DURATION_MS: u64 = 2 * 3_600_000;
 
 /// `GET /v1/maintenance`: all scopes that are in maintenance.
 pub async fn list<D: Backend>(State(backend): State<D>) -> Json<Vec<WorkedOn>> {
@@ -23,7 +23,8 @@ pub async fn list<D: Backend>(State(backend): State<D>) -> Json<Vec<WorkedOn>> {
 }
 
 fn end_time<D: Backend>(backend: &D, request: &TermRequest) -> Result<WallMillis, ApiError> {
-    Ok(end_of_term(backend, request)?.unwrap_or_else(|| WallMillis(backend.wall().0.saturating_add(LASTS_MS))))
+    Ok(end_of_term(backend, request)?
+        .unwrap_or_else(|| WallMillis(backend.wall().0.saturating_add(DEFAULT_DURATION_MS))))
 }
 
 async fn begin<D: Backend>(backend: D, scope: Scope, by: By, request: &TermRequest) -> Result<Json<Changed>, ApiError> {
@@ -57,7 +58,7 @@ pub(super) async fn keep_running<D: Backend>(State(backend): State<D>) -> Json<K
 /// `POST /v1/packages/P/maintenance`.
 pub async fn begin_package<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(request): Body<TermRequest>,
 ) -> Result<Json<Changed>, ApiError> {
@@ -67,7 +68,7 @@ pub async fn begin_package<D: Backend>(
 /// `POST /v1/nodes/N/maintenance`: covers the node's packages. The node is assigned no new ones.
 pub async fn begin_node<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(request): Body<TermRequest>,
 ) -> Result<Json<Changed>, ApiError> {
@@ -82,7 +83,7 @@ pub async fn end_all<D: Backend>(State(backend): State<D>, by: By) -> Result<Jso
 /// `DELETE /v1/packages/P/maintenance`.
 pub async fn end_package<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
 ) -> Result<Json<Changed>, ApiError> {
     change(&backend, Command::EndMaintenance { scope: Scope::Package(name(&given)?) }, by).await
@@ -91,7 +92,7 @@ pub async fn end_package<D: Backend>(
 /// `DELETE /v1/nodes/N/maintenance`.
 pub async fn end_node<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
 ) -> Result<Json<Changed>, ApiError> {
     change(&backend, Command::EndMaintenance { scope: Scope::Node(node(&given)?) }, by).await

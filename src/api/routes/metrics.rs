@@ -65,10 +65,10 @@ pub async fn metrics<D: Backend>(
             let figures = blocking::run("metrics", move || source.figures()).await;
             let figures =
                 figures.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", e.to_string()))?;
-            let mut all = own(&overview, &backend.local(), &backend.raft(), &figures, ttl);
+            let mut all = native_metrics(&overview, &backend.local(), &backend.raft(), &figures, ttl);
             if !overview.stale {
-                of_replicas(&mut all, &backend.read(replicas));
-                of_readiness(&mut all, &backend.read(verdicts));
+                register_replicas(&mut all, &backend.read(replicas));
+                register_readiness(&mut all, &backend.read(verdicts));
             }
             all
         }
@@ -108,15 +108,15 @@ fn is_up(node: &NodeStatus) -> bool {
     node.session.is_some() && !node.silent
 }
 
-fn own(overview: &Overview, local: &Local, raft: &RaftStatus, figures: &Figures, ttl: Millis) -> Registry {
+fn native_metrics(overview: &Overview, local: &Local, raft: &RaftStatus, figures: &Figures, ttl: Millis) -> Registry {
     let mut all = registry("pkgctl", overview);
     let build = Gauges::default();
     build.get_or_create(&vec![("version", local.agent_version.clone())]).set(1);
     all.register("build_info", "Version of the agent", build);
-    of_the_cluster(&mut all, overview);
+    register_cluster(&mut all, overview);
     // Without a leader, the package states may be out of date.
     if !overview.stale {
-        of_packages(&mut all, overview);
+        register_packages(&mut all, overview);
     }
     number(&mut all, "raft_term", "Current Raft term, which increases with each election", raft.term);
     number(&mut all, "raft_leads", "Whether this node is the Raft leader", i64::from(raft.is_leader()));
@@ -154,7 +154,7 @@ fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-fn of_the_cluster(all: &mut Registry, overview: &Overview) {
+fn register_cluster(all: &mut Registry, overview: &Overview) {
     let (survives, warnings) =
         overview.cluster.as_ref().map_or((0, 0), |cluster| (cluster.survives, cluster.warnings.len()));
     number(all, "leader_heard", "Whether this node is in contact with a leader", i64::from(!overview.stale));
@@ -168,7 +168,7 @@ fn of_the_cluster(all: &mut Registry, overview: &Overview) {
     all.register("node_up", "Whether the node's keeper is up and responsive", up);
 }
 
-fn of_packages(all: &mut Registry, overview: &Overview) {
+fn register_packages(all: &mut Registry, overview: &Overview) {
     let [states, missed, running, owner, token] = [(); 5].map(|()| Gauges::default());
     for state in STATES {
         let count = overview.packages.iter().filter(|package| package.state == state).count();
@@ -195,7 +195,7 @@ fn of_packages(all: &mut Registry, overview: &Overview) {
     );
 }
 
-fn of_readiness(all: &mut Registry, verdicts: &[ReadinessView]) {
+fn register_readiness(all: &mut Registry, verdicts: &[ReadinessView]) {
     let gauges = Gauges::default();
     for one in verdicts {
         let verdict = match one.verdict {
@@ -210,7 +210,7 @@ fn of_readiness(all: &mut Registry, verdicts: &[ReadinessView]) {
     all.register("package_readiness", "The verdict on whether the node could take over the package", gauges);
 }
 
-fn of_replicas(all: &mut Registry, copies: &[ReplicaView]) {
+fn register_replicas(all: &mut Registry, copies: &[ReplicaView]) {
     let [primary, in_sync, promotable, lag] = [(); 4].map(|()| Gauges::default());
     for copy in copies {
         let labels = vec![("package", copy.package.to_string()), ("node", copy.node.to_string())];

@@ -4,6 +4,7 @@ mod backup;
 mod body;
 mod clients;
 mod cluster;
+mod confirm_off;
 mod description;
 mod diagnostics;
 mod fence;
@@ -28,7 +29,6 @@ mod replicas;
 mod rollout;
 mod standby;
 mod status;
-mod still_answers;
 mod switchover;
 
 use std::sync::Arc;
@@ -105,7 +105,7 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/cluster/rotate-key", post(cluster::rotate_key::<D>))
         .route("/v1/cluster/clients", get(clients::list::<D>))
         .route("/v1/cluster/clients/{name}", put(clients::issue::<D>).delete(clients::revoke::<D>))
-        .route("/v1/cluster/clients/{name}/role", put(clients::permit::<D>))
+        .route("/v1/cluster/clients/{name}/role", put(clients::set_role::<D>))
         .route("/v1/raft", get(raft::show::<D>))
         .route("/v1/raft/step-down", post(raft::step_down::<D>))
         .route("/v1/raft/start-election", post(raft::stand::<D>))
@@ -139,8 +139,8 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .merge(kv::routes())
         .merge(kv::raft_stores())
         .route_layer(middleware::from_fn_with_state(backend.clone(), permits::permit::<D>))
-        .layer(Extension(Arc::<overview::Board>::default()));
-    closed(routes).with_state(backend)
+        .layer(Extension(Arc::<overview::OverviewCache>::default()));
+    with_defaults(routes).with_state(backend)
 }
 
 /// The response to an unsupported HTTP method.
@@ -149,7 +149,7 @@ pub async fn no_such_method() -> ApiError {
 }
 
 /// Adds the fallbacks for unknown routes and methods, and the default body size limit.
-fn closed<D: Backend>(routes: Router<D>) -> Router<D> {
+fn with_defaults<D: Backend>(routes: Router<D>) -> Router<D> {
     routes
         .fallback(async || {
             ApiError::new(

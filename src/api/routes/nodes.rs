@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 
-use super::body::{Body, By, Called, QueryParams, node};
+use super::body::{Body, By, PathName, QueryParams, node};
 use super::packages::change;
 use super::switchover::{Evacuation, ForceQuery, WithEffects};
 use crate::api::backend::Backend;
@@ -39,7 +39,7 @@ pub(super) fn end_of_term<D: Backend>(backend: &D, request: &TermRequest) -> Res
 /// `POST /v1/nodes/N/drain`: moves the node's packages away and prevents new assignments.
 pub(super) async fn drain<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     QueryParams(ForceQuery { force }): QueryParams<ForceQuery>,
     Body(request): Body<TermRequest>,
@@ -60,7 +60,7 @@ pub(super) async fn drain<D: Backend>(
 /// down.
 pub async fn undrain<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
 ) -> Result<Json<Changed>, ApiError> {
     let node = node(&given)?;
@@ -85,7 +85,7 @@ pub async fn undrain<D: Backend>(
 /// `PUT /v1/nodes/N/capacities`: sets the capacities available for the `needs` of packages. `null` removes a limit.
 pub async fn set_capacities<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(capacities): Body<BTreeMap<String, Option<u32>>>,
 ) -> Result<Json<Changed>, ApiError> {

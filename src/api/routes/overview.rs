@@ -28,32 +28,32 @@ use crate::raft::RaftStatus;
 /// Longest a request may wait for a change, in milliseconds.
 const WAIT_MAX_MS: u64 = 60_000;
 /// Polling interval for changes that do not appear in the log, such as a node becoming unresponsive.
-const LOOK_EVERY_MS: u64 = 1000;
+const POLL_INTERVAL_MS: u64 = 1000;
 /// Minimum interval between rebuilds, and its increase per package. This limits rebuilding to 1-2 % of a core.
 const PAUSE_MS: u64 = 100;
 const PAUSE_PER_PACKAGE_US: u64 = 500;
 /// Timeout for queries to the leader. Without its response, warnings are less precise.
-const ASK_WITHIN: Duration = Duration::from_millis(100);
+const LEADER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Cache of the latest overview, shared by all clients.
 #[derive(Default)]
-pub struct Board {
-    made: Mutex<Option<Made>>,
+pub struct OverviewCache {
+    cached: Mutex<Option<CachedOverview>>,
 }
 
 #[derive(Clone)]
-struct Made {
+struct CachedOverview {
     at: WallMillis,
     applied: LogIndex,
     pause: Duration,
-    grounds: Grounds,
+    key: CacheKey,
     tag: String,
     body: Bytes,
 }
 
 /// The inputs of an overview, which need not be rebuilt while they are unchanged.
 #[derive(Clone, PartialEq)]
-struct Grounds {
+struct CacheKey {
     applied: LogIndex,
     stale: bool,
     leader: Option<NodeId>,
@@ -66,9 +66,9 @@ struct Grounds {
     heard: Vec<(NodeId, Option<u64>)>,
 }
 
-impl Grounds {
-    fn of(applied: LogIndex, known: &Known) -> Self {
-        let Known { local, raft, notes, stale, waits, leader } = known;
+impl CacheKey {
+    fn of(applied: LogIndex, known: &NodeInputs) -> Self {
+        let NodeInputs { local, raft, notes, stale, waits, leader } = known;
         // The remaining lease time changes constantly; only whether it is zero matters.
         let left = Millis(u64::from(local.lease.left > Millis(0)));
         let lease = LeaseView { left, ..local.lease.clone() };
@@ -93,7 +93,7 @@ impl Grounds {
 }
 
 /// The inputs of an overview that are not in the replicated state.
-struct Known {
+struct NodeInputs {
     local: Local,
     raft: RaftStatus,
     notes: Vec<Note>,
@@ -102,54 +102,54 @@ struct Known {
     leader: Option<RaftStatus>,
 }
 
-impl Known {
-    async fn by<D: Backend>(backend: &D) -> Self {
+impl NodeInputs {
+    async fn gather<D: Backend>(backend: &D) -> Self {
         let (local, raft, notes) = (backend.local(), backend.raft(), backend.notes());
-        let stale = !hears_a_leader(backend, &raft);
-        let waits = if stale { None } else { timeout(ASK_WITHIN, backend.change_waits()).await.ok().flatten() };
-        let leader = if stale { None } else { timeout(ASK_WITHIN, backend.leaders_raft()).await.ok().flatten() };
+        let stale = !has_leader_contact(backend, &raft);
+        let waits = if stale { None } else { timeout(LEADER_TIMEOUT, backend.change_waits()).await.ok().flatten() };
+        let leader = if stale { None } else { timeout(LEADER_TIMEOUT, backend.leaders_raft()).await.ok().flatten() };
         Self { local, raft, notes, stale, waits, leader }
     }
 }
 
-impl Board {
+impl OverviewCache {
     /// Returns the cached overview, rebuilding it if it is out of date.
-    async fn current<D: Backend>(&self, backend: &D) -> Made {
-        let mut made = self.made.lock().await;
-        if let Some(last) = made.as_ref() {
-            let age = || backend.wall().0.checked_sub(last.at.0).unwrap_or(LOOK_EVERY_MS);
-            if last.applied == backend.read(|state| state.applied) && age() < LOOK_EVERY_MS {
+    async fn current<D: Backend>(&self, backend: &D) -> CachedOverview {
+        let mut cached = self.cached.lock().await;
+        if let Some(last) = cached.as_ref() {
+            let age = || backend.wall().0.checked_sub(last.at.0).unwrap_or(POLL_INTERVAL_MS);
+            if last.applied == backend.read(|state| state.applied) && age() < POLL_INTERVAL_MS {
                 return last.clone();
             }
             sleep(last.pause.saturating_sub(Duration::from_millis(age()))).await;
         }
-        let known = Known::by(backend).await;
-        let grounds = Grounds::of(backend.read(|state| state.applied), &known);
-        if let Some(last) = made.as_mut().filter(|last| last.grounds == grounds) {
+        let known = NodeInputs::gather(backend).await;
+        let key = CacheKey::of(backend.read(|state| state.applied), &known);
+        if let Some(last) = cached.as_mut().filter(|last| last.key == key) {
             last.at = backend.wall();
             return last.clone();
         }
-        made.insert(make(backend, known)).clone()
+        cached.insert(build(backend, known)).clone()
     }
 }
 
-fn make<D: Backend>(backend: &D, known: Known) -> Made {
+fn build<D: Backend>(backend: &D, known: NodeInputs) -> CachedOverview {
     let (applied, overview) = overview_of(backend, &known);
-    let grounds = Grounds::of(applied, &known);
+    let key = CacheKey::of(applied, &known);
     let count = u64::try_from(overview.packages.len()).unwrap_or(u64::MAX);
     let pause = Duration::from_millis(PAUSE_MS) + Duration::from_micros(count.saturating_mul(PAUSE_PER_PACKAGE_US));
     let body = Bytes::from(serde_json::to_vec(&overview).unwrap_or_default());
     let tag = format!("\"{:08x}-{:x}\"", crc32fast::hash(&body), body.len());
-    Made { at: backend.wall(), applied, pause, grounds, tag, body }
+    CachedOverview { at: backend.wall(), applied, pause, key, tag, body }
 }
 
 /// Builds an uncached overview, and returns it with the log index that it reflects.
 pub(super) async fn overview<D: Backend>(backend: &D) -> (LogIndex, Overview) {
-    overview_of(backend, &Known::by(backend).await)
+    overview_of(backend, &NodeInputs::gather(backend).await)
 }
 
-fn overview_of<D: Backend>(backend: &D, known: &Known) -> (LogIndex, Overview) {
-    let Known { local, raft, notes, stale, waits, leader } = known;
+fn overview_of<D: Backend>(backend: &D, known: &NodeInputs) -> (LogIndex, Overview) {
+    let NodeInputs { local, raft, notes, stale, waits, leader } = known;
     let stale = *stale;
     backend.read(|state| {
         let cluster = state.cluster.as_ref();
@@ -163,7 +163,7 @@ fn overview_of<D: Backend>(backend: &D, known: &Known) -> (LogIndex, Overview) {
 }
 
 /// Whether this node is in contact with a leader. Uses only local knowledge, so a lost leader shows immediately.
-fn hears_a_leader<D: Backend>(backend: &D, raft: &RaftStatus) -> bool {
+fn has_leader_contact<D: Backend>(backend: &D, raft: &RaftStatus) -> bool {
     let within = backend.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl().duration()));
     match raft.leader {
         Some((leader, _)) if leader == raft.node => within.is_some_and(|within| raft.leads_within(within)),
@@ -183,21 +183,21 @@ pub struct OverviewQuery {
 /// Returns the overview once it differs from the client's, or 304 on timeout.
 pub async fn overview_route<D: Backend>(
     State(backend): State<D>,
-    Extension(board): Extension<Arc<Board>>,
+    Extension(cache): Extension<Arc<OverviewCache>>,
     QueryParams(wait): QueryParams<OverviewQuery>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let known = headers.get(IF_NONE_MATCH).and_then(|tag| tag.to_str().ok()).unwrap_or_default().to_owned();
-    let mut made = board.current(&backend).await;
+    let mut cached = cache.current(&backend).await;
     let differs = async {
-        while made.tag == known {
-            backend.applied_after(made.applied, Duration::from_millis(LOOK_EVERY_MS)).await;
-            made = board.current(&backend).await;
+        while cached.tag == known {
+            backend.applied_after(cached.applied, Duration::from_millis(POLL_INTERVAL_MS)).await;
+            cached = cache.current(&backend).await;
         }
-        made
+        cached
     };
     Ok(match timeout(Duration::from_millis(wait.within_ms.min(WAIT_MAX_MS)), differs).await.ok() {
-        Some(Made { tag, body, .. }) => {
+        Some(CachedOverview { tag, body, .. }) => {
             let headers =
                 [(CONTENT_TYPE, "application/json".to_owned()), (ETAG, tag), (CACHE_CONTROL, "no-cache".into())];
             (headers, body).into_response()

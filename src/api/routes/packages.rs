@@ -5,8 +5,8 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use serde::Deserialize;
 
-use super::body::{Body, By, Called, QueryParams, name};
-use super::permits::sees_all;
+use super::body::{Body, By, PathName, QueryParams, name};
+use super::permits::is_admin;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{
@@ -43,7 +43,7 @@ pub struct DefineOptions {
 /// `PUT /v1/packages/P`.
 pub async fn define<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     QueryParams(options): QueryParams<DefineOptions>,
     by: By,
     Body(request): Body<DefineRequest>,
@@ -59,7 +59,7 @@ pub async fn define<D: Backend>(
 }
 
 /// `GET /v1/packages/P/view`: reads this node's copy, so it works without a leader.
-pub async fn view<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<PackageView> {
+pub async fn view<D: Backend>(State(backend): State<D>, PathName(given): PathName) -> Answer<PackageView> {
     let (package, notes) = (name(&given)?, backend.notes());
     let view = backend.read(|state| super::status::detailed(state, &package, &notes));
     let view = view.ok_or(Rejected::NoSuchPackage { package })?;
@@ -75,13 +75,13 @@ pub(super) async fn readiness<D: Backend>(State(backend): State<D>) -> Answer<Ve
 /// `POST /v1/packages/P/check`: checks the package's requirements on its nodes, without changing anything.
 pub async fn examine<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     granted: Option<Extension<Grant>>,
     Body(request): Body<CheckRequest>,
 ) -> Answer<Vec<Examined>> {
     let package = name(&given)?;
     // The check runs the definition's scripts and resource agents as root.
-    if request.definition.is_some() && !sees_all(granted.as_ref()) {
+    if request.definition.is_some() && !is_admin(granted.as_ref()) {
         let text = "only an admin can check a definition that is not stored, because the check runs its scripts. Nothing \
              was run";
         return Err(ApiError::new(StatusCode::FORBIDDEN, "not_permitted", text));
@@ -113,7 +113,7 @@ fn checked(package: &PackageName, definition: Package) -> Result<Package, ApiErr
 /// `GET /v1/packages/P`.
 pub async fn show<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     granted: Option<Extension<Grant>>,
 ) -> Answer<PackageDetail> {
     let package = name(&given)?;
@@ -130,14 +130,14 @@ pub async fn show<D: Backend>(
         })
     });
     let PackageDetail { view, definition, events } = detail.ok_or(Rejected::NoSuchPackage { package })?;
-    Ok(Json(match sees_all(granted.as_ref()) {
+    Ok(Json(match is_admin(granted.as_ref()) {
         true => PackageDetail { view: view.masked(), definition, events },
         false => PackageDetail { view: view.masked(), definition: definition.masked(), events },
     }))
 }
 
 /// `GET /v1/packages/P/owner`.
-pub async fn owner<D: Backend>(State(backend): State<D>, Called(given): Called) -> Answer<Owner> {
+pub async fn owner<D: Backend>(State(backend): State<D>, PathName(given): PathName) -> Answer<Owner> {
     let package = name(&given)?;
     backend.linearize().await?;
     let owner = backend.read(|state| state.packages.get(&package).map(|entry| owner_of(state, entry)));
@@ -162,7 +162,7 @@ pub struct Deletion {
 /// `DELETE /v1/packages/P?revision=N`.
 pub async fn delete<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     QueryParams(deletion): QueryParams<Deletion>,
     by: By,
 ) -> Answer<Changed> {
@@ -173,7 +173,7 @@ pub async fn delete<D: Backend>(
 /// `POST /v1/packages/P/run`.
 pub async fn run<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(request): Body<NodeRequest>,
 ) -> Answer<Changed> {
@@ -183,7 +183,7 @@ pub async fn run<D: Backend>(
 /// `POST /v1/packages/P/stop`.
 pub async fn stop<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(request): Body<StopRequest>,
 ) -> Answer<StopResponse> {
@@ -218,7 +218,7 @@ fn withdrawn_by(state: &ClusterState, index: LogIndex) -> Option<NodeName> {
 /// `POST /v1/packages/P/clear`.
 pub async fn clear<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(request): Body<NodeRequest>,
 ) -> Answer<Changed> {
@@ -294,11 +294,11 @@ fn why_not(from: &NodeName, to: Option<&NodeName>, listed: &[NodeName], placemen
 
 /// Suggests `pkgctl run` if an operator has disabled the target node or never enabled it.
 fn remedy(entry: &PackageEntry, to: Option<&NodeName>) -> String {
-    let is_told =
+    let is_enabled =
         |node| matches!(entry.eligibility.get(node), Some(Eligibility::Eligible | Eligibility::Failed { .. }));
-    let untold = entry.definition.nodes.iter().find(|node| to.is_none_or(|to| to == *node) && !is_told(*node));
+    let disabled = entry.definition.nodes.iter().find(|node| to.is_none_or(|to| to == *node) && !is_enabled(*node));
     let name = &entry.definition.name;
-    untold.map_or_else(String::new, |node| format!("; allow it on {node} with `pkgctl run {name} --node {node}`"))
+    disabled.map_or_else(String::new, |node| format!("; allow it on {node} with `pkgctl run {name} --node {node}`"))
 }
 
 fn node_name(state: &ClusterState, node: NodeId) -> NodeName {
@@ -313,7 +313,7 @@ mod tests {
     use crate::engine::placement::{Obstacle, Ruled};
 
     #[test]
-    fn a_move_that_cannot_be_is_refused_with_what_keeps_that_node_out() {
+    fn refused_move_names_the_obstacle() {
         let name = |text: &str| NodeName::new(text).unwrap();
         let (n1, listed) = (name("n1"), ["n1", "n2", "n3"].map(name));
         let ruled = |node: &str, obstacle| Ruled { name: name(node), obstacle };

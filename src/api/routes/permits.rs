@@ -8,7 +8,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 
-use super::body::{By, Called};
+use super::body::{By, PathName};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Asker;
@@ -18,9 +18,9 @@ use crate::net::http::Caller;
 use crate::net::identity::Subject;
 
 /// The role that a route requires, and whether an operator's grant must also cover the package in the path.
-fn needed(method: &Method, route: &str) -> (Role, bool) {
-    let looks = *method == Method::GET || *method == Method::HEAD;
-    let acts = *method == Method::POST;
+fn required_role(method: &Method, route: &str) -> (Role, bool) {
+    let is_read = *method == Method::GET || *method == Method::HEAD;
+    let is_post = *method == Method::POST;
     match route {
         "/metrics"
         | "/v1/openapi.json"
@@ -42,11 +42,11 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/packages/{name}/owner"
         | "/v1/packages/{name}/rollout"
         | "/v1/packages/{name}/why"
-            if looks =>
+            if is_read =>
         {
             (Role::Viewer, false)
         }
-        "/v1/packages/{name}/log" if looks => (Role::Operator, true),
+        "/v1/packages/{name}/log" if is_read => (Role::Operator, true),
         "/v1/packages/{name}/run"
         | "/v1/packages/{name}/stop"
         | "/v1/packages/{name}/move"
@@ -54,11 +54,11 @@ fn needed(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/packages/{name}/restart"
         | "/v1/packages/{name}/reload"
         | "/v1/packages/{name}/check"
-            if acts =>
+            if is_post =>
         {
             (Role::Operator, true)
         }
-        "/v1/packages/{name}/maintenance" if acts || *method == Method::DELETE => (Role::Operator, true),
+        "/v1/packages/{name}/maintenance" if is_post || *method == Method::DELETE => (Role::Operator, true),
         _ => (Role::Admin, false),
     }
 }
@@ -80,10 +80,11 @@ pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next
     let (mut parts, body) = request.into_parts();
     let granted = grant(&backend, parts.extensions.get::<Caller>());
     let route = parts.extensions.get::<MatchedPath>().map(|path| path.as_str().to_owned()).unwrap_or_default();
-    let (role, of_package) = needed(&parts.method, &route);
+    let (role, of_package) = required_role(&parts.method, &route);
     let mut refused = (granted.role < role).then(|| format!("the {} role is required", role.word()));
     if refused.is_none() && of_package && granted.role == Role::Operator && !granted.packages.is_empty() {
-        let package = Called::from_request_parts(&mut parts, &()).await.map(|Called(name)| name).unwrap_or_default();
+        let package =
+            PathName::from_request_parts(&mut parts, &()).await.map(|PathName(name)| name).unwrap_or_default();
         let may = granted.packages.iter().any(|one| one.as_str() == package);
         refused = (!may).then(|| "your role does not cover this package".to_owned());
     }
@@ -118,7 +119,7 @@ pub async fn without_output(answer: Response) -> Response {
 }
 
 /// Whether the caller is an admin. False for a request that did not pass through the authorization middleware.
-pub fn sees_all(granted: Option<&Extension<Grant>>) -> bool {
+pub fn is_admin(granted: Option<&Extension<Grant>>) -> bool {
     granted.is_some_and(|Extension(grant)| grant.role == Role::Admin)
 }
 
@@ -170,7 +171,7 @@ mod tests {
     ];
 
     #[test]
-    fn no_route_gives_more_than_its_row_says() {
+    fn every_route_requires_its_listed_role() {
         let described: Value = serde_json::from_str(include_str!("../openapi.json")).unwrap();
         let mut listed: BTreeMap<(String, String), Role> =
             LESS_THAN_ADMIN.iter().map(|(method, route, role)| (((*method).into(), (*route).into()), *role)).collect();
@@ -178,7 +179,7 @@ mod tests {
             for method in item.as_object().unwrap().keys() {
                 let role = listed.remove(&(method.clone(), route.clone())).unwrap_or(Role::Admin);
                 let method: Method = method.to_uppercase().parse().unwrap();
-                assert_eq!(needed(&method, route).0, role, "{method} {route}");
+                assert_eq!(required_role(&method, route).0, role, "{method} {route}");
             }
         }
         assert!(listed.is_empty(), "no such routes: {listed:?}");

@@ -31,7 +31,7 @@ pub(crate) fn status_routes<D: Backend>(backend: D) -> Router {
 
 /// Metrics, the status page and what it reads, as a viewer sees them.
 fn read_only<D: Backend>() -> Router<D> {
-    let looks = Router::new()
+    let viewer_routes = Router::new()
         .route("/v1/status", get(status::status::<D>))
         .route("/v1/changes", get(status::changes::<D>))
         .route("/metrics", get(metrics::metrics::<D>))
@@ -43,13 +43,13 @@ fn read_only<D: Backend>() -> Router<D> {
         .layer(middleware::map_response(permits::without_output));
     Router::new()
         .route("/v1/openapi.json", get(description::describe))
-        .merge(looks)
+        .merge(viewer_routes)
         .merge(page_routes())
-        .layer(Extension(Arc::<overview::Board>::default()))
+        .layer(Extension(Arc::<overview::OverviewCache>::default()))
 }
 
 fn finish<D: Backend>(routes: Router<D>, backend: D) -> Router {
-    super::closed(routes).layer(middleware::from_fn(no_browser)).with_state(backend)
+    super::with_defaults(routes).layer(middleware::from_fn(no_browser)).with_state(backend)
 }
 
 /// Redirects the client to the leader, for compatibility with raftdb and raftd. This node handles the request itself if

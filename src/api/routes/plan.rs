@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
 
-use super::body::{Body, By, Called, QueryParams, name, node};
+use super::body::{Body, By, PathName, QueryParams, name, node};
 use super::packages::choose;
 use super::status::view;
 use crate::api::backend::Backend;
@@ -49,11 +49,11 @@ pub async fn plan<D: Backend>(
     By(by): By,
     QueryParams(wanted): QueryParams<PlanQuery>,
 ) -> Result<Json<Forecast>, ApiError> {
-    foresee(&backend, &by, |state, local| wanted.read(state, local, &by)).await
+    preview(&backend, &by, |state, local| wanted.read(state, local, &by)).await
 }
 
 /// Forecasts the effects of a hypothetical event on the latest state.
-async fn foresee<D: Backend>(
+async fn preview<D: Backend>(
     backend: &D,
     by: &str,
     suppose: impl FnOnce(&ClusterState, &Local) -> Result<Supposition, ApiError>,
@@ -77,7 +77,7 @@ pub async fn of_definition<D: Backend>(
         let replaces = state.packages.get(&definition.name).map(|entry| entry.revision);
         Ok(Supposition::Said(Command::DefinePackage { definition, replaces }))
     };
-    foresee(&backend, &by, suppose).await
+    preview(&backend, &by, suppose).await
 }
 
 /// `POST /v1/plan/batch`: validates and orders changes to several packages without making them.
@@ -90,7 +90,7 @@ pub(super) async fn of_batch<D: Backend>(
 }
 
 /// `GET /v1/packages/P/why`: explains why each listed node can or cannot run the package.
-pub async fn why<D: Backend>(State(backend): State<D>, Called(given): Called) -> Result<Json<Verdict>, ApiError> {
+pub async fn why<D: Backend>(State(backend): State<D>, PathName(given): PathName) -> Result<Json<Verdict>, ApiError> {
     let package = name(&given)?;
     backend.linearize().await?;
     let (barred, notes, now) = (backend.local().barred(), backend.notes(), backend.wall());

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
 
-use super::body::{Body, Called, QueryParams, Root, name};
+use super::body::{Body, PathName, QueryParams, Root, name};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::operations::{Namespace, ReloadRequest, Reloaded};
@@ -18,7 +18,7 @@ use crate::package::{NodeName, On, PackageName, Resource, ResourceName};
 /// `POST /v1/packages/P/reload`.
 pub async fn reload<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     Body(request): Body<ReloadRequest>,
 ) -> Result<Json<Vec<Reloaded>>, ApiError> {
     let (package, me) = (name(&given)?, backend.node_name());
@@ -121,7 +121,7 @@ pub struct Selection {
 /// `GET /v1/packages/P/namespace`: of the named resource, or of the first that has processes.
 pub async fn namespace<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     _: Root,
     QueryParams(selection): QueryParams<Selection>,
 ) -> Result<Json<Namespace>, ApiError> {

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use super::body::{Body, By, Called, name};
+use super::body::{Body, By, PathName, name};
 use super::packages::change;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
@@ -28,7 +28,7 @@ pub(super) async fn list<D: Backend>(State(backend): State<D>) -> Result<Json<Ve
 /// `POST /v1/packages/P/seed`.
 pub(super) async fn seed<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(SeedRequest { node, accept_loss }): Body<SeedRequest>,
 ) -> Result<Json<Changed>, ApiError> {
@@ -47,7 +47,7 @@ pub(super) async fn seed<D: Backend>(
 /// `POST /v1/packages/P/rebuild`.
 pub(super) async fn rebuild<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(RebuildRequest { node }): Body<RebuildRequest>,
 ) -> Result<Json<Changed>, ApiError> {

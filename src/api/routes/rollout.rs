@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 
-use super::body::{Body, By, Called, name};
+use super::body::{Body, By, PathName, name};
 use super::packages::change;
 use super::plan::observations;
 use super::preflight::{Survey, affected};
@@ -21,7 +21,7 @@ use crate::package::{NodeName, Package, PackageName, restart_needed};
 /// `POST /v1/packages/P/restart`.
 pub async fn restart<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     Body(request): Body<RestartRequest>,
 ) -> Result<Json<Changed>, ApiError> {
@@ -100,7 +100,7 @@ fn refusal(action: &str, package: &PackageName, why: &str) -> ApiError {
 /// `GET /v1/packages/P/rollout`.
 pub async fn status<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
 ) -> Result<Json<RolloutStatus>, ApiError> {
     let package = name(&given)?;
     backend.linearize().await?;

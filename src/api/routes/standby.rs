@@ -23,7 +23,7 @@ pub(super) fn warnings(state: &State, local: &Local, survives: usize) -> Vec<Str
     all.extend(hazards(state));
     all.extend(unready(state));
     all.extend(fence_failures(state));
-    all.extend(unanswered(state));
+    all.extend(unreachable_packages(state));
     all.extend(silent_gateways(state));
     all.extend(if survives > 0 { without_standby(state, local) } else { None });
     all
@@ -67,7 +67,7 @@ fn hazards(state: &State) -> Vec<String> {
         all.push(format!(
             "more packages have containment warnings (pkgctl may be unable to kill their services): {}; see `pkgctl \
              status {next}`",
-            named(affected)
+            name_list(affected)
         ));
     }
     all
@@ -85,7 +85,7 @@ fn unready(state: &State) -> Vec<String> {
     if let Some(&next) = rest.first() {
         all.push(format!(
             "further warnings omitted: some nodes cannot start {}; see `pkgctl why {next}`",
-            named(rest.into_iter())
+            name_list(rest.into_iter())
         ));
     }
     all
@@ -98,7 +98,7 @@ fn fence_failures(state: &State) -> BTreeSet<String> {
     current.map(|(node, why)| format!("{} {why}", state.name_of(node))).collect()
 }
 
-fn unanswered(state: &State) -> Option<String> {
+fn unreachable_packages(state: &State) -> Option<String> {
     let why = |(name, entry, owner): (_, _, &Ownership)| {
         Some((name, state.name_of(owner.node), unserved(state, entry, owner)?))
     };
@@ -107,7 +107,7 @@ fn unanswered(state: &State) -> Option<String> {
         [] => None,
         [(name, node, why)] => Some(format!("'{name}' is running on {node} but clients cannot reach it: {why}")),
         [(first, ..), ..] => {
-            let names = named(all.iter().map(|(name, ..)| *name));
+            let names = name_list(all.iter().map(|(name, ..)| *name));
             Some(format!("clients cannot reach {} packages: {names}; see `pkgctl status {first}`", all.len()))
         }
     }
@@ -122,31 +122,31 @@ fn without_standby(state: &State, local: &Local) -> Option<String> {
         }
         let mut placement = place_among(state, entry, &barred, &occupancy).answered_only();
         let has_standby = placement.candidates.iter().any(|candidate| candidate.node != owner.node);
-        let comes = placement.ruled_out.iter().any(|ruled| ruled.obstacle == Obstacle::Arriving);
+        let has_arriving_node = placement.ruled_out.iter().any(|ruled| ruled.obstacle == Obstacle::Arriving);
         let owner = state.nodes.get(&owner.node)?.name.clone();
         placement.ruled_out.retain(|ruled| ruled.name != owner);
-        (!has_standby && !comes).then_some((name, placement))
+        (!has_standby && !has_arriving_node).then_some((name, placement))
     };
     let all: Vec<(&PackageName, Placement)> = running(state).filter_map(alone).collect();
     match &all[..] {
         [] => None,
         [(name, placement)] => {
-            let untold = |obstacle: &Obstacle| matches!(obstacle, Obstacle::NotRun | Obstacle::Stopped { .. });
-            let remedy = match placement.ruled_out.iter().find(|ruled| untold(&ruled.obstacle)) {
+            let is_disabled = |obstacle: &Obstacle| matches!(obstacle, Obstacle::NotRun | Obstacle::Stopped { .. });
+            let remedy = match placement.ruled_out.iter().find(|ruled| is_disabled(&ruled.obstacle)) {
                 Some(ruled) => format!("; `pkgctl run {name} --node {}` makes {0} a standby", ruled.name),
                 None => String::new(),
             };
             Some(format!("'{name}' has no standby: {}{remedy}", placement.reasons()))
         }
         [(first, _), ..] => {
-            let names = named(all.iter().map(|(name, _)| *name));
+            let names = name_list(all.iter().map(|(name, _)| *name));
             Some(format!("{} packages have no standby: {names}; see `pkgctl status {first}`", all.len()))
         }
     }
 }
 
 /// `a, b, c and 4 more`.
-fn named<'n>(names: impl Iterator<Item = &'n PackageName>) -> String {
+fn name_list<'n>(names: impl Iterator<Item = &'n PackageName>) -> String {
     let mut all: Vec<String> = names.map(ToString::to_string).collect();
     let more = all.len().saturating_sub(NAMED_MAX);
     all.truncate(NAMED_MAX);

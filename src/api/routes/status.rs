@@ -114,11 +114,11 @@ pub(super) fn cluster_status(
     waits: Option<String>,
 ) -> ClusterStatus {
     let answering = leader.map(|leader| answering(cluster, leader)).unwrap_or_default();
-    let mute = leader.map(|leader| mute(state, local, leader)).unwrap_or_default();
+    let unresponsive_agents = leader.map(|leader| unresponsive_agents(state, local, leader)).unwrap_or_default();
     let reverted: BTreeSet<NodeId> = leader.unwrap_or(raft).reverted().collect();
-    let mute = &mute - &reverted;
+    let unresponsive_agents = &unresponsive_agents - &reverted;
     let survives = tolerance(state, local, leader.unwrap_or(raft)).failures();
-    let told = waits.iter().map(|why| format!("a cluster change is pending: {why}"));
+    let messages = waits.iter().map(|why| format!("a cluster change is pending: {why}"));
     let apart: BTreeSet<NodeId> = local.lease.apart.keys().copied().collect();
     let unreached = (!apart.is_empty()).then(|| {
         let who = names(state, &apart.iter().copied().collect::<Vec<_>>());
@@ -127,21 +127,21 @@ pub(super) fn cluster_status(
              node. A node that the others cannot reach on the `listen` network releases its packages"
         )
     });
-    let told = told.chain(unreached).chain(mute.difference(&apart).map(|id| {
+    let messages = messages.chain(unreached).chain(unresponsive_agents.difference(&apart).map(|id| {
         let name = state.name_of(*id);
         format!(
             "{name}'s agent is not responding: its packages keep running for a limited time (`agent_grace`), but the \
              node cannot vote or start packages (run `systemctl status pkgctl-agent` on {name})"
         )
     }));
-    let told = told.chain(reverted.iter().map(|id| {
+    let messages = messages.chain(reverted.iter().map(|id| {
         let name = state.name_of(*id);
         format!(
             "{name} has lost log entries, probably by booting from an older disk snapshot, and does not count as \
              a voter. It catches up automatically while a majority of the voters is up without it"
         )
     }));
-    let told = super::standby::warnings(state, local, survives).into_iter().chain(told);
+    let messages = super::standby::warnings(state, local, survives).into_iter().chain(messages);
     ClusterStatus {
         id: cluster.id,
         name: cluster.name.clone(),
@@ -150,7 +150,7 @@ pub(super) fn cluster_status(
         term: raft.term,
         survives,
         lease_sets_changing: state.lease_sets.len() > 1,
-        warnings: warnings(state, raft, local, &answering).into_iter().chain(told).collect(),
+        warnings: warnings(state, raft, local, &answering).into_iter().chain(messages).collect(),
         change_waits: waits,
         level: state.level,
         standalone: state.standalone.clone(),
@@ -194,15 +194,15 @@ fn present(state: &ClusterState, local: &Local) -> BTreeSet<NodeId> {
 }
 
 /// Raft's voters whose keepers are alive.
-fn there(state: &ClusterState, local: &Local) -> BTreeSet<NodeId> {
+fn live_voters(state: &ClusterState, local: &Local) -> BTreeSet<NodeId> {
     state.raft_voters.intersection(&present(state, local)).copied().collect()
 }
 
 /// Counts the voters whose keeper, agent and log all work. Only a leader's `raft` has the last two facts.
 fn tolerance<'a>(state: &'a ClusterState, local: &Local, raft: &RaftStatus) -> Tolerance<'a> {
-    let mut unusable = mute(state, local, raft);
+    let mut unusable = unresponsive_agents(state, local, raft);
     unusable.extend(raft.reverted());
-    Tolerance::of(state, &there(state, local) - &unusable)
+    Tolerance::of(state, &live_voters(state, local) - &unusable)
 }
 
 /// How long a peer's agent has been silent. If it has never answered this leader, the time counts from the previous leader's
@@ -212,11 +212,11 @@ pub(super) fn silence(leader: &RaftStatus, peer: &PeerProgress) -> Option<Millis
 }
 
 /// Voters whose keeper responds but whose agent does not.
-fn mute(state: &ClusterState, local: &Local, leader: &RaftStatus) -> BTreeSet<NodeId> {
+fn unresponsive_agents(state: &ClusterState, local: &Local, leader: &RaftStatus) -> BTreeSet<NodeId> {
     let silent = |id: &NodeId| {
         leader.peers.get(id).and_then(|peer| silence(leader, peer)).is_some_and(|ago| ago >= AGENT_GONE_AFTER)
     };
-    there(state, local).into_iter().filter(silent).collect()
+    live_voters(state, local).into_iter().filter(silent).collect()
 }
 
 /// The leader, and the nodes whose agents have responded to it within one lease duration.
@@ -234,9 +234,9 @@ const ONE_AND_A_WITNESS: &str =
     "one node and a witness: the cluster cannot tolerate a failure; add a second node with `pkgctl cluster join`";
 
 /// Warnings about reduced fault tolerance.
-fn losses(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
+fn tolerance_warnings(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
     let voters = state.raft_voters.len();
-    let absent: Vec<NodeId> = state.raft_voters.difference(&there(state, local)).copied().collect();
+    let absent: Vec<NodeId> = state.raft_voters.difference(&live_voters(state, local)).copied().collect();
     let mut all = Vec::new();
     match voters {
         0 | 1 => all.push(
@@ -258,33 +258,33 @@ fn losses(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> 
             "this node's keeper cannot reach a majority of voters, although the cluster has quorum ({}: {}). No \
              package can run here until it does; other nodes are not affected",
             names(state, &unheard),
-            unheard_words(state, &unheard)
+            keeper_diagnosis(state, &unheard)
         ));
         return all;
     }
     let name = |id: &NodeId| match unheard.contains(id) {
-        true => format!("{} ({})", state.name_of(*id), unheard_words(state, &[*id])),
+        true => format!("{} ({})", state.name_of(*id), keeper_diagnosis(state, &[*id])),
         false => state.name_of(*id),
     };
-    let told = absent.iter().map(name).collect::<Vec<_>>().join(", ");
-    let tolerance = Tolerance::of(state, there(state, local));
+    let down = absent.iter().map(name).collect::<Vec<_>>().join(", ");
+    let tolerance = Tolerance::of(state, live_voters(state, local));
     all.push(match (tolerance.has_quorum(), tolerance.failures()) {
         (false, _) if tolerance.lacks_only_lease_quorum() => format!(
-            "voters down: {told}. No package can fail over, because an unfinished change of voters needs a majority of \
+            "voters down: {down}. No package can fail over, because an unfinished change of voters needs a majority of \
              both the old and the new voters. Bring {} back; if that is impossible, see docs/guides/standalone.md",
             names(state, &absent)
         ),
         (false, _) if state.coverage.is_on() => {
-            format!("voters down: {told}. Quorum is lost ({left} of {voters} up): no changes are possible")
+            format!("voters down: {down}. Quorum is lost ({left} of {voters} up): no changes are possible")
         }
         (false, _) => format!(
-            "voters down: {told}. Quorum is lost ({left} of {voters} up): no changes are possible, and packages stop \
+            "voters down: {down}. Quorum is lost ({left} of {voters} up): no changes are possible, and packages stop \
              when their leases expire"
         ),
         (true, 0) if !state.coverage.is_on() => {
-            format!("voters down: {told}. One more failure will stop the cluster and its packages")
+            format!("voters down: {down}. One more failure will stop the cluster and its packages")
         }
-        (true, _) => format!("voters down: {told}"),
+        (true, _) => format!("voters down: {down}"),
     });
     let waiting = state.nodes.keys().any(|id| !state.raft_voters.contains(id) && !state.leaving.contains(id));
     if waiting {
@@ -302,7 +302,7 @@ fn names(state: &ClusterState, nodes: &[NodeId]) -> String {
 }
 
 /// Explains why the keepers of `nodes` may be unresponsive although their agents respond.
-fn unheard_words(state: &ClusterState, nodes: &[NodeId]) -> String {
+fn keeper_diagnosis(state: &ClusterState, nodes: &[NodeId]) -> String {
     let port = nodes.first().and_then(|id| state.nodes.get(id)).map_or(0, |node| node.address.port());
     let who = match nodes.len() {
         1 => "its agent responds but its keeper does not",
@@ -346,10 +346,10 @@ fn standalone_warning(state: &ClusterState) -> Option<String> {
 
 fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
     let mut all: Vec<String> = KeepRunning::of(state).warning().into_iter().collect();
-    all.extend(standalone_warning(state).into_iter().chain(losses(state, local, answering)));
+    all.extend(standalone_warning(state).into_iter().chain(tolerance_warnings(state, local, answering)));
     all.extend(watchdog_warnings(state, local));
-    all.extend(state.told.iter().filter_map(|(target, told)| {
-        let Lost { count, why, .. } = told.lost.as_ref()?;
+    all.extend(state.told.iter().filter_map(|(target, delivery)| {
+        let Lost { count, why, .. } = delivery.lost.as_ref()?;
         let notices = if *count == 1 { "a notification".to_owned() } else { format!("{count} notifications") };
         Some(format!("{notices} to {target} could not be delivered: {why}. Test the target with `pkgctl notify test`"))
     }));
@@ -464,7 +464,7 @@ mod tests {
     use crate::raft::Role;
 
     /// Three voters as seen by node 1, which receives no heartbeats from the others.
-    fn deaf() -> (ClusterState, Local) {
+    fn isolated_node() -> (ClusterState, Local) {
         let mut state = ClusterState::default();
         for id in 1..=3 {
             let session = Session { node: NodeId(id), nonce: Nonce(id), ttl: Millis(1500) };
@@ -476,11 +476,11 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_alone_hears_nobody_does_not_call_the_others_down() {
-        let (state, local) = deaf();
-        let alone = losses(&state, &local, &BTreeSet::new()).concat();
+    fn isolated_keeper_does_not_report_the_others_as_down() {
+        let (state, local) = isolated_node();
+        let alone = tolerance_warnings(&state, &local, &BTreeSet::new()).concat();
         assert!(alone.contains("Quorum is lost"), "{alone}");
-        let answered = losses(&state, &local, &[NodeId(2), NodeId(3)].into()).concat();
+        let answered = tolerance_warnings(&state, &local, &[NodeId(2), NodeId(3)].into()).concat();
         assert!(
             answered.contains("although the cluster has quorum") && !answered.contains("voters down"),
             "{answered}"
@@ -489,7 +489,7 @@ mod tests {
 
     #[test]
     fn an_agent_that_has_never_answered_a_new_leader_stops_counting() {
-        let (state, _) = deaf();
+        let (state, _) = isolated_node();
         let mut leader = RaftStatus::empty(NodeId(1), Role::Leader);
         leader.peers.insert(NodeId(2), PeerProgress { matched: None, heard: None });
         for (elected, failures) in [(Millis(500), 1), (AGENT_GONE_AFTER, 0)] {
@@ -500,10 +500,10 @@ mod tests {
 
     #[test]
     fn a_failure_that_blocks_a_change_of_voters_is_reported() {
-        let (mut state, mut local) = deaf();
+        let (mut state, mut local) = isolated_node();
         local.silent.remove(&SessionId(3));
         state.lease_sets.insert(crate::engine::SetId(1), [NodeId(1), NodeId(2)].into());
-        let warning = losses(&state, &local, &BTreeSet::new()).concat();
+        let warning = tolerance_warnings(&state, &local, &BTreeSet::new()).concat();
         assert!(warning.contains("No package can fail over"), "{warning}");
     }
 
@@ -523,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_run_unevenly_are_warned_of_as_rule_2_says_and_a_keeper_that_does_not_say_it_is_understood() {
+    fn clock_skew_warns_per_rule_2_and_older_keepers_may_omit_it() {
         assert!(warned(LeaseView { skew_ppm: Some(-50_000), ..LeaseView::default() }));
         let old = OldView { session: None, left: Millis(7), over: false };
         let view: LeaseView = codec::decode(&codec::encode(&old)).unwrap();
@@ -532,18 +532,21 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_that_is_down_said_of_its_watchdog_is_left_out_or_told_as_old() {
+    fn watchdog_report_of_a_down_node_is_omitted_or_marked_stale() {
         let mut state = ClusterState::default();
         let why = || "no reason".to_owned();
         state.watchdogs.insert(NodeId(1), Watchdog::Unusable { why: why() });
         state.watchdogs.insert(NodeId(2), Watchdog::Starved { why: why() });
-        let told = watchdog_warnings(&state, &Local::default());
-        assert!(matches!(&told[..], [one] if one.contains("it last reported that it is being reset")), "{told:?}");
+        let messages = watchdog_warnings(&state, &Local::default());
+        assert!(
+            matches!(&messages[..], [one] if one.contains("it last reported that it is being reset")),
+            "{messages:?}"
+        );
         for node in [1, 2] {
             let session = Session { node: NodeId(node), nonce: Nonce(node), ttl: Millis(1500) };
             state.sessions.insert(SessionId(node), session);
         }
-        let told = watchdog_warnings(&state, &Local::default());
-        assert!(told.len() == 2 && told.iter().all(|one| !one.contains("last reported")), "{told:?}");
+        let messages = watchdog_warnings(&state, &Local::default());
+        assert!(messages.len() == 2 && messages.iter().all(|one| !one.contains("last reported")), "{messages:?}");
     }
 }

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 
-use super::body::{Body, By, Called, QueryParams, name};
+use super::body::{Body, By, PathName, QueryParams, name};
 use super::cluster::Leaving;
 use super::packages::{change, choose};
 use super::plan::observations;
@@ -72,7 +72,7 @@ fn copy_warnings<D: Backend>(backend: &D, affected: &Affected, to: Option<&NodeN
 /// `POST /v1/packages/P/move`. The previous owner stays eligible.
 pub(super) async fn switch<D: Backend>(
     State(backend): State<D>,
-    Called(given): Called,
+    PathName(given): PathName,
     by: By,
     QueryParams(ForceQuery { force }): QueryParams<ForceQuery>,
     Body(request): Body<MoveRequest>,

@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_read_as_it_is_written_and_written_as_it_is_read() {
+    fn transaction_round_trips_through_json() {
         let text = r#"{
             "when": [
                 {"key":"a","exists":true}, {"key":"b","exists":false}, {"key":"c","op":">=","value":"5"},
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_transaction_is_said_with_its_place() {
+    fn transaction_errors_include_their_position() {
         for (text, why) in [
             (r#"{"then":[{"put":"a"}]}"#, "then[0]: specify `put` with `value`"),
             (r#"{"then":[{"delete":"a","value":"x"}]}"#, "then[0]"),
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_text_where_they_are_some_and_base64_elsewhere() {
+    fn utf8_values_are_text_and_others_are_base64() {
         let item = |value: Option<Value>| KvItem {
             key: key("k"),
             value: value.map(Shown),

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_served_comes_before_all_else() {
+    fn headline_reports_the_most_severe_condition() {
         let (up, down) = (package("a", StateWord::Running, false), |name| package(name, StateWord::FailingOver, true));
         let said = |cluster, packages: &[PackageSummary], stale| {
             let Headline { health, sentence } = Headline::of(cluster, packages, stale);

@@ -22,7 +22,7 @@ const RESTARTS: u32 = 1000;
 /// The port of every agent.
 const AGENT_PORT: u16 = 7420;
 /// Timeout of a pkgctl subcommand.
-const VERB_WITHIN: Duration = Duration::from_secs(90);
+const SUBCOMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for the cluster to recover fully.
 pub const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 
@@ -101,7 +101,7 @@ impl DemoCluster {
     }
 
     fn with_package(self) -> Result<Self> {
-        self.define(&self.owned(&self.nodes[0]))?;
+        self.define(&self.owner_only_definition(&self.nodes[0]))?;
         self.verb(&self.nodes[0], &["run", PACKAGE])?;
         Ok(self)
     }
@@ -153,7 +153,7 @@ impl DemoCluster {
     }
 
     /// The package file in which the program runs only on the owner.
-    fn owned(&self, node: &str) -> String {
+    fn owner_only_definition(&self, node: &str) -> String {
         let (owners, service) = (self.owners(), self.service());
         let address = match self.loopback_service {
             Some(_) => String::new(),
@@ -169,7 +169,7 @@ impl DemoCluster {
 
     /// The package file in which the program runs on every node. It records no heartbeats, which would not identify the
     /// owner.
-    fn on_every_node(&self) -> String {
+    fn every_node_definition(&self) -> String {
         let owners = self.owners();
         format!(
             "name = \"{PACKAGE}\"\nnodes = {owners:?}\n\n[[resource]]\nkind = \"program\"\non = \"every-node\"\ncommand = \
@@ -191,14 +191,14 @@ impl DemoCluster {
         }
         let node = self.nodes.first().context("a cluster needs a node")?;
         let text = match on {
-            On::Owner => self.owned(node),
-            On::EveryNode => self.on_every_node(),
+            On::Owner => self.owner_only_definition(node),
+            On::EveryNode => self.every_node_definition(),
         };
         self.define(&text)?;
         let runs = wait_until(WHOLE_WITHIN, || {
             let view = self.view().ok()?;
-            let is_well = on == On::Owner || self.well_nodes(&view).len() == self.owners().len();
-            (view["state"] == "running" && is_well).then_some(())
+            let is_healthy = on == On::Owner || self.well_nodes(&view).len() == self.owners().len();
+            (view["state"] == "running" && is_healthy).then_some(())
         });
         runs.context("the package is not running with its latest definition")
     }
@@ -220,7 +220,7 @@ impl DemoCluster {
     pub fn verb(&self, node: &str, words: &[&str]) -> Result<String> {
         let (binary, disk) = (self.binary.display().to_string(), self.lab.place(node).disk.display().to_string());
         let argv: Vec<&str> = [binary.as_str(), "--root", &disk].into_iter().chain(words.iter().copied()).collect();
-        let output = self.lab.run_in(node, &argv, VERB_WITHIN)?;
+        let output = self.lab.run_in(node, &argv, SUBCOMMAND_TIMEOUT)?;
         if !output.success() {
             bail!("pkgctl {} on {node}: {}{}", words.join(" "), output.stdout, output.stderr);
         }
@@ -250,10 +250,10 @@ impl DemoCluster {
     /// The eligible nodes on which all every-node resources are up.
     pub fn well_nodes(&self, view: &Value) -> Vec<String> {
         let is_up = |resource: &Value| resource["state"] == "up";
-        let is_well = |node: &&Value| {
+        let is_healthy = |node: &&Value| {
             node["why"] == "eligible" && node["resources"].as_array().is_some_and(|all| all.iter().all(is_up))
         };
-        let nodes = view["nodes"].as_array().into_iter().flatten().filter(is_well);
+        let nodes = view["nodes"].as_array().into_iter().flatten().filter(is_healthy);
         nodes.filter_map(|node| node["name"].as_str().map(str::to_owned)).collect()
     }
 

@@ -12,10 +12,10 @@ use crate::lab::{Direction, Moment, NodeProcess, Observer, PROBE_EVERY, wait_unt
 use crate::package::On;
 
 /// How long the client keeps probing after the package has recovered.
-const AFTERMATH: Duration = Duration::from_millis(500);
+const OBSERVE_AFTER_RECOVERY: Duration = Duration::from_millis(500);
 /// How long the client keeps probing after a program was killed. The restarted program must run this long so that the
 /// next kill is followed by a restart without backoff.
-const GOOD_RUN: Duration = Duration::from_millis(1200);
+const OBSERVE_AFTER_RESTART: Duration = Duration::from_millis(1200);
 
 /// A fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -108,7 +108,7 @@ impl Fault {
     }
 
     /// The ledger event that marks the end of the recovery.
-    fn ends_with(self) -> Option<&'static str> {
+    fn final_event(self) -> Option<&'static str> {
         if self.changes_owner() || self == Fault::QuorumLoss {
             return Some("running");
         }
@@ -163,17 +163,17 @@ pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<Fa
     let observer = cluster.watch(fault.probe_every())?;
     let from = Moment::now();
     say(&format!("{}: testpkg1 runs on {owner}; {}", fault.word(), fault.sentence(&owner, &cluster.leader()?)));
-    let done = inject(cluster, fault, &owner)?;
+    let injected = inject(cluster, fault, &owner)?;
     // The length of a network outage says nothing about the cluster.
-    let from = if fault == Fault::QuorumLoss { done.at } else { from };
+    let from = if fault == Fault::QuorumLoss { injected.at } else { from };
     let ends = |node: &str| !fault.changes_owner() || node != owner;
-    let healed_in_time = story::follow(&observer, done.at, WHOLE_WITHIN, ends, say).is_some();
-    let other = cluster.nodes.iter().find(|node| **node != done.node).context("there is no other node to query")?;
-    story::reasons(|| cluster.ledger_of(other), done.at, fault.ends_with(), say);
-    undo(cluster, fault, &done, &owner)?;
+    let healed_in_time = story::follow(&observer, injected.at, WHOLE_WITHIN, ends, say).is_some();
+    let other = cluster.nodes.iter().find(|node| **node != injected.node).context("there is no other node to query")?;
+    story::reasons(|| cluster.ledger_of(other), injected.at, fault.final_event(), say);
+    undo(cluster, fault, &injected, &owner)?;
     cluster.whole()?;
     let (next, next_token, reason) = cluster.owner()?;
-    let verdict = settle(cluster, observer, fault, done.at, from, &owner)?;
+    let verdict = finish_observation(cluster, observer, fault, injected.at, from, &owner)?;
     // After a loss of quorum, any eligible node may restart the package.
     let moved = next != owner && fault != Fault::QuorumLoss;
     let good = healed_in_time && verdict.double_activity.is_zero() && moved == fault.changes_owner();
@@ -181,7 +181,7 @@ pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<Fa
         true => format!("{owner} is still the owner (token {token})"),
         false => format!("{owner} (token {token}) → {next} (token {next_token}): {reason}"),
     };
-    Ok(FaultOutcome { fault, at: done.at, verdict, good, story })
+    Ok(FaultOutcome { fault, at: injected.at, verdict, good, story })
 }
 
 /// Establishes the fault's preconditions, such as whether the owner is the leader.
@@ -224,13 +224,13 @@ fn prepare(cluster: &DemoCluster, fault: Fault) -> Result<()> {
 }
 
 /// An injected fault, with the state needed to undo it.
-struct Done {
+struct Injected {
     at: Moment,
     node: String,
     frozen: Vec<NodeProcess>,
 }
 
-fn inject(cluster: &DemoCluster, fault: Fault, owner: &str) -> Result<Done> {
+fn inject(cluster: &DemoCluster, fault: Fault, owner: &str) -> Result<Injected> {
     let lab = &cluster.lab;
     let mut frozen = Vec::new();
     let mut node = owner.to_owned();
@@ -250,11 +250,11 @@ fn inject(cluster: &DemoCluster, fault: Fault, owner: &str) -> Result<Done> {
         Fault::LinkCut => lab.cut(owner, Direction::Both)?,
         Fault::LinkCutIn => lab.cut(owner, Direction::In)?,
         Fault::LinkCutOut => lab.cut(owner, Direction::Out)?,
-        Fault::Move | Fault::MoveAddress => ask(cluster, owner, "move")?,
-        Fault::Stop => ask(cluster, owner, "stop")?,
+        Fault::Move | Fault::MoveAddress => run_subcommand(cluster, owner, "move")?,
+        Fault::Stop => run_subcommand(cluster, owner, "stop")?,
         Fault::QuorumLoss => interrupt_network(cluster)?,
     };
-    Ok(Done { at, node, frozen })
+    Ok(Injected { at, node, frozen })
 }
 
 /// Disconnects all nodes for two lease durations. Returns the moment at which a majority was connected again.
@@ -268,23 +268,25 @@ fn interrupt_network(cluster: &DemoCluster) -> Result<Moment> {
     healed.get(healed.len() / 2).copied().context("the cluster has no nodes")
 }
 
-fn ask(cluster: &DemoCluster, node: &str, verb: &str) -> Result<Moment> {
+fn run_subcommand(cluster: &DemoCluster, node: &str, verb: &str) -> Result<Moment> {
     let at = Moment::now();
     cluster.verb(node, &[verb, PACKAGE])?;
     Ok(at)
 }
 
-fn undo(cluster: &DemoCluster, fault: Fault, done: &Done, owner: &str) -> Result<()> {
+fn undo(cluster: &DemoCluster, fault: Fault, injected: &Injected, owner: &str) -> Result<()> {
     match fault {
-        Fault::PowerOff | Fault::PowerOffLeader | Fault::LeaderKill => cluster.lab.power_on(&done.node).map(|_| ())?,
-        Fault::Freeze => cluster.lab.thaw(&done.frozen).map(|_| ())?,
+        Fault::PowerOff | Fault::PowerOffLeader | Fault::LeaderKill => {
+            cluster.lab.power_on(&injected.node).map(|_| ())?
+        }
+        Fault::Freeze => cluster.lab.thaw(&injected.frozen).map(|_| ())?,
         Fault::LinkCut | Fault::LinkCutIn | Fault::LinkCutOut => cluster.lab.heal(owner).map(|_| ())?,
         Fault::ProgramKill | Fault::AgentKill | Fault::Move | Fault::MoveAddress | Fault::Stop | Fault::QuorumLoss => {}
     }
     Ok(())
 }
 
-fn settle(
+fn finish_observation(
     cluster: &DemoCluster,
     observer: Observer,
     fault: Fault,
@@ -292,7 +294,8 @@ fn settle(
     from: Moment,
     owner: &str,
 ) -> Result<Verdict> {
-    let until = Moment::now().after(if fault == Fault::ProgramKill { GOOD_RUN } else { AFTERMATH });
+    let until =
+        Moment::now().after(if fault == Fault::ProgramKill { OBSERVE_AFTER_RESTART } else { OBSERVE_AFTER_RECOVERY });
     observer.wait_for_answer(until, WHOLE_WITHIN, |_| true).context("the package stopped answering after the fault")?;
     let to = Moment::now();
     let probes = observer.finish();

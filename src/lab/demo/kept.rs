@@ -8,20 +8,21 @@ use nix::unistd::geteuid;
 
 use super::cluster::{DemoCluster, PACKAGE};
 use super::mode::Mode;
-use super::report::Teller;
+use super::report::Reporter;
 use crate::config::Places;
 
 /// Prints the commands, and waits for a termination signal.
-pub(super) fn wait(cluster: &DemoCluster, mode: &Mode, teller: &Teller) -> Result<()> {
+pub(super) fn wait(cluster: &DemoCluster, mode: &Mode, reporter: &Reporter) -> Result<()> {
     cluster.delete_package()?;
     let commands = commands(cluster, mode)?;
     let signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP]);
     signals.thread_block().context("cannot wait for signals")?;
-    teller.say(&format!("{PACKAGE} is deleted so that you can create it yourself. In another terminal, try:"));
-    commands.iter().for_each(|command| teller.plain(command));
-    teller.say("`stop` respawns the package on n2, and `ui` opens the web UI. The cluster runs until you press Ctrl-C");
+    reporter.say(&format!("{PACKAGE} is deleted so that you can create it yourself. In another terminal, try:"));
+    commands.iter().for_each(|command| reporter.plain(command));
+    reporter
+        .say("`stop` respawns the package on n2, and `ui` opens the web UI. The cluster runs until you press Ctrl-C");
     signals.wait().context("cannot wait for signals")?;
-    teller.say("shutting down the cluster");
+    reporter.say("shutting down the cluster");
     Ok(())
 }
 

@@ -27,7 +27,7 @@ use clap::{Parser, ValueEnum};
 use self::cluster::DemoCluster;
 use self::fault::{Fault, FaultOutcome};
 use self::mode::Mode;
-use self::report::Teller;
+use self::report::Reporter;
 use crate::engine::Profile;
 
 /// The demo's nodes; the first two may own the package.
@@ -104,51 +104,51 @@ fn exit_code(result: Result<bool>) -> ExitCode {
 }
 
 fn show(args: &DemoArgs, json: bool) -> Result<bool> {
-    let teller = Teller::new(json);
+    let reporter = Reporter::new(json);
     let binary = std::env::current_exe().context("cannot find the pkgctl executable")?;
     let profile = Profile::from(args.profile);
     let mode = Mode::detect(&binary)?;
     if args.without_leases {
         mode.require_namespaces("--without-leases")?;
-        return show_unleased(binary, profile, &teller);
+        return show_unleased(binary, profile, &reporter);
     }
     let faults = mode.faults(args.fault)?;
     if args.fault.is_none() && matches!(mode, Mode::Namespaces) {
-        teller.say(
+        reporter.say(
             "self-test: with leases disabled, two nodes become active at once, and the observer must detect this \
              split-brain",
         );
-        let seen = unleased(binary.clone(), profile, &teller)?;
-        teller.observed(&seen);
+        let seen = unleased(binary.clone(), profile, &reporter)?;
+        reporter.observed(&seen);
     }
-    mode.announce(&teller);
+    mode.announce(&reporter);
     let build = match mode {
         Mode::Namespaces => DemoCluster::build,
         Mode::Loopback { .. } => DemoCluster::build_loopback,
     };
-    let cluster = build(binary, &NODES, profile, &|text| teller.say(text))?;
+    let cluster = build(binary, &NODES, profile, &|text| reporter.say(text))?;
     let (owner, token, reason) = cluster.owner()?;
-    teller.say(&format!("testpkg1 runs on {owner} (fencing token {token}): {reason}"));
+    reporter.say(&format!("testpkg1 runs on {owner} (fencing token {token}): {reason}"));
     let mut outcomes: Vec<FaultOutcome> = Vec::new();
     for fault in faults {
-        let say = |text: &str| teller.say(text);
+        let say = |text: &str| reporter.say(text);
         let outcome = fault::run(&cluster, fault, &say).with_context(|| format!("during {}", fault.word()))?;
-        teller.outcome(&outcome);
+        reporter.outcome(&outcome);
         outcomes.push(outcome);
     }
     let good = outcomes.iter().all(|o| o.good);
     let scheduling = cluster.scheduling()?;
-    teller.table(&outcomes);
+    reporter.table(&outcomes);
     if args.keep {
-        kept::wait(&cluster, &mode, &teller)?;
+        kept::wait(&cluster, &mode, &reporter)?;
     }
-    teller.json(&outcomes, &[], good, profile, &scheduling, &mode);
+    reporter.json(&outcomes, &[], good, profile, &scheduling, &mode);
     Ok(good)
 }
 
 fn show_database(args: &DemoArgs, json: bool) -> Result<bool> {
-    let (teller, profile) = (Teller::new(json), Profile::from(args.profile));
-    let say = |text: &str| teller.say(text);
+    let (reporter, profile) = (Reporter::new(json), Profile::from(args.profile));
+    let say = |text: &str| reporter.say(text);
     let faults = args.fault.map_or_else(|| postgresql::FAULTS.to_vec(), |one| vec![one]);
     if !faults.iter().all(|fault| postgresql::FAULTS.contains(fault)) {
         bail!("with --postgresql, --fault must be one of {}", postgresql::FAULTS.map(Fault::word).join(", "));
@@ -160,29 +160,29 @@ fn show_database(args: &DemoArgs, json: bool) -> Result<bool> {
     let (mut outcomes, mut lost_writes) = (Vec::new(), Vec::new());
     for fault in faults {
         let (outcome, lost) = database.run(fault, &say).with_context(|| format!("during {}", fault.word()))?;
-        teller.outcome(&outcome);
+        reporter.outcome(&outcome);
         outcomes.push(outcome);
         lost_writes.push(lost);
     }
     let good = outcomes.iter().all(|outcome| outcome.good);
-    teller.table(&outcomes);
+    reporter.table(&outcomes);
     say(&format!("{} acknowledged writes were lost", lost_writes.iter().max().unwrap_or(&0)));
-    teller.json(&outcomes, &lost_writes, good, profile, &database.cluster.scheduling()?, &mode);
+    reporter.json(&outcomes, &lost_writes, good, profile, &database.cluster.scheduling()?, &mode);
     Ok(good)
 }
 
 /// Runs only the fault without leases. The result is always a failure, because it causes split-brain.
-fn show_unleased(binary: PathBuf, profile: Profile, teller: &Teller) -> Result<bool> {
-    let seen = unleased(binary, profile, teller)?;
-    teller.observed(&seen);
-    teller.table(std::slice::from_ref(&seen));
-    teller.json(&[seen], &[], false, profile, "none", &Mode::Namespaces);
+fn show_unleased(binary: PathBuf, profile: Profile, reporter: &Reporter) -> Result<bool> {
+    let seen = unleased(binary, profile, reporter)?;
+    reporter.observed(&seen);
+    reporter.table(std::slice::from_ref(&seen));
+    reporter.json(&[seen], &[], false, profile, "none", &Mode::Namespaces);
     Ok(false)
 }
 
 /// Causes split-brain deliberately, and fails unless the observer detects it.
-fn unleased(binary: PathBuf, profile: Profile, teller: &Teller) -> Result<FaultOutcome> {
-    let seen = observed::run_unleased(binary, &NODES, profile, &|text| teller.say(text));
+fn unleased(binary: PathBuf, profile: Profile, reporter: &Reporter) -> Result<FaultOutcome> {
+    let seen = observed::run_unleased(binary, &NODES, profile, &|text| reporter.say(text));
     let seen = seen.context("without leases")?;
     if seen.verdict.double_activity.is_zero() {
         bail!(

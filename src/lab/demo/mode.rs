@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Result, bail};
 
 use super::fault::Fault;
-use super::report::Teller;
+use super::report::Reporter;
 use crate::lab::{Lab, LabError, LabSpec};
 
 /// The faults that need neither a network nor a floating address.
@@ -71,11 +71,11 @@ impl Mode {
         }
     }
 
-    pub(super) fn announce(&self, teller: &Teller) {
+    pub(super) fn announce(&self, reporter: &Reporter) {
         let Self::Loopback { reason } = self else {
-            return teller.say("building three nodes and a client in network namespaces");
+            return reporter.say("building three nodes and a client in network namespaces");
         };
-        teller.say("namespaces are not available, so the demo runs in loopback mode");
+        reporter.say("namespaces are not available, so the demo runs in loopback mode");
         for line in [
             "Agents, Raft, leases and the kernel's kill timer are real. Unlike on a real node, these are absent:",
             "- the floating IP, and the nftables guard that blocks it when the lease expires",
@@ -84,8 +84,8 @@ impl Mode {
             "Network faults and the split-brain self-test cannot run.",
             &format!("To get the full demo: {reason}"),
         ] {
-            teller.plain(line);
+            reporter.plain(line);
         }
-        teller.say("starting three nodes and a client on loopback addresses");
+        reporter.say("starting three nodes and a client on loopback addresses");
     }
 }

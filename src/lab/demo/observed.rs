@@ -14,7 +14,7 @@ use crate::lab::verdict::{FaultWindow, judge};
 use crate::lab::{Direction, Moment, PROBE_EVERY};
 
 /// How long both nodes stay active before the test ends.
-const BOTH_ACT: Duration = Duration::from_millis(500);
+const SPLIT_BRAIN_DURATION: Duration = Duration::from_millis(500);
 
 /// Builds a temporary cluster without lease enforcement, cuts the owner's link and returns the outcome, which is never
 /// `good`. `say` receives progress messages.
@@ -31,7 +31,7 @@ pub fn run_unleased(binary: PathBuf, nodes: &[&str], profile: Profile, say: &dyn
     let other = story::follow(&observer, at, WHOLE_WITHIN, |node| node != owner, say);
     let other = other.context("no other node took over from the isolated node")?;
     observer
-        .wait_for_answer(other.ended.after(BOTH_ACT), WHOLE_WITHIN, |_| true)
+        .wait_for_answer(other.ended.after(SPLIT_BRAIN_DURATION), WHOLE_WITHIN, |_| true)
         .context("the node that took over stopped answering")?;
     let window = FaultWindow { at, owner: owner.clone(), from, to: Moment::now() };
     let verdict = judge(&window, &observer.finish(), &cluster.lab.lives()?, PROBE_EVERY);

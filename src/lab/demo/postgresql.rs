@@ -16,7 +16,7 @@ use crate::lab::{Database, Direction, Moment, Stalls, Writer, wait_until};
 /// The faults injected without `--fault`.
 pub(super) const FAULTS: [Fault; 5] = [Fault::PowerOff, Fault::ProgramKill, Fault::Freeze, Fault::LinkCut, Fault::Move];
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-const PATIENCE: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_MS: u16 = 100;
 
 /// A cluster whose package is a database with copies on n1 and n2.
@@ -140,13 +140,14 @@ impl DatabaseCluster {
 fn is_in_sync(cluster: &DemoCluster) -> bool {
     let said = cluster.verb("n3", &["replica", "status", PACKAGE, "--json"]).unwrap_or_default();
     let status: Value = serde_json::from_str(&said).unwrap_or_default();
-    let is_well = |copy: &Value| copy["status"] == "in_sync" && copy["role"] != "stopped";
-    status["replicas"].as_array().is_some_and(|copies| copies.iter().all(is_well))
+    let is_healthy = |copy: &Value| copy["status"] == "in_sync" && copy["role"] != "stopped";
+    status["replicas"].as_array().is_some_and(|copies| copies.iter().all(is_healthy))
 }
 
 /// Conditions run the CLI or read a growing file, so they are polled slowly.
 fn until(what: &str, condition: impl Fn() -> bool) -> Result<()> {
-    let met =
-        wait_until(PATIENCE, || condition().then_some(()).or_else(|| nix::poll::poll(&mut [], POLL_MS).ok().and(None)));
+    let met = wait_until(STEP_TIMEOUT, || {
+        condition().then_some(()).or_else(|| nix::poll::poll(&mut [], POLL_MS).ok().and(None))
+    });
     met.with_context(|| format!("timed out waiting until {what}"))
 }

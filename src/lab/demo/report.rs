@@ -11,12 +11,12 @@ use crate::lab::Moment;
 use crate::table::print_table;
 
 /// Prints timestamped progress messages and the final results.
-pub(super) struct Teller {
+pub(super) struct Reporter {
     json: bool,
     start: Moment,
 }
 
-impl Teller {
+impl Reporter {
     pub(super) fn new(json: bool) -> Self {
         Self { json, start: Moment::now() }
     }

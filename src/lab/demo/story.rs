@@ -20,11 +20,11 @@ pub(super) fn follow(
     ends: impl Fn(&str) -> bool,
     say: &dyn Fn(&str),
 ) -> Option<Probe> {
-    let mut told = 0;
-    let mut silent = false;
+    let mut processed = 0;
+    let mut outage_reported = false;
     observer.wait_for(limit, |probes| {
-        let new = probes.get(told.min(probes.len())..).unwrap_or_default();
-        told = probes.len();
+        let new = probes.get(processed.min(probes.len())..).unwrap_or_default();
+        processed = probes.len();
         for probe in new.iter().filter(|probe| probe.sent >= at) {
             match &probe.result {
                 ProbeResult::Answered(reply) if ends(&reply.node) => {
@@ -33,9 +33,9 @@ pub(super) fn follow(
                     return Some(probe.clone());
                 }
                 ProbeResult::Answered(_) => {}
-                _ if silent => {}
+                _ if outage_reported => {}
                 _ => {
-                    silent = true;
+                    outage_reported = true;
                     say(&line(probe.sent.since(at), "first unanswered client request"));
                 }
             }

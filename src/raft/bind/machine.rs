@@ -11,7 +11,7 @@ use openraft::{AsyncRuntime, OptionalSend};
 
 use super::disk_time::DiskTime;
 use super::types::{
-    LogId, RaftSnapshot, SnapshotMeta, StoredMembers, Types, described, log_id, mark, record, stored_membership,
+    LogId, RaftSnapshot, SnapshotMeta, StoredMembers, Types, log_id, mark, record, snapshot_of, stored_membership,
 };
 use crate::engine::Applied;
 use crate::engine::lease::Rules;
@@ -39,22 +39,22 @@ pub struct Machine<Rt> {
     snapshots: SnapshotFiles,
     disk_time: DiskTime,
     /// Wakes the compaction task after every [`LOOK_EVERY`] applied entries.
-    bell: Sender<()>,
-    unseen: u64,
+    wakeup: Sender<()>,
+    applied_since_wakeup: u64,
     _runtime: PhantomData<fn() -> Rt>,
 }
 
 impl<Rt: AsyncRuntime> Machine<Rt> {
-    pub fn new(shared: Arc<Shared>, snapshots: SnapshotFiles, disk_time: DiskTime, bell: Sender<()>) -> Self {
-        Self { shared, snapshots, disk_time, bell, unseen: 0, _runtime: PhantomData }
+    pub fn new(shared: Arc<Shared>, snapshots: SnapshotFiles, disk_time: DiskTime, wakeup: Sender<()>) -> Self {
+        Self { shared, snapshots, disk_time, wakeup, applied_since_wakeup: 0, _runtime: PhantomData }
     }
 
     fn applied_one(&mut self) {
-        self.unseen += 1;
-        if self.unseen >= LOOK_EVERY {
-            self.unseen = 0;
+        self.applied_since_wakeup += 1;
+        if self.applied_since_wakeup >= LOOK_EVERY {
+            self.applied_since_wakeup = 0;
             // A full channel means that a wakeup is pending, and a closed one that the task has exited.
-            let _ = self.bell.try_send(());
+            let _ = self.wakeup.try_send(());
         }
     }
 }
@@ -130,7 +130,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<Types<Rt>> for Machine<Rt> {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
-        self.snapshots.newest().map(|newest| described(newest).map_err(io::Error::other)).transpose()
+        self.snapshots.newest().map(|newest| snapshot_of(newest).map_err(io::Error::other)).transpose()
     }
 }
 
@@ -148,6 +148,6 @@ impl<Rt: AsyncRuntime> RaftSnapshotBuilder<Types<Rt>> for Builder<Rt> {
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let (snapshots, snapshot) = (self.snapshots.clone(), self.applied.snapshot());
         let built = self.disk_time.aside::<Rt, _>(move || snapshots.save(&snapshot)).await?;
-        described(built).map_err(io::Error::other)
+        snapshot_of(built).map_err(io::Error::other)
     }
 }

@@ -34,7 +34,7 @@ const PART_WITHIN: Duration = Duration::from_secs(10);
 /// How long the whole snapshot may take to be synced, read and installed once it has arrived.
 const INSTALL_WITHIN: Duration = Duration::from_secs(60);
 /// Chunk failures tolerated after the first chunk has arrived, before the transfer starts over.
-const SETBACKS_MAX: u32 = 20;
+const RETRIES_MAX: u32 = 20;
 
 /// Creates the RPC client for each peer.
 pub struct Network<Rt, P> {
@@ -45,7 +45,7 @@ pub struct Network<Rt, P> {
     /// Executes the reads of snapshot files.
     pub disk_time: DiskTime,
     /// The snapshot transfers in progress.
-    pub sendings: Sendings,
+    pub transfers: Sendings,
     /// What followers have acknowledged; none if reverted logs are not tolerated.
     pub acknowledgements: Option<Acknowledgements>,
     pub runtime: PhantomData<fn() -> Rt>,
@@ -57,7 +57,7 @@ pub struct Remote<Rt, P> {
     peers: P,
     append_within: Duration,
     disk_time: DiskTime,
-    sendings: Sendings,
+    transfers: Sendings,
     acknowledgements: Option<Acknowledgements>,
     to: NodeId,
     at: Member,
@@ -73,7 +73,7 @@ impl<Rt: AsyncRuntime, P: Peers> RaftNetworkFactory<Types<Rt>> for Network<Rt, P
             peers: self.peers.clone(),
             append_within: self.append_within,
             disk_time: self.disk_time,
-            sendings: self.sendings.clone(),
+            transfers: self.transfers.clone(),
             acknowledgements: self.acknowledgements.clone(),
             to: NodeId(target),
             at: *member,
@@ -114,8 +114,8 @@ impl<Rt: AsyncRuntime, P: Peers> Remote<Rt, P> {
     /// Sends a snapshot in chunks, resuming from the last acknowledged offset after a failure.
     async fn send(&self, vote: Vote, snapshot: SnapshotFile) -> Result<Vote, RPCError<Types<Rt>>> {
         let (last, total) = (snapshot.head.last, snapshot.bytes);
-        let (mut at, mut setbacks) = (0, 0);
-        let sent = self.sendings.begin(self.to, last.map_or(0, |last| last.index));
+        let (mut at, mut retries) = (0, 0);
+        let sent = self.transfers.begin(self.to, last.map_or(0, |last| last.index));
         loop {
             let file = snapshot.clone();
             let read = self.disk_time.aside::<Rt, _>(move || file.read_at(at, PART_BYTES));
@@ -128,16 +128,16 @@ impl<Rt: AsyncRuntime, P: Peers> Remote<Rt, P> {
                     return Ok(vote);
                 }
                 Ok(SnapshotTaken::Next(next)) if next > at => at = next,
-                Ok(SnapshotTaken::Next(_)) if setbacks == SETBACKS_MAX => {
+                Ok(SnapshotTaken::Next(_)) if retries == RETRIES_MAX => {
                     return Err(unreachable(format!("node {} repeatedly discarded snapshot chunks", self.to)));
                 }
                 Ok(SnapshotTaken::Next(next)) => {
-                    setbacks += 1;
+                    retries += 1;
                     at = next;
                 }
-                Err(e) if at == 0 || setbacks == SETBACKS_MAX => return Err(e),
+                Err(e) if at == 0 || retries == RETRIES_MAX => return Err(e),
                 Err(_) => {
-                    setbacks += 1;
+                    retries += 1;
                     Rt::sleep(self.append_within).await;
                 }
             }

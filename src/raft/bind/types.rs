@@ -183,7 +183,7 @@ pub fn stored_membership(head: &SnapshotHead) -> Result<StoredMembers, String> {
 ///
 /// # Errors
 /// When the membership is invalid.
-pub fn described(snapshot: SnapshotFile) -> Result<RaftSnapshot, String> {
+pub fn snapshot_of(snapshot: SnapshotFile) -> Result<RaftSnapshot, String> {
     let head = &snapshot.head;
     let meta = SnapshotMeta { last_log_id: head.last.map(log_id), last_membership: stored_membership(head)? };
     Ok(RaftSnapshot { meta, snapshot })

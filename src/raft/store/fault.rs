@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_fault_stays_and_says_what_to_do() {
+    fn first_failure_is_kept_and_gives_the_remedy() {
         let health = Health::new(Path::new("/x"));
         assert_eq!(health.check(), Ok(()));
         health.fail("making the log durable", &io::Error::from_raw_os_error(libc::ENOSPC));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_for_a_fault_hears_of_it() {
+    fn failure_wakes_waiters() {
         let health = Health::new(Path::new("/x"));
         SimRuntime::with_seed(1).block_on(async {
             let waiting = health.clone();

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_sort_as_entries_do_and_come_back() {
+    fn keys_sort_in_log_order_and_round_trip() {
         let keys = [entry(1, 0), entry(1, 1), entry(2, 0), entry(256, 0), entry(u64::MAX, 0)];
         assert!(keys.is_sorted());
         assert_eq!(place(&keys[1]), Some(KeyMeaning::Entry { index: 1, part: 1 }));

@@ -129,7 +129,7 @@ pub fn open<T: Table>(dir: &Path, disk: Arc<dyn Disk>) -> Result<OpenStore<T>, O
 
     let damaged = |what: String| OpenError::Damaged { dir: dir.into(), what };
     let covered = newest.as_ref().and_then(|snapshot| snapshot.head.last);
-    let mut gathered = Gathered::default();
+    let mut gathered = RawContents::default();
     table.scan(&mut |key, value| gathered.take(key, value)).map_err(because("the log"))?;
     let mut loaded = gathered.verify(identity, covered, tail).map_err(damaged)?;
 
@@ -168,7 +168,7 @@ pub struct Loaded {
 
 /// The raw, unverified contents of a table.
 #[derive(Default)]
-struct Gathered {
+struct RawContents {
     about: Option<Vec<u8>>,
     vote: Option<Vec<u8>>,
     committed: Option<Vec<u8>>,
@@ -178,7 +178,7 @@ struct Gathered {
     unknown: Option<String>,
 }
 
-impl Gathered {
+impl RawContents {
     fn take(&mut self, key: &[u8], value: &[u8]) {
         match key::place(key) {
             Some(KeyMeaning::About) => self.about = Some(value.to_vec()),
@@ -220,8 +220,8 @@ impl Gathered {
         let leftovers = leftovers.collect();
         let entries = decode_entries(purged, kept)?;
         let last = entries.last().map(|held| held.record.mark).or(purged);
-        consistent(vote, committed, purged, last, covered)?;
-        witnessed(tail, vote, last, &entries, covered)?;
+        check_consistency(vote, committed, purged, last, covered)?;
+        check_tail_mark(tail, vote, last, &entries, covered)?;
         Ok(Loaded { entries, vote, committed, purged, leftovers })
     }
 }
@@ -260,7 +260,7 @@ fn decode_entries(purged: Option<LogMark>, kept: BTreeMap<u64, Vec<(u16, Vec<u8>
 }
 
 /// Checks that vote, marks, log and snapshot fit together.
-fn consistent(
+fn check_consistency(
     vote: Option<Vote>,
     committed: Option<LogMark>,
     purged: Option<LogMark>,
@@ -286,7 +286,7 @@ fn consistent(
 }
 
 /// Checks the table against the tail mark, because engines recover from damage by dropping the latest writes.
-fn witnessed(
+fn check_tail_mark(
     tail: Tail,
     vote: Option<Vote>,
     last: Option<LogMark>,

@@ -12,14 +12,14 @@ use crate::engine::codec::{DecodeError, ENVELOPE_BYTES, VERSION};
 use crate::engine::message_pack::{self, Source};
 
 /// The I/O buffer size.
-const PIECE_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// Writes a value to an empty file and returns the file's size. Does not sync.
 ///
 /// # Errors
 /// Any I/O error.
 pub fn write<T: Serialize>(value: &T, file: &File, disk: &dyn Disk) -> io::Result<u64> {
-    let mut to = BufWriter::with_capacity(PIECE_BYTES, Summing::new(file, disk));
+    let mut to = BufWriter::with_capacity(BUFFER_BYTES, ChecksumWriter::new(file, disk));
     let mut encoder = rmp_serde::Serializer::new(&mut to).with_struct_map().with_human_readable();
     let encoded = value.serialize(&mut encoder);
     let outcome = encoded.map_err(io::Error::other).and_then(|()| to.flush());
@@ -41,7 +41,7 @@ pub fn write<T: Serialize>(value: &T, file: &File, disk: &dyn Disk) -> io::Resul
 /// `InvalidData` if the file is damaged or is not a `T`, or any I/O error.
 pub fn read<T: DeserializeOwned>(file: &File) -> io::Result<T> {
     check(file)?;
-    let from = BufReader::with_capacity(PIECE_BYTES, From { file, at: ENVELOPE_BYTES as u64 });
+    let from = BufReader::with_capacity(BUFFER_BYTES, OffsetReader { file, at: ENVELOPE_BYTES as u64 });
     let mut body = Body { from, error: None };
     message_pack::read(&mut body).map_err(|e| match body.error {
         Some(error) if error.raw_os_error().is_some() => error,
@@ -51,7 +51,7 @@ pub fn read<T: DeserializeOwned>(file: &File) -> io::Result<T> {
 
 /// The decoder's input: the bytes after the envelope.
 struct Body<'a> {
-    from: BufReader<From<'a>>,
+    from: BufReader<OffsetReader<'a>>,
     /// The original I/O error, which the decoder reports only as end of input.
     error: Option<io::Error>,
 }
@@ -65,7 +65,7 @@ impl Source for Body<'_> {
 
 fn check(file: &File) -> io::Result<()> {
     let mut envelope = [0; ENVELOPE_BYTES];
-    let mut from = From { file, at: 0 };
+    let mut from = OffsetReader { file, at: 0 };
     from.read_exact(&mut envelope).map_err(|e| match e.kind() {
         io::ErrorKind::UnexpectedEof => damaged(&DecodeError::Short { bytes: 0 }),
         _ => e,
@@ -75,7 +75,7 @@ fn check(file: &File) -> io::Result<()> {
         return Err(damaged(&DecodeError::Version { version }));
     }
     let mut found = crc32fast::Hasher::new();
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut piece = vec![0; BUFFER_BYTES];
     loop {
         match from.read(&mut piece)? {
             0 => break,
@@ -91,7 +91,7 @@ fn damaged(why: &DecodeError) -> io::Error {
 }
 
 /// Writes the body after the space reserved for the envelope, and computes its checksum.
-struct Summing<'a> {
+struct ChecksumWriter<'a> {
     file: &'a File,
     disk: &'a dyn Disk,
     at: u64,
@@ -100,13 +100,13 @@ struct Summing<'a> {
     error: Option<io::Error>,
 }
 
-impl<'a> Summing<'a> {
+impl<'a> ChecksumWriter<'a> {
     fn new(file: &'a File, disk: &'a dyn Disk) -> Self {
         Self { file, disk, at: ENVELOPE_BYTES as u64, sum: crc32fast::Hasher::new(), error: None }
     }
 }
 
-impl Write for Summing<'_> {
+impl Write for ChecksumWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written =
             self.disk.admit(Part::Snapshot, bytes.len()).and_then(|()| self.file.write_all_at(bytes, self.at));
@@ -126,12 +126,12 @@ impl Write for Summing<'_> {
 }
 
 /// A reader with its own offset, unaffected by other readers of the file.
-struct From<'a> {
+struct OffsetReader<'a> {
     file: &'a File,
     at: u64,
 }
 
-impl Read for From<'_> {
+impl Read for OffsetReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let n = self.file.read_at(into, self.at)?;
         self.at += n as u64;
@@ -146,7 +146,7 @@ mod tests {
     use crate::engine::codec;
 
     #[test]
-    fn a_file_holds_what_the_codec_would_have_sealed_and_damage_is_refused() {
+    fn file_matches_the_codec_format_and_damage_is_refused() {
         let value: Vec<(u64, String)> = (0..40_000).map(|n| (n, format!("value {n}"))).collect();
         let file = tempfile::tempfile().unwrap();
         let bytes = write(&value, &file, &RealDisk).unwrap();

@@ -130,7 +130,7 @@ impl Table for SledTable {
             }
         }
         settle(&*disk, Part::Log, &path.join("db"))?;
-        remove_half_made(&path)?;
+        remove_temporary_files(&path)?;
         let table = guarded(|| Self::attach(dir, disk))?;
         // Opening may have renamed a file of sled's own.
         sync_directory(&*table.disk, &path)?;
@@ -188,7 +188,7 @@ fn watch_for_errors(db: sled::Db) -> io::Result<mpsc::Sender<()>> {
 
 /// Removes temporary files left by an interrupted open. Sled would mistake its unfinished page map for corruption and
 /// reject an intact database.
-fn remove_half_made(path: &Path) -> io::Result<()> {
+fn remove_temporary_files(path: &Path) -> io::Result<()> {
     for found in std::fs::read_dir(path)? {
         let file = found?.path();
         if file.extension().is_some_and(|extension| extension == "generating") {

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_arrives_in_parts_gets_its_place_and_what_is_not_wanted_leaves_nothing_behind() {
+    fn received_snapshot_is_installed_and_abandoned_ones_are_deleted() {
         let leader = tempfile::tempdir().unwrap();
         let store = tempfile::tempdir().unwrap();
         for dir in [&leader, &store] {

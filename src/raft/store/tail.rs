@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_mark_comes_back_and_a_torn_one_leaves_the_one_before() {
+    fn newest_mark_is_read_and_a_torn_write_falls_back_to_the_previous() {
         let dir = tempfile::tempdir().unwrap();
         let mut tail = TailFile::create(dir.path(), Arc::new(RealDisk)).unwrap();
         for index in 1..=5 {

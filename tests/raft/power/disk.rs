@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::trace::{Call, What};
+use super::trace::{Call, Effect};
 
 const SECTOR: usize = 512;
 
 /// A seeded splitmix64 random number generator.
-pub struct Chance(pub u64);
+pub struct Rng(pub u64);
 
-impl Chance {
+impl Rng {
     pub fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -111,23 +111,23 @@ impl Disk {
     pub fn begin(&mut self, call: &Call) {
         self.finish_syncs(call.began);
         match &call.what {
-            What::Create(path, truncate) => self.create(path, *truncate, call.ended),
-            What::Write(path, offset, bytes) => {
+            Effect::Create(path, truncate) => self.create(path, *truncate, call.ended),
+            Effect::Write(path, offset, bytes) => {
                 self.change(path, call.ended, Change::Write(*offset, bytes.clone()));
             }
-            What::SetLength(path, length) => self.change(path, call.ended, Change::SetLength(*length)),
-            What::Rename(from, to) => {
+            Effect::SetLength(path, length) => self.change(path, call.ended, Change::SetLength(*length)),
+            Effect::Rename(from, to) => {
                 let Some(inode) = self.names.remove(from) else { return };
                 self.names.insert(to.clone(), inode);
                 let both = vec![NameChange::Unlink(from.clone()), NameChange::Link(to.clone(), inode)];
                 self.pending_names.push((call.ended, both));
             }
-            What::Remove(path) => {
+            Effect::Remove(path) => {
                 self.names.remove(path);
                 self.pending_names.push((call.ended, vec![NameChange::Unlink(path.clone())]));
             }
-            What::Sync(path) => self.syncing.push((path.clone(), call.began, call.ended)),
-            What::Said(_) => {}
+            Effect::Sync(path) => self.syncing.push((path.clone(), call.began, call.ended)),
+            Effect::Said(_) => {}
         }
     }
 
@@ -185,21 +185,21 @@ impl Disk {
     }
 
     /// Writes to `root` one state that a power loss at this point could leave.
-    pub fn lose_power(&self, kept: Kept, chance: &mut Chance, root: &Path) {
+    pub fn lose_power(&self, kept: Kept, rng: &mut Rng, root: &Path) {
         let names_kept = match kept {
             Kept::Nothing => 0,
             Kept::AllButOne => self.pending_names.len(),
-            Kept::OnlyOne | Kept::Some => chance.below(self.pending_names.len() + 1),
+            Kept::OnlyOne | Kept::Some => rng.below(self.pending_names.len() + 1),
         };
         let mut names = self.durable_names.clone();
         self.pending_names[..names_kept].iter().for_each(|(_, changes)| rename(changes, &mut names));
-        let chosen = chance.below(self.open_changes().max(1));
+        let chosen = rng.below(self.open_changes().max(1));
         let mut place = 0;
         let mut contents = Vec::with_capacity(self.files.len());
         for file in &self.files {
             let mut bytes = None;
             for pending in &file.pending {
-                let change = kept_part(&pending.change, kept, place == chosen, chance);
+                let change = kept_part(&pending.change, kept, place == chosen, rng);
                 place += 1;
                 if let Some(change) = change {
                     apply(&change, bytes.get_or_insert_with(|| file.durable.clone()));
@@ -216,17 +216,17 @@ impl Disk {
     }
 }
 
-fn kept_part(change: &Change, kept: Kept, chosen: bool, chance: &mut Chance) -> Option<Change> {
+fn kept_part(change: &Change, kept: Kept, chosen: bool, rng: &mut Rng) -> Option<Change> {
     match (kept, change) {
         (Kept::Nothing, _) => None,
         (Kept::AllButOne, change) => (!chosen).then(|| change.clone()),
         (Kept::OnlyOne, change) => chosen.then(|| change.clone()),
-        (Kept::Some, Change::SetLength(_)) => (chance.below(2) == 0).then(|| change.clone()),
-        (Kept::Some, Change::Write(offset, bytes)) => match chance.below(3) {
+        (Kept::Some, Change::SetLength(_)) => (rng.below(2) == 0).then(|| change.clone()),
+        (Kept::Some, Change::Write(offset, bytes)) => match rng.below(3) {
             0 => None,
             1 => Some(change.clone()),
             _ => {
-                let sectors = chance.below(bytes.len().div_ceil(SECTOR) + 1);
+                let sectors = rng.below(bytes.len().div_ceil(SECTOR) + 1);
                 Some(Change::Write(*offset, bytes[..(sectors * SECTOR).min(bytes.len())].to_vec()))
             }
         },

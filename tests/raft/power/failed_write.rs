@@ -43,6 +43,6 @@ fn fail_write(nth: u32) {
     assert_eq!(output.status.code(), Some(PANICKED), "write {nth}: {errors}");
     assert!(errors.contains("Input/output error"), "write {nth}: {errors}");
     let mut promises = Promises::default();
-    String::from_utf8_lossy(&output.stdout).lines().for_each(|line| promises.hear(line));
+    String::from_utf8_lossy(&output.stdout).lines().for_each(|line| promises.parse_line(line));
     promises.check::<SledTable>(dir.path()).unwrap_or_else(|broken| panic!("write {nth}: {broken}"));
 }

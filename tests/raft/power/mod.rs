@@ -60,11 +60,11 @@ fn survives_kills<T: Table>() {
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let before = promises.said;
         while promises.said < before + 40 * kill {
-            promises.hear(&lines.next().expect("the child writes until it is killed").unwrap());
+            promises.parse_line(&lines.next().expect("the child writes until it is killed").unwrap());
         }
         child.kill().unwrap();
         // Acknowledgements printed before the kill still count.
-        lines.map_while(Result::ok).for_each(|line| promises.hear(&line));
+        lines.map_while(Result::ok).for_each(|line| promises.parse_line(&line));
         child.wait().unwrap();
         promises.check::<T>(dir.path()).unwrap_or_else(|broken| panic!("after kill {kill}: {broken}"));
     }

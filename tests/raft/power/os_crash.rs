@@ -109,10 +109,10 @@ fn write_until_crash<T: Table>(disk: &Crashable, store: &Path, promises: &mut Pr
     let mut said = BufReader::new(child.stdout.take().unwrap()).lines();
     let until = promises.said + lines;
     while promises.said < until {
-        promises.hear(&said.next().expect("the child writes until the crash").unwrap());
+        promises.parse_line(&said.next().expect("the child writes until the crash").unwrap());
     }
     disk.crash();
     // Acknowledgements from before the crash still count. Afterwards every sync fails, so no more follow.
-    said.map_while(Result::ok).for_each(|line| promises.hear(&line));
+    said.map_while(Result::ok).for_each(|line| promises.parse_line(&line));
     child.wait().unwrap();
 }

@@ -23,7 +23,7 @@ pub struct Promises {
 
 impl Promises {
     /// Parses one line of the writer's output, ignoring lines from the test harness.
-    pub fn hear(&mut self, line: &str) {
+    pub fn parse_line(&mut self, line: &str) {
         let mut words = line.split(' ');
         let what = words.next().unwrap_or_default();
         let numbers: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();

@@ -2,9 +2,9 @@
 
 use pkgctl::raft::store::Table;
 
-use super::disk::{Chance, Disk, EVERY_KIND};
+use super::disk::{Disk, EVERY_KIND, Rng};
 use super::promises::Promises;
-use super::trace::{self, Call, What};
+use super::trace::{self, Call, Effect};
 use super::{writer, writing_process};
 
 /// Rounds that the recorded writer does.
@@ -25,20 +25,23 @@ pub fn survives_power_loss<T: Table>() -> Option<Vec<Call>> {
     writer::make::<T>(dir.path());
     let mut disk = Disk::holding(dir.path());
     let calls = trace::record(&writing_process::<T>(dir.path(), ROUNDS), dir.path(), scratch.path());
-    assert!(calls.iter().filter(|call| matches!(call.what, What::Sync(_))).count() > 50, "it recorded hardly anything");
+    assert!(
+        calls.iter().filter(|call| matches!(call.what, Effect::Sync(_))).count() > 50,
+        "it recorded hardly anything"
+    );
 
     let mut promises = Promises::default();
-    let (mut chance, mut done) = (Chance(7), 0);
+    let (mut rng, mut done) = (Rng(7), 0);
     for (place, call) in calls.iter().enumerate() {
         disk.begin(call);
-        if let What::Said(text) = &call.what {
-            text.lines().for_each(|line| promises.hear(line));
+        if let Effect::Said(text) = &call.what {
+            text.lines().for_each(|line| promises.parse_line(line));
         }
         // Spread the power losses evenly over the run, cycling through the kinds of loss.
         while done * calls.len() < (place + 1) * replays {
             let kept = EVERY_KIND[done % EVERY_KIND.len()];
             let after = tempfile::tempdir_in(memory_backed()).unwrap();
-            disk.lose_power(kept, &mut chance, after.path());
+            disk.lose_power(kept, &mut rng, after.path());
             promises.check::<T>(after.path()).unwrap_or_else(|broken| {
                 panic!(
                     "{}: power lost during call {place} of {} ({}), with {} changes open of which it kept {kept:?}: {broken}",

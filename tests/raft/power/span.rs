@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::trace::{Call, What};
+use super::trace::{Call, Effect};
 
 /// The maxima over all intervals between two syncs.
 #[derive(Debug, Default)]
@@ -16,22 +16,22 @@ pub struct Most {
 /// Measures from the first acknowledged vote onwards. Earlier calls belong to opening the store.
 pub fn between_syncs(calls: &[Call], file: &Path, unit: usize) -> Most {
     let (mut most, mut now) = (Most::default(), Most::default());
-    let promise = |call: &Call| matches!(&call.what, What::Said(text) if text.contains("voted"));
+    let promise = |call: &Call| matches!(&call.what, Effect::Said(text) if text.contains("voted"));
     for call in calls.iter().skip_while(|call| !promise(call)) {
         match &call.what {
-            What::Write(path, Some(offset), bytes) if path == file => {
+            Effect::Write(path, Some(offset), bytes) if path == file => {
                 now.bytes += bytes.len();
                 now.begun += usize::from(offset % unit as u64 == 0);
                 most = Most { bytes: most.bytes.max(now.bytes), begun: most.begun.max(now.begun) };
             }
-            What::Sync(path) if path == file => now = Most::default(),
-            What::Write(..)
-            | What::Sync(_)
-            | What::SetLength(..)
-            | What::Create(..)
-            | What::Rename(..)
-            | What::Remove(_)
-            | What::Said(_) => {}
+            Effect::Sync(path) if path == file => now = Most::default(),
+            Effect::Write(..)
+            | Effect::Sync(_)
+            | Effect::SetLength(..)
+            | Effect::Create(..)
+            | Effect::Rename(..)
+            | Effect::Remove(_)
+            | Effect::Said(_) => {}
         }
     }
     most

@@ -10,12 +10,12 @@ pub struct Call {
     pub began: u64,
     /// When it returned, microseconds.
     pub ended: u64,
-    pub what: What,
+    pub what: Effect,
 }
 
 /// The effect of a system call.
 #[derive(Debug)]
-pub enum What {
+pub enum Effect {
     /// A write at an offset; `None` appends.
     Write(PathBuf, Option<u64>, Vec<u8>),
     /// A new length.
@@ -32,17 +32,17 @@ pub enum What {
     Said(String),
 }
 
-impl What {
+impl Effect {
     /// A short description that omits the written bytes.
     pub fn describe(&self) -> String {
         match self {
-            What::Write(path, offset, bytes) => format!("write of {} to {path:?} at {offset:?}", bytes.len()),
-            What::SetLength(..)
-            | What::Sync(_)
-            | What::Create(..)
-            | What::Rename(..)
-            | What::Remove(_)
-            | What::Said(_) => format!("{self:?}"),
+            Effect::Write(path, offset, bytes) => format!("write of {} to {path:?} at {offset:?}", bytes.len()),
+            Effect::SetLength(..)
+            | Effect::Sync(_)
+            | Effect::Create(..)
+            | Effect::Rename(..)
+            | Effect::Remove(_)
+            | Effect::Said(_) => format!("{self:?}"),
         }
     }
 }
@@ -91,23 +91,23 @@ fn parse(line: &str, dir: &Path) -> Option<Call> {
             let (head, offset) = args.rsplit_once(", ")?;
             written(head, Some(offset.parse().ok()?), result, dir)
         }
-        "fdatasync" | "fsync" => Some(What::Sync(file_of(args, dir)?)),
+        "fdatasync" | "fsync" => Some(Effect::Sync(file_of(args, dir)?)),
         "ftruncate" => {
             let (fd, length) = args.split_once(", ")?;
-            Some(What::SetLength(file_of(fd, dir)?, length.parse().ok()?))
+            Some(Effect::SetLength(file_of(fd, dir)?, length.parse().ok()?))
         }
         "openat" if args.contains("O_CREAT") => {
             let path = strings(args).next().and_then(|bytes| String::from_utf8(bytes).ok())?;
-            below(path.into(), dir).map(|path| What::Create(path, args.contains("O_TRUNC")))
+            below(path.into(), dir).map(|path| Effect::Create(path, args.contains("O_TRUNC")))
         }
         "rename" | "renameat" | "renameat2" => {
             let mut paths = strings(args).filter_map(|bytes| String::from_utf8(bytes).ok());
             let (from, to) = (paths.next()?, paths.next()?);
-            Some(What::Rename(below(from.into(), dir)?, below(to.into(), dir)?))
+            Some(Effect::Rename(below(from.into(), dir)?, below(to.into(), dir)?))
         }
         "unlink" | "unlinkat" => {
             let path = strings(args).next().and_then(|bytes| String::from_utf8(bytes).ok())?;
-            Some(What::Remove(below(path.into(), dir)?))
+            Some(Effect::Remove(below(path.into(), dir)?))
         }
         _ => None,
     };
@@ -119,13 +119,13 @@ fn micros(seconds: &str) -> Option<u64> {
     Some(whole.parse::<u64>().ok()? * 1_000_000 + part.parse::<u64>().ok()?)
 }
 
-fn written(args: &str, offset: Option<u64>, result: i64, dir: &Path) -> Option<What> {
+fn written(args: &str, offset: Option<u64>, result: i64, dir: &Path) -> Option<Effect> {
     let mut bytes = strings(args).next()?;
     bytes.truncate(usize::try_from(result).ok()?);
     if args.starts_with("1<") {
-        return Some(What::Said(String::from_utf8(bytes).ok()?));
+        return Some(Effect::Said(String::from_utf8(bytes).ok()?));
     }
-    Some(What::Write(file_of(args, dir)?, offset, bytes))
+    Some(Effect::Write(file_of(args, dir)?, offset, bytes))
 }
 
 /// The path that `-y` prints after a descriptor. Some strace versions hex-escape it.

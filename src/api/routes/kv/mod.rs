@@ -1,13 +1,13 @@
 //! The key/value routes `/v1/kv`, `/v1/watch` and `/v1/save` (docs/guides/kv.md).
 //!
-//! - `ask`: request parameters.
+//! - `params`: request parameters.
 //! - `raft_stores`: routes compatible with raftdb and raftd.
 //! - `read`: single keys and directory listings.
 //! - `write`: single writes and transactions.
 //! - `watch`: change streams.
 //! - `save`: point-in-time export of a range.
 
-mod ask;
+mod params;
 mod raft_stores;
 mod read;
 mod save;

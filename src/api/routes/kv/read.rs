@@ -8,7 +8,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 
-use super::ask::{ReadConsistency, Which, flag};
+use super::params::{KeyPath, ReadConsistency, flag};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::QueryParams;
@@ -49,10 +49,10 @@ pub(super) struct Query {
 /// `GET /v1/kv/KEY`, `GET /v1/kv/DIR/`, `GET /v1/kv/`.
 pub(super) async fn read<D: Backend>(
     State(backend): State<D>,
-    Which(meant): Which,
+    KeyPath(target): KeyPath,
     QueryParams(query): QueryParams<Query>,
 ) -> Result<Response, ApiError> {
-    match meant {
+    match target {
         Meant::Key(key) => {
             if query.limit.is_some()
                 || query.from.is_some()
@@ -77,12 +77,12 @@ pub(super) async fn read<D: Backend>(
 }
 
 /// Returns the applied index and the key's item, read atomically.
-pub(super) fn look<D: Backend>(backend: &D, key: &Key) -> (LogIndex, Option<Item>) {
+pub(super) fn lookup<D: Backend>(backend: &D, key: &Key) -> (LogIndex, Option<Item>) {
     backend.read(|state| (state.applied, state.kv.get(key).cloned()))
 }
 
 fn one<D: Backend>(backend: &D, key: Key, json: bool) -> Response {
-    let (applied, item) = look(backend, &key);
+    let (applied, item) = lookup(backend, &key);
     let at = (APPLIED, HeaderValue::from(applied.0));
     match item {
         None => ([at], no_such_key(&key)).into_response(),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_holds_what_lies_between_and_its_pages_hold_everything_once() {
+    fn listing_respects_bounds_and_pages_cover_each_key_once() {
         let tree = tree(&["a", "a-b", "a/b", "a/b-c", "a/b/c", "a/b/d/e", "a/b0", "a/c", "b"], "v");
         let below = || window(Range::Below(key("a")));
         assert_eq!(names(&below().list(LogIndex(9), &tree)), ["a/b", "a/b-c", "a/b/c", "a/b/d/e", "a/b0", "a/c"]);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_large_values_is_cut() {
+    fn listing_of_large_values_is_paginated_by_size() {
         let keys: Vec<String> = (10..30).map(|at| format!("k{at}")).collect();
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         let tree = tree(&keys, &"x".repeat(VALUE_MAX_BYTES));

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use futures::stream;
 use serde::Deserialize;
 
-use super::ask::{ReadConsistency, Which};
+use super::params::{KeyPath, ReadConsistency};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::QueryParams;
@@ -18,7 +18,7 @@ use crate::engine::State as ClusterState;
 use crate::engine::kv::{Key, Range, Tree};
 
 /// Approximate chunk size. The next chunk is generated when the client has consumed the previous one.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,10 +31,10 @@ pub(super) struct Query {
 /// of the tree, so it excludes later changes. Replaced values stay in memory until the response ends.
 pub(super) async fn save<D: Backend>(
     State(backend): State<D>,
-    Which(meant): Which,
+    KeyPath(target): KeyPath,
     QueryParams(query): QueryParams<Query>,
 ) -> Result<Response, ApiError> {
-    let Meant::Below(range) = meant else {
+    let Meant::Below(range) = target else {
         return Err(ApiError::bad_request("only a directory can be saved; add a trailing slash"));
     };
     query.level.reached(&backend).await?;
@@ -46,20 +46,20 @@ pub(in crate::api::routes) fn saved(state: &ClusterState, range: Range) -> Respo
     let tree = state.kv.clone();
     let cluster = state.cluster.as_ref().map(|cluster| cluster.id).unwrap_or_default();
     let head = KvSaved { cluster, revision: state.applied, keys: tree.range(&range).count() as u64 };
-    let rest = Rest { tree, range: Some(range), head: Some(head) };
+    let rest = Export { tree, range: Some(range), head: Some(head) };
     let body = Body::from_stream(stream::unfold(rest, async |rest| rest.next()));
     ([(CONTENT_TYPE, "application/x-ndjson"), (CACHE_CONTROL, "no-store")], body).into_response()
 }
 
 /// The part of an export that has not been sent yet.
-struct Rest {
+struct Export {
     tree: Tree,
     /// `None` once everything has been sent.
     range: Option<Range>,
     head: Option<KvSaved>,
 }
 
-impl Rest {
+impl Export {
     fn next(mut self) -> Option<(Result<Vec<u8>, Infallible>, Self)> {
         let range = self.range.take()?;
         let mut out = Vec::new();
@@ -70,7 +70,7 @@ impl Rest {
         let items = self.tree.range(&range).take_while(|(key, _)| within(key));
         let mut last = None;
         for (key, item) in items {
-            if out.len() >= PIECE_BYTES {
+            if out.len() >= CHUNK_BYTES {
                 last = Some(key.clone());
                 break;
             }
@@ -109,23 +109,23 @@ mod tests {
     }
 
     #[test]
-    fn pieces_hold_every_key_of_the_range_once_and_in_order() {
+    fn chunks_contain_every_key_once_and_in_order() {
         let mut tree = Tree::default();
         let names = ["a", "a/b", "a/c/d", "a/e", "a0", "b"];
         for (index, name) in (1..).zip(names) {
-            let put = Change::Put { key: key(name), value: "x".repeat(PIECE_BYTES / 2 + 1).as_bytes().into() };
+            let put = Change::Put { key: key(name), value: "x".repeat(CHUNK_BYTES / 2 + 1).as_bytes().into() };
             tree.carry_out(&Txn { then: vec![put], ..Txn::default() }, LogIndex(index)).unwrap();
         }
         for (range, wanted) in [(Range::Below(key("a")), &names[1..4]), (Range::All, &names[..])] {
             let head = KvSaved { cluster: ClusterId(1), revision: LogIndex(9), keys: wanted.len() as u64 };
-            let mut rest = Rest { tree: tree.clone(), range: Some(range), head: Some(head.clone()) };
-            let (mut said, mut pieces) = (Vec::new(), 0);
+            let mut rest = Export { tree: tree.clone(), range: Some(range), head: Some(head.clone()) };
+            let (mut output, mut pieces) = (Vec::new(), 0);
             while let Some((Ok(piece), next)) = rest.next() {
-                said.extend(piece);
+                output.extend(piece);
                 (rest, pieces) = (next, pieces + 1);
             }
             assert!(pieces > 1);
-            let mut lines = std::str::from_utf8(&said).unwrap().lines();
+            let mut lines = std::str::from_utf8(&output).unwrap().lines();
             assert_eq!(serde_json::from_str::<KvSaved>(lines.next().unwrap()).unwrap(), head);
             let keys: Vec<String> =
                 lines.map(|line| serde_json::from_str::<KvItem>(line).unwrap().key.to_string()).collect();

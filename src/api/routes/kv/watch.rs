@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::ask::{ReadConsistency, Which};
+use super::params::{KeyPath, ReadConsistency};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::QueryParams;
@@ -29,7 +29,7 @@ use crate::raft::{KvChange, Watch, WatchEnd};
 /// Maximum number of open watches per listener.
 const WATCHES_MAX: usize = 128;
 /// Keepalive interval of an idle watch. A keepalive also gives the client the index to resume from.
-const ALIVE_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The header with which a client resumes after the last event that it received.
 const LAST_EVENT_ID: &str = "last-event-id";
 
@@ -56,40 +56,44 @@ pub(super) struct Query {
 pub(super) async fn watch<D: Backend>(
     State(backend): State<D>,
     Extension(watches): Extension<Watches>,
-    Which(meant): Which,
+    KeyPath(target): KeyPath,
     QueryParams(query): QueryParams<Query>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let Ok(place) = watches.0.try_acquire_owned() else {
+    let Ok(permit) = watches.0.try_acquire_owned() else {
         let text = format!(
             "this node has reached its limit of {WATCHES_MAX} open watches on this listener; close one, or watch on \
              another node"
         );
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "too_many_watches", text));
     };
-    let after = match last_heard(&headers)?.or(query.after) {
-        Some(after) => reached(&backend, query.level, LogIndex(after)).await?,
+    let after = match last_event_id(&headers)?.or(query.after) {
+        Some(after) => check_resume_index(&backend, query.level, LogIndex(after)).await?,
         None => {
             query.level.reached(&backend).await?;
             backend.read(|state| state.applied)
         }
     };
-    let range = match meant {
+    let range = match target {
         Meant::Key(key) => Range::only(key),
         Meant::Below(range) => range,
     };
     let mut watch = backend.watch(range, after);
     let first = watch.take().map_err(ended)?;
-    let mut said = format!(": watching\nid: {after}\n\n");
-    write(first, &mut said);
-    let talk = Talk { watch, first: Some(said), over: false, _place: place };
-    let body = Body::from_stream(stream::unfold(talk, Talk::next));
+    let mut output = format!(": watching\nid: {after}\n\n");
+    write(first, &mut output);
+    let events = EventStream { watch, first: Some(output), finished: false, _permit: permit };
+    let body = Body::from_stream(stream::unfold(events, EventStream::next));
     Ok(([(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-store")], body).into_response())
 }
 
 /// Validates the index after which a watch resumes. An index beyond the end of the log comes from another cluster or a
 /// lost log, and accepting it would skip all changes up to that index.
-async fn reached<D: Backend>(backend: &D, level: ReadConsistency, after: LogIndex) -> Result<LogIndex, ApiError> {
+async fn check_resume_index<D: Backend>(
+    backend: &D,
+    level: ReadConsistency,
+    after: LogIndex,
+) -> Result<LogIndex, ApiError> {
     let applied = || backend.read(|state| state.applied);
     // A stale watch may resume on a node that lags behind the client's previous node.
     if after <= applied() || matches!(level, ReadConsistency::Stale) {
@@ -107,7 +111,7 @@ async fn reached<D: Backend>(backend: &D, level: ReadConsistency, after: LogInde
     Err(ApiError::new(StatusCode::GONE, "behind", text))
 }
 
-fn last_heard(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
+fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
     let Some(given) = headers.get(LAST_EVENT_ID) else { return Ok(None) };
     let number = given.to_str().ok().and_then(|text| text.parse().ok());
     number
@@ -120,10 +124,10 @@ fn ended(end: WatchEnd) -> ApiError {
         WatchEnd::Behind { .. } => StatusCode::GONE,
         WatchEnd::Closed => StatusCode::SERVICE_UNAVAILABLE,
     };
-    ApiError::new(status, word(end), end.to_string())
+    ApiError::new(status, error_code(end), end.to_string())
 }
 
-fn word(end: WatchEnd) -> &'static str {
+fn error_code(end: WatchEnd) -> &'static str {
     match end {
         WatchEnd::Behind { .. } => "behind",
         WatchEnd::Closed => "unavailable",
@@ -131,41 +135,41 @@ fn word(end: WatchEnd) -> &'static str {
 }
 
 /// One open watch; dropped with the connection.
-struct Talk {
+struct EventStream {
     watch: Watch,
     first: Option<String>,
-    over: bool,
-    _place: OwnedSemaphorePermit,
+    finished: bool,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Talk {
+impl EventStream {
     async fn next(mut self) -> Option<(Result<String, Infallible>, Self)> {
-        if self.over {
+        if self.finished {
             return None;
         }
-        let said = match self.first.take() {
+        let output = match self.first.take() {
             Some(first) => first,
             None => self.more().await,
         };
-        Some((Ok(said), self))
+        Some((Ok(output), self))
     }
 
     async fn more(&mut self) -> String {
-        let mut said = String::new();
-        match timeout(ALIVE_EVERY, self.watch.next()).await {
-            Ok(Ok(changes)) => write(changes, &mut said),
+        let mut output = String::new();
+        match timeout(KEEPALIVE_INTERVAL, self.watch.next()).await {
+            Ok(Ok(changes)) => write(changes, &mut output),
             Ok(Err(end)) => {
-                self.over = true;
-                let failure = Failure { code: word(end).to_owned(), message: end.to_string(), found: None };
-                event(&mut said, "end", &failure);
-                said.push('\n');
+                self.finished = true;
+                let failure = Failure { code: error_code(end).to_owned(), message: end.to_string(), found: None };
+                event(&mut output, "end", &failure);
+                output.push('\n');
             }
             Err(_elapsed) => {
                 // A message without data dispatches no event, but the client still records its ID.
-                let _ = write!(said, ": alive\nid: {}\n\n", self.watch.seen());
+                let _ = write!(output, ": alive\nid: {}\n\n", self.watch.seen());
             }
         }
-        said
+        output
     }
 }
 
@@ -204,10 +208,10 @@ mod tests {
             item: value.map(|v| Item { value: v.into(), created: LogIndex(1), revision: LogIndex(revision) }),
         };
         let all = [change(5, "a", Some("line\nbreak")), change(5, "b", None), change(6, "a", None)];
-        let mut said = String::new();
-        write(all.into(), &mut said);
+        let mut output = String::new();
+        write(all.into(), &mut output);
         assert_eq!(
-            said,
+            output,
             "event: put\ndata: {\"key\":\"a\",\"value\":\"line\\nbreak\",\"created\":1,\"revision\":5}\n\n\
              event: delete\ndata: {\"key\":\"b\",\"revision\":5}\nid: 5\n\n\
              event: delete\ndata: {\"key\":\"a\",\"revision\":6}\nid: 6\n\n"

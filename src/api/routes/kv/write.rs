@@ -5,7 +5,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use super::ask::{Named, Terms, Which};
+use super::params::{IdempotencyKey, KeyPath, WriteConditions};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::routes::body::{Body, By, QueryParams, Raw};
@@ -16,13 +16,13 @@ use crate::engine::{Command, LogIndex, Reply};
 /// `PUT /v1/kv/KEY`: stores the raw body.
 pub(super) async fn put<D: Backend>(
     State(backend): State<D>,
-    Which(meant): Which,
-    QueryParams(terms): QueryParams<Terms>,
-    Named(request): Named,
+    KeyPath(target): KeyPath,
+    QueryParams(terms): QueryParams<WriteConditions>,
+    IdempotencyKey(request): IdempotencyKey,
     by: By,
     Raw(value): Raw,
 ) -> Result<Json<KvPut>, ApiError> {
-    let Meant::Key(key) = meant else {
+    let Meant::Key(key) = target else {
         return Err(ApiError::bad_request("a directory cannot have a value; remove the trailing slash"));
     };
     store(&backend, key, value, &terms, request, by).await.map(Json)
@@ -33,13 +33,14 @@ pub(super) async fn store<D: Backend>(
     backend: &D,
     key: Key,
     value: Bytes,
-    terms: &Terms,
+    terms: &WriteConditions,
     request: Option<RequestId>,
     by: By,
 ) -> Result<KvPut, ApiError> {
     let when = terms.when(&key)?;
     let then = vec![Change::Put { key, value: value.into() }];
-    let outcome = single(backend, Txn { when, then, guard: terms.guard()?, request, ..Txn::default() }, by).await?;
+    let outcome =
+        submit_single(backend, Txn { when, then, guard: terms.guard()?, request, ..Txn::default() }, by).await?;
     let replaced = outcome.changed.first().and_then(|changed| match changed {
         Changed::Put { replaced } => *replaced,
         Changed::Deleted { .. } => None,
@@ -50,24 +51,24 @@ pub(super) async fn store<D: Backend>(
 /// `DELETE /v1/kv/KEY`, `DELETE /v1/kv/DIR/`.
 pub(super) async fn delete<D: Backend>(
     State(backend): State<D>,
-    Which(meant): Which,
-    QueryParams(terms): QueryParams<Terms>,
-    Named(request): Named,
+    KeyPath(target): KeyPath,
+    QueryParams(terms): QueryParams<WriteConditions>,
+    IdempotencyKey(request): IdempotencyKey,
     by: By,
 ) -> Result<Json<KvDeleted>, ApiError> {
-    let (when, change) = match meant {
+    let (when, change) = match target {
         Meant::Key(key) => (terms.when(&key)?, Change::Delete { key }),
-        Meant::Below(range) if terms.are_none() => (Vec::new(), Change::DeleteRange { range }),
+        Meant::Below(range) if terms.is_unconditional() => (Vec::new(), Change::DeleteRange { range }),
         Meant::Below(_) => return Err(ApiError::bad_request("conditions apply only to a key, not to a directory")),
     };
-    take_away(&backend, Txn { when, then: vec![change], guard: terms.guard()?, request, ..Txn::default() }, by)
+    submit_delete(&backend, Txn { when, then: vec![change], guard: terms.guard()?, request, ..Txn::default() }, by)
         .await
         .map(Json)
 }
 
 /// Submits a deletion and counts the deleted keys.
-pub(super) async fn take_away<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<KvDeleted, ApiError> {
-    let outcome = single(backend, txn, by).await?;
+pub(super) async fn submit_delete<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<KvDeleted, ApiError> {
+    let outcome = submit_single(backend, txn, by).await?;
     let keys = |changed: &Changed| match changed {
         Changed::Deleted { keys } => *keys,
         Changed::Put { .. } => 0,
@@ -79,13 +80,13 @@ pub(super) async fn take_away<D: Backend>(backend: &D, txn: Txn, by: By) -> Resu
 pub(super) async fn txn<D: Backend>(
     State(backend): State<D>,
     QueryParams(NoQuery {}): QueryParams<NoQuery>,
-    Named(request): Named,
+    IdempotencyKey(request): IdempotencyKey,
     by: By,
     Body(given): Body<KvTxn>,
 ) -> Result<Json<KvOutcome>, ApiError> {
     let mut txn = given.read().map_err(ApiError::bad_request)?;
     txn.request = txn.request.or(request);
-    Ok(Json(carry_out(&backend, txn, by).await?.into()))
+    Ok(Json(submit_txn(&backend, txn, by).await?.into()))
 }
 
 /// A query that must be empty.
@@ -94,7 +95,7 @@ pub(super) async fn txn<D: Backend>(
 pub(super) struct NoQuery {}
 
 /// Submits a transaction to the log.
-pub(super) async fn carry_out<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
+pub(super) async fn submit_txn<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
     let (_, reply) = backend.submit(Command::Kv(txn), by.0).await?;
     let reply = reply.accepted()?;
     let Reply::Kv(outcome) = reply else {
@@ -105,16 +106,16 @@ pub(super) async fn carry_out<D: Backend>(backend: &D, txn: Txn, by: By) -> Resu
 }
 
 /// Submits a single write, for which an unmet condition is an error.
-async fn single<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
+async fn submit_single<D: Backend>(backend: &D, txn: Txn, by: By) -> Result<Outcome, ApiError> {
     let when = txn.when.clone();
-    let outcome = carry_out(backend, txn, by).await?;
+    let outcome = submit_txn(backend, txn, by).await?;
     match outcome.unmet {
-        Some(unmet) => Err(failed(when.get(unmet.at), &unmet.key, unmet.found)),
+        Some(unmet) => Err(condition_error(when.get(unmet.at), &unmet.key, unmet.found)),
         None => Ok(outcome),
     }
 }
 
-fn failed(condition: Option<&Condition>, key: &Key, found: Option<Kept>) -> ApiError {
+fn condition_error(condition: Option<&Condition>, key: &Key, found: Option<Kept>) -> ApiError {
     let new = Test::Revision(Compare::Equal, LogIndex(0));
     let (code, what) = match &found {
         None => ("no_such_key", format!("key '{key}' does not exist")),

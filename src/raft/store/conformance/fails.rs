@@ -11,7 +11,11 @@ use super::{IDENTITY, Testbed, all, answered, append, close, on_both, record};
 use crate::engine::NodeId;
 use crate::raft::record::Vote;
 
-on_both!(a_failed_sync_is_final, a_full_disk_is_final_and_says_so, a_disk_that_fails_at_creation_leaves_no_node,);
+on_both!(
+    a_failed_sync_is_final,
+    a_full_disk_is_final_and_the_error_gives_the_remedy,
+    a_disk_that_fails_at_creation_leaves_no_node,
+);
 
 fn a_failed_sync_is_final<T: Table>() {
     let testbed = Testbed::<T>::new();
@@ -38,7 +42,7 @@ fn a_failed_sync_is_final<T: Table>() {
     assert_eq!(all(&again)[..10], (0..10).map(|index| record(1, index)).collect::<Vec<_>>());
 }
 
-fn a_full_disk_is_final_and_says_so<T: Table>() {
+fn a_full_disk_is_final_and_the_error_gives_the_remedy<T: Table>() {
     let testbed = Testbed::<T>::new();
     let log = testbed.open();
     append(&log, 1, 0..10);

@@ -11,14 +11,14 @@ use crate::raft::record::Vote;
 
 on_both!(
     a_new_store_is_empty,
-    entries_are_read_at_once_and_after_reopening,
-    the_newest_vote_and_commit_mark_come_back,
-    a_truncated_log_ends_there_and_goes_on_from_there,
-    a_purged_log_begins_there_and_leaves_nothing_behind,
-    a_purge_beyond_the_end_moves_the_log_there,
-    large_entries_come_back_whole,
+    entries_are_readable_immediately_and_after_reopening,
+    vote_and_commit_mark_survive_reopening,
+    truncation_persists_and_appends_continue_after_it,
+    purge_persists_and_eventually_deletes_the_entries,
+    purge_beyond_the_end_advances_the_log,
+    large_entries_survive_reopening,
     concurrent_writes_share_a_sync,
-    an_entry_that_leaves_a_gap_is_not_taken,
+    an_entry_that_leaves_a_gap_is_rejected,
 );
 
 fn a_new_store_is_empty<T: Table>() {
@@ -30,7 +30,7 @@ fn a_new_store_is_empty<T: Table>() {
     assert_eq!(all(&log), []);
 }
 
-fn entries_are_read_at_once_and_after_reopening<T: Table>() {
+fn entries_are_readable_immediately_and_after_reopening<T: Table>() {
     let testbed = Testbed::<T>::new();
     let log = testbed.open();
     append(&log, 1, 0..100);
@@ -48,7 +48,7 @@ fn entries_are_read_at_once_and_after_reopening<T: Table>() {
     assert_eq!(again.last(), Some(mark(2, 119)));
 }
 
-fn the_newest_vote_and_commit_mark_come_back<T: Table>() {
+fn vote_and_commit_mark_survive_reopening<T: Table>() {
     let testbed = Testbed::<T>::new();
     let log = testbed.open();
     append(&log, 1, 0..5);
@@ -62,7 +62,7 @@ fn the_newest_vote_and_commit_mark_come_back<T: Table>() {
     assert_eq!(again.committed(), Some(mark(1, 3)));
 }
 
-fn a_truncated_log_ends_there_and_goes_on_from_there<T: Table>() {
+fn truncation_persists_and_appends_continue_after_it<T: Table>() {
     let testbed = Testbed::<T>::new();
     let log = testbed.open();
     append(&log, 1, 0..50);
@@ -80,7 +80,7 @@ fn a_truncated_log_ends_there_and_goes_on_from_there<T: Table>() {
     assert_eq!(testbed.open().last(), None);
 }
 
-fn a_purged_log_begins_there_and_leaves_nothing_behind<T: Table>() {
+fn purge_persists_and_eventually_deletes_the_entries<T: Table>() {
     let testbed = Testbed::<T>::new();
     let log = testbed.open();
     append(&log, 1, 0..1000);
@@ -114,7 +114,7 @@ fn entries_on_disk<T: Table>(testbed: &Testbed<T>) -> usize {
     entries
 }
 
-fn a_purge_beyond_the_end_moves_the_log_there<T: Table>() {
+fn purge_beyond_the_end_advances_the_log<T: Table>() {
     let testbed = Testbed::<T>::new();
     let log = testbed.open();
     append(&log, 1, 0..10);
@@ -128,7 +128,7 @@ fn a_purge_beyond_the_end_moves_the_log_there<T: Table>() {
     assert_eq!(all(&log).len(), 2);
 }
 
-fn large_entries_come_back_whole<T: Table>() {
+fn large_entries_survive_reopening<T: Table>() {
     let testbed = Testbed::<T>::new();
     let log = testbed.open();
     vote(&log, 1);
@@ -160,7 +160,7 @@ fn concurrent_writes_share_a_sync<T: Table>() {
     assert!(syncs < 250, "{syncs} syncs for {WRITES} writes");
 }
 
-fn an_entry_that_leaves_a_gap_is_not_taken<T: Table>() {
+fn an_entry_that_leaves_a_gap_is_rejected<T: Table>() {
     let testbed = Testbed::<T>::new();
     let log = testbed.open();
     append(&log, 1, 0..3);

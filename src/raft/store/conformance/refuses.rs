@@ -9,9 +9,9 @@ use super::{IDENTITY, Testbed, all, answered, append, close, mark, on_both, reco
 use crate::engine::NodeId;
 
 on_both!(
-    a_second_opener_is_kept_out,
+    an_open_store_is_locked,
     a_store_that_is_gone_is_not_replaced,
-    a_store_without_its_name_is_not_replaced,
+    a_store_without_its_identity_file_is_not_replaced,
     a_store_made_and_never_used_is_replaced,
     another_nodes_store_is_refused,
     a_gap_in_the_log_is_refused,
@@ -36,7 +36,7 @@ fn damaged(error: &OpenError, what: &str) {
     assert!(said.contains(what) && said.contains("pkgctl cluster join"), "{said}");
 }
 
-fn a_second_opener_is_kept_out<T: Table>() {
+fn an_open_store_is_locked<T: Table>() {
     let testbed = filled::<T>();
     let log = testbed.open();
     assert!(matches!(testbed.refusal(), OpenError::Locked { .. }));
@@ -62,7 +62,7 @@ fn a_store_that_is_gone_is_not_replaced<T: Table>() {
     assert!(matches!(made, Err(OpenError::Exists { .. })), "{made:?}");
 }
 
-fn a_store_without_its_name_is_not_replaced<T: Table>() {
+fn a_store_without_its_identity_file_is_not_replaced<T: Table>() {
     let testbed = filled::<T>();
     std::fs::remove_file(testbed.path().join(IDENTITY_FILE)).unwrap();
     assert!(matches!(testbed.refusal(), OpenError::NoNode { .. }));

@@ -57,7 +57,7 @@ fn run_queue(mut writer: Writer<Counting>) -> Writer<Counting> {
 }
 
 #[test]
-fn under_a_steady_load_purged_values_go_as_fast_as_new_ones_come_without_a_sync_of_their_own() {
+fn purging_keeps_pace_with_appends_without_extra_syncs() {
     const COUNT: usize = 5000;
     let (mut writer, queue) = writer();
     queue.purge(purged(COUNT)).unwrap();
@@ -81,7 +81,7 @@ fn under_a_steady_load_purged_values_go_as_fast_as_new_ones_come_without_a_sync_
 }
 
 #[test]
-fn without_any_load_purged_values_go_by_themselves_a_few_at_a_time() {
+fn idle_writer_deletes_purged_values_in_small_batches() {
     let (mut writer, queue) = writer();
     queue.purge(purged(1000)).unwrap();
     writer = run_queue(writer);

@@ -15,9 +15,9 @@ use crate::package::PackageName;
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The key or directory in the path, decoded once: `%2F` is a `/` like any other.
-pub(super) struct Which(pub(super) Meant);
+pub(super) struct KeyPath(pub(super) Meant);
 
-impl<S: Send + Sync> FromRequestParts<S> for Which {
+impl<S: Send + Sync> FromRequestParts<S> for KeyPath {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
@@ -56,7 +56,7 @@ impl ReadConsistency {
 /// The query of a single write: its conditions and owner guard.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Terms {
+pub(super) struct WriteConditions {
     if_revision: Option<u64>,
     if_value: Option<String>,
     op: Option<Compare>,
@@ -64,7 +64,7 @@ pub(super) struct Terms {
     token: Option<u64>,
 }
 
-impl Terms {
+impl WriteConditions {
     /// The conditions, applied to `key`.
     pub(super) fn when(&self, key: &Key) -> Result<Vec<Condition>, ApiError> {
         if self.op.is_some() && self.if_value.is_none() {
@@ -77,7 +77,7 @@ impl Terms {
     }
 
     /// Whether the query has no condition.
-    pub(super) fn are_none(&self) -> bool {
+    pub(super) fn is_unconditional(&self) -> bool {
         self.if_revision.is_none() && self.if_value.is_none() && self.op.is_none()
     }
 
@@ -97,9 +97,9 @@ impl Terms {
 }
 
 /// The request ID from the `Idempotency-Key` header, if present.
-pub(super) struct Named(pub(super) Option<RequestId>);
+pub(super) struct IdempotencyKey(pub(super) Option<RequestId>);
 
-impl<S: Send + Sync> FromRequestParts<S> for Named {
+impl<S: Send + Sync> FromRequestParts<S> for IdempotencyKey {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, ApiError> {

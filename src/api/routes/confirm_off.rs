@@ -12,20 +12,20 @@ use crate::package::NodeName;
 
 /// Fails if `node` still responds.
 pub(super) async fn check<D: Backend>(backend: &D, node: NodeId) -> Result<(), ApiError> {
-    let found: Vec<_> = backend.read(|state| place(state, node)).into_iter().collect();
-    refuse(backend, &found, "run `pkgctl fence confirm` again").await
+    let found: Vec<_> = backend.read(|state| endpoint(state, node)).into_iter().collect();
+    require_off(backend, &found, "run `pkgctl fence confirm` again").await
 }
 
 /// Fails if any former member still responds.
 pub(super) async fn check_formers<D: Backend>(backend: &D) -> Result<(), ApiError> {
-    refuse(backend, &backend.read(formers), "repeat this command").await
+    require_off(backend, &backend.read(formers), "repeat this command").await
 }
 
 /// The name and cluster address of a former or current member. `None` for a former member whose address a current
 /// member uses.
-fn place(state: &State, node: NodeId) -> Option<(NodeName, SocketAddr)> {
+fn endpoint(state: &State, node: NodeId) -> Option<(NodeName, SocketAddr)> {
     match state.standalone.iter().find_map(|standalone| standalone.formers.get(&node)) {
-        Some(former) => at(state, former),
+        Some(former) => former_endpoint(state, former),
         None => state.nodes.get(&node).map(|node| (node.name.clone(), node.address)),
     }
 }
@@ -33,29 +33,30 @@ fn place(state: &State, node: NodeId) -> Option<(NodeName, SocketAddr)> {
 /// All former members, except those whose address a current member uses.
 fn formers(state: &State) -> Vec<(NodeName, SocketAddr)> {
     let all = state.standalone.iter().flat_map(|standalone| standalone.formers.values());
-    all.filter_map(|former| at(state, former)).collect()
+    all.filter_map(|former| former_endpoint(state, former)).collect()
 }
 
-fn at(state: &State, former: &Former) -> Option<(NodeName, SocketAddr)> {
+fn former_endpoint(state: &State, former: &Former) -> Option<(NodeName, SocketAddr)> {
     let is_ours = state.nodes.values().any(|node| node.address == former.address);
     (!is_ours).then(|| (former.name.clone(), former.address))
 }
 
-async fn refuse<D: Backend>(backend: &D, all: &[(NodeName, SocketAddr)], then: &str) -> Result<(), ApiError> {
+async fn require_off<D: Backend>(backend: &D, all: &[(NodeName, SocketAddr)], then: &str) -> Result<(), ApiError> {
     let answers = join_all(all.iter().map(|(_, address)| backend.answers(*address))).await;
-    judge(all, &answers, then)
+    reject_responders(all, &answers, then)
 }
 
-fn judge(all: &[(NodeName, SocketAddr)], answers: &[bool], then: &str) -> Result<(), ApiError> {
-    let there = all.iter().zip(answers).filter(|(_, answers)| **answers);
-    let there: Vec<String> = there.map(|((name, address), _)| format!("{name} still responds at {address}")).collect();
-    if there.is_empty() {
+fn reject_responders(all: &[(NodeName, SocketAddr)], answers: &[bool], then: &str) -> Result<(), ApiError> {
+    let responders = all.iter().zip(answers).filter(|(_, answers)| **answers);
+    let responders: Vec<String> =
+        responders.map(|((name, address), _)| format!("{name} still responds at {address}")).collect();
+    if responders.is_empty() {
         return Ok(());
     }
     let text = format!(
         "{}: a node that responds is not powered off. Nothing was changed; power it off or run `pkgctl cluster \
          leave` on it, then {then}",
-        there.join(", ")
+        responders.join(", ")
     );
     Err(ApiError::conflict(text))
 }
@@ -87,25 +88,25 @@ mod tests {
     }
 
     #[test]
-    fn a_former_member_is_not_off_while_it_answers_and_may_be_once_it_does_not() {
+    fn confirmation_is_refused_while_a_former_member_responds() {
         let address: SocketAddr = "127.0.0.1:7420".parse().unwrap();
         let state = state(address);
-        let one: Vec<_> = place(&state, NodeId(2)).into_iter().collect();
+        let one: Vec<_> = endpoint(&state, NodeId(2)).into_iter().collect();
         assert_eq!(one, formers(&state));
         assert_eq!(one, [(name("n2"), address)]);
-        assert_eq!(place(&state, NodeId(3)), None);
-        let refused = judge(&one, &[true], "repeat this command").unwrap_err();
+        assert_eq!(endpoint(&state, NodeId(3)), None);
+        let refused = reject_responders(&one, &[true], "repeat this command").unwrap_err();
         let said = refused.message();
         assert!(
             said.starts_with(&format!("n2 still responds at {address}: ")) && said.contains("Nothing was changed"),
             "{said}"
         );
         assert!(said.contains("power it off or run `pkgctl cluster leave` on it"), "{said}");
-        assert!(judge(&one, &[false], "repeat this command").is_ok());
+        assert!(reject_responders(&one, &[false], "repeat this command").is_ok());
     }
 
     #[test]
-    fn a_former_member_that_is_one_of_this_cluster_now_may_answer() {
+    fn rejoined_former_member_is_not_probed() {
         let address: SocketAddr = "127.0.0.1:7420".parse().unwrap();
         let mut state = state(address);
         let node = Node { name: name("n2"), address, links: Vec::new(), request: Nonce(1), witness: false };

@@ -271,7 +271,9 @@ impl Lab {
             TestbedResponse::Failed { reason } | TestbedResponse::NotPermitted { reason } => {
                 Err(LabError::Refused { reason })
             }
-            answer @ (TestbedResponse::Waiting { .. } | TestbedResponse::Ready { .. }) => Err(out_of_turn(&answer)),
+            answer @ (TestbedResponse::Waiting { .. } | TestbedResponse::Ready { .. }) => {
+                Err(unexpected_response(&answer))
+            }
         }
     }
 }
@@ -291,7 +293,7 @@ impl Testbed {
     }
 
     fn socket(&mut self) -> Result<&mut BufReader<UnixStream>, LabError> {
-        self.orders.as_mut().ok_or_else(gone)
+        self.orders.as_mut().ok_or_else(testbed_exited)
     }
 
     fn ready(&mut self) -> Result<(bool, bool), LabError> {
@@ -307,7 +309,7 @@ impl Testbed {
                     eprintln!("waiting for another lab (demo or test cluster) on this machine to finish ({holder})");
                     waiting = Some(holder);
                 }
-                Ok(answer @ TestbedResponse::Done { .. }) => return Err(out_of_turn(&answer)),
+                Ok(answer @ TestbedResponse::Done { .. }) => return Err(unexpected_response(&answer)),
                 Err(LabError::Io { source, .. }) if source.kind() == ErrorKind::WouldBlock && waiting.is_some() => {
                     // The testbed is blocked on the lock and would not notice the socket closing.
                     let _ = self.process.kill();
@@ -326,7 +328,7 @@ impl Testbed {
     fn next(&mut self, limit: Duration) -> Result<TestbedResponse, LabError> {
         let socket = self.socket()?;
         socket.get_mut().set_read_timeout(Some(limit)).map_err(io("write to its testbed"))?;
-        receive(socket).map_err(io("read from its testbed"))?.ok_or_else(gone)
+        receive(socket).map_err(io("read from its testbed"))?.ok_or_else(testbed_exited)
     }
 }
 
@@ -342,14 +344,14 @@ impl Drop for Testbed {
     }
 }
 
-fn gone() -> LabError {
+fn testbed_exited() -> LabError {
     io("read from its testbed")(Error::new(
         ErrorKind::UnexpectedEof,
         "the testbed process exited, which stopped every node",
     ))
 }
 
-fn out_of_turn(answer: &TestbedResponse) -> LabError {
+fn unexpected_response(answer: &TestbedResponse) -> LabError {
     LabError::Refused { reason: format!("unexpected response from the testbed ({answer:?})") }
 }
 
