@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_has_closed_both_ends_is_gone() {
+    async fn returns_only_after_both_pipes_are_closed() {
         let ((input, mut types), (reads, output)) = (pipe().unwrap(), pipe().unwrap());
         let gone = abandoned(input.as_fd(), output.as_fd());
         tokio::pin!(gone);

@@ -11,10 +11,10 @@ use clap::{Command, CommandFactory};
 use super::args::Args;
 
 /// An alias and its expansion.
-type Spelling = (&'static str, &'static [&'static str]);
+type Alias = (&'static str, &'static [&'static str]);
 
 /// JSimpleDB's commands, and those of lite-raft that do not clash with a pkgctl subcommand.
-const VERBS: &[Spelling] = &[
+const VERBS: &[Alias] = &[
     ("raft-status", &["raft", "status"]),
     ("raft-step-down", &["raft", "step-down"]),
     ("raft-start-election", &["raft", "start-election"]),
@@ -30,7 +30,7 @@ const VERBS: &[Spelling] = &[
 ];
 
 /// The subcommands of `lite-raft-client`.
-const LITE_RAFT_CLIENT: &[Spelling] = &[
+const LITE_RAFT_CLIENT: &[Alias] = &[
     ("set", &["kv", "set"]),
     ("get", &["kv", "get"]),
     ("unset", &["kv", "unset"]),
@@ -43,7 +43,7 @@ const LITE_RAFT_CLIENT: &[Spelling] = &[
 ];
 
 /// The subcommands of `lite-raft`. pkgctl adds `secret`, which replaces lite-raft's SSH keys.
-const LITE_RAFT: &[Spelling] =
+const LITE_RAFT: &[Alias] =
     &[("start", &["node", "start"]), ("stop", &["node", "stop"]), ("secret", &["cluster", "secret"])];
 
 /// raftdb's options, which begin with one hyphen or two.
@@ -60,32 +60,32 @@ pub fn spelled_out(argv: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let name = called.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let spellings = match name {
         "raftdb" => return raftdb(argv),
-        "raftd" => return under(argv, &["serve", "--like", "raftd"]),
+        "raftd" => return with_subcommand(argv, &["serve", "--like", "raftd"]),
         "lite-raft-client" => LITE_RAFT_CLIENT,
         "lite-raft" => LITE_RAFT,
         _ => VERBS,
     };
     if matches!(name, "lite-raft-client" | "lite-raft" | "pkg") {
-        root_beside(&called, &mut argv);
+        add_root_of_link(&called, &mut argv);
     }
     let Some(mut at) = verb(&argv) else { return argv };
     // Also expand the alias in `help ALIAS`.
     at += usize::from(argv[at] == "help");
-    if let Some(words) = ranged(&argv, at) {
+    if let Some(words) = expand_range(&argv, at) {
         argv.splice(at.., words);
         return argv;
     }
     let found = argv.get(at).and_then(|word| spellings.iter().find(|(spelling, _)| word == spelling));
     if let Some((_, words)) = found {
-        let about = argv.get(at + 1).is_some_and(|word| word == "--help" || word == "-h");
-        let words = words.iter().filter(|word| !(about && word.starts_with('-')));
+        let asks_for_help = argv.get(at + 1).is_some_and(|word| word == "--help" || word == "-h");
+        let words = words.iter().filter(|word| !(asks_for_help && word.starts_with('-')));
         argv.splice(at..=at, words.map(OsString::from));
     }
     argv
 }
 
 /// Inserts `words` after the program name.
-fn under(mut argv: Vec<OsString>, words: &[&str]) -> Vec<OsString> {
+fn with_subcommand(mut argv: Vec<OsString>, words: &[&str]) -> Vec<OsString> {
     let after = argv.len().min(1);
     argv.splice(after..after, words.iter().map(OsString::from));
     argv
@@ -102,11 +102,11 @@ fn raftdb(argv: Vec<OsString>) -> Vec<OsString> {
             (None, _) => word,
         }
     };
-    under(argv.into_iter().map(ours).collect(), &["serve", "--like", "raftdb"])
+    with_subcommand(argv.into_iter().map(ours).collect(), &["serve", "--like", "raftdb"])
 }
 
 /// Translates `kvget -range MIN [MAX [LIMIT]]` and `kvremove -range MIN [MAX]`. The result replaces `argv[at..]`.
-fn ranged(argv: &[OsString], at: usize) -> Option<Vec<OsString>> {
+fn expand_range(argv: &[OsString], at: usize) -> Option<Vec<OsString>> {
     let (ours, options): (&[&str], &[&str]) = match argv.get(at)?.to_str()? {
         "kvget" => (&["kv", "list", "--values"], &["--from", "--to", "--limit"]),
         "kvremove" => (&["kv", "unset"], &["--from", "--to"]),
@@ -127,19 +127,20 @@ fn ranged(argv: &[OsString], at: usize) -> Option<Vec<OsString>> {
 /// Adds `--root` if the link is in a node's root directory or one level below it. For `secret`, a directory with
 /// `conf/` also counts, so that the secret is copied along with it. If there is no node yet, `first-boot` decides how
 /// the node is run.
-fn root_beside(called: &Path, argv: &mut Vec<OsString>) {
-    let says = |word: &OsString| {
+fn add_root_of_link(called: &Path, argv: &mut Vec<OsString>) {
+    let selects_agent = |word: &OsString| {
         let word = word.to_string_lossy();
         ["--root", "--socket", "--endpoint", "--client"].iter().any(|option| word.starts_with(option))
     };
     let Some(dir) = called.parent().filter(|dir| !dir.as_os_str().is_empty()) else { return };
-    if argv.iter().any(says) {
+    if argv.iter().any(selects_agent) {
         return;
     }
     let above = dir.join("..");
     let secret = verb(argv).is_some_and(|at| argv[at] == "secret");
-    let lives = |dir: &&Path| dir.join("run/pkgctl").is_dir() || (secret && dir.join("conf/cluster_nodes").is_file());
-    if let Some(root) = [dir, above.as_path()].into_iter().find(lives) {
+    let is_node_root =
+        |dir: &&Path| dir.join("run/pkgctl").is_dir() || (secret && dir.join("conf/cluster_nodes").is_file());
+    if let Some(root) = [dir, above.as_path()].into_iter().find(is_node_root) {
         argv.splice(1..1, ["--root".into(), root.as_os_str().to_owned()]);
     }
 }
@@ -147,22 +148,22 @@ fn root_beside(called: &Path, argv: &mut Vec<OsString>) {
 /// The index of the subcommand: the first word that is neither an option nor an option's value.
 fn verb(argv: &[OsString]) -> Option<usize> {
     // Build the clap command only if an option precedes the subcommand.
-    let of_all = LazyCell::new(Args::command);
+    let command = LazyCell::new(Args::command);
     let mut at = 1;
     while let Some(word) = argv.get(at) {
         let word = word.to_string_lossy();
         if !word.starts_with('-') {
             return Some(at);
         }
-        at += if has_a_value(&of_all, &word) { 2 } else { 1 };
+        at += if has_a_value(&command, &word) { 2 } else { 1 };
     }
     None
 }
 
 /// Whether this global option takes the next word as its value.
-fn has_a_value(of_all: &Command, option: &str) -> bool {
+fn has_a_value(command: &Command, option: &str) -> bool {
     let Some(long) = option.strip_prefix("--") else { return false };
-    of_all.get_arguments().any(|known| known.get_long() == Some(long) && known.get_action().takes_values())
+    command.get_arguments().any(|known| known.get_long() == Some(long) && known.get_action().takes_values())
 }
 
 #[cfg(test)]
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_verb_is_spelled_out_wherever_it_stands() {
+    fn only_the_subcommand_is_expanded() {
         for (given, meant) in [
             ("pkgctl raft-status", "pkgctl raft status"),
             ("pkgctl --root /tmp/x raft-status --json", "pkgctl --root /tmp/x raft status --json"),
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn raftdbs_and_raftds_ways_are_those_of_serve() {
+    fn legacy_command_lines_expand_to_valid_ones() {
         for (given, meant) in [
             (
                 "/go/bin/raftdb -id node02 -haddr h2:8091 -raddr=h2:8089 -join h1:8091 /x/-id",
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_beside_a_node_is_about_that_node() {
+    fn a_link_in_a_node_directory_selects_that_node() {
         let dir = tempfile::tempdir().unwrap();
         let (conf, below) = (dir.path().join("conf"), dir.path().join("pkg"));
         [&conf, &below].into_iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_stands_for_a_verb_that_there_is() {
+    fn every_alias_expands_to_an_existing_subcommand() {
         for (spelling, words) in VERBS.iter().chain(LITE_RAFT_CLIENT).chain(LITE_RAFT) {
             let mut command = Args::command();
             for word in words.iter().filter(|word| !word.starts_with('-')) {

@@ -40,10 +40,10 @@ pub async fn check(client: &Client, out: &Out, verb: &CheckArgs) -> Result<(), F
         },
     };
     let name = &loaded.definition.name;
-    let nodes = ask(client, name, loaded.is_new.then_some(&loaded.definition)).await?;
+    let nodes = request_checks(client, name, loaded.is_new.then_some(&loaded.definition)).await?;
     warnings(&nodes).iter().for_each(|warning| out.say(warning));
-    let told = told(&loaded.shown, &loaded.text, &nodes);
-    if let Some(problems) = &told.problems {
+    let findings = locate_findings(&loaded.shown, &loaded.text, &nodes);
+    if let Some(problems) = &findings.problems {
         out.say(&problems.to_string());
     }
     for node in &nodes {
@@ -98,7 +98,11 @@ async fn stored(client: &Client, name: &PackageName) -> Result<Option<Loaded>, F
 
 /// Runs the checks on `definition`. `None` selects the stored definition, whose secrets the client may not be allowed
 /// to read.
-async fn ask(client: &Client, name: &PackageName, definition: Option<&Package>) -> Result<Vec<Examined>, Failed> {
+async fn request_checks(
+    client: &Client,
+    name: &PackageName,
+    definition: Option<&Package>,
+) -> Result<Vec<Examined>, Failed> {
     let request = CheckRequest { definition: definition.cloned() };
     client.call("POST", &format!("/v1/packages/{name}/check"), &request).await
 }
@@ -125,7 +129,7 @@ impl CheckOutcome {
     }
 
     /// Replaces the cluster's refusal with an error that gives the position in the file, if there is one.
-    pub fn placed(self, refusal: Failed) -> Failed {
+    pub fn locate_refusal(self, refusal: Failed) -> Failed {
         self.strangers.filter(|_| refusal.is_any_of(&[INVALID])).unwrap_or(refusal)
     }
 }
@@ -135,9 +139,17 @@ const INVALID: &str = "invalid";
 
 /// Checks a definition on its nodes before it is stored, and prints the missing requirements. Timeouts that the file
 /// omits are set to the values that its resource agents and scripts recommend.
-pub async fn ask_nodes(client: &Client, out: &Out, shown: &str, text: &str, definition: &mut Package) -> CheckOutcome {
+pub async fn check_on_nodes(
+    client: &Client,
+    out: &Out,
+    shown: &str,
+    text: &str,
+    definition: &mut Package,
+) -> CheckOutcome {
     // Older agents lack this route. Any other error is reported when the change is submitted.
-    let Ok(nodes) = ask(client, &definition.name, Some(definition)).await else { return CheckOutcome::default() };
+    let Ok(nodes) = request_checks(client, &definition.name, Some(definition)).await else {
+        return CheckOutcome::default();
+    };
     let advice: Vec<Advice> = nodes.iter().flat_map(|node| node.advice.clone()).collect();
     for taken in take_advice(text, definition, &advice) {
         out.progress(&format!("using the resource's recommended timeout: {taken}"));
@@ -153,13 +165,13 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
             out.progress(&format!("cannot check {node}: {why}; retry with `pkgctl check {name}`"));
         }
     }
-    let told = told(shown, text, &nodes);
+    let findings = locate_findings(shown, text, &nodes);
     warnings(&nodes).iter().for_each(|warning| out.progress(warning));
     let lacking = nodes.iter().filter(|node| !node.findings.is_empty()).cloned().collect();
-    let Some(problems) = told.problems else { return CheckOutcome { lacking, ..CheckOutcome::default() } };
+    let Some(problems) = findings.problems else { return CheckOutcome { lacking, ..CheckOutcome::default() } };
     let refused =
         || Some(Failed::usage(format!("{problems}; nothing was changed")).with_code(Some(INVALID.to_owned())));
-    if told.is_wrong {
+    if findings.is_wrong {
         return CheckOutcome { refused: refused(), ..CheckOutcome::default() };
     }
     let strangers = if nodes.iter().any(|node| node.stranger) { refused() } else { None };
@@ -173,35 +185,35 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
 }
 
 /// How long to wait for the node checks of a file that is already known to be invalid.
-const SLIPS_WAIT: Duration = Duration::from_secs(2);
+const NODE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Formats a file's errors together with the nodes' findings for its valid part, so that the user can fix them all in
 /// one pass.
-pub async fn with_those_of_nodes(
+pub async fn with_node_findings(
     client: &Client,
     name: &PackageName,
     (shown, text): (&str, &str),
     problems: Problems,
 ) -> String {
     let Some(rest) = parse_sound_part(text, name) else { return problems.to_string() };
-    match timeout(SLIPS_WAIT, ask(client, &rest.name, Some(&rest))).await {
-        Ok(Ok(nodes)) => told(shown, text, &nodes).problems.unwrap_or(problems).to_string(),
+    match timeout(NODE_CHECK_TIMEOUT, request_checks(client, &rest.name, Some(&rest))).await {
+        Ok(Ok(nodes)) => locate_findings(shown, text, &nodes).problems.unwrap_or(problems).to_string(),
         Ok(Err(_unasked)) => problems.to_string(),
         Err(_elapsed) => {
             format!(
-                "{problems}; the package's nodes were not checked because they did not respond within {SLIPS_WAIT:?}"
+                "{problems}; the package's nodes were not checked because they did not respond within {NODE_CHECK_TIMEOUT:?}"
             )
         }
     }
 }
 
 /// The nodes' findings, with their positions in the file.
-struct Told {
+struct LocatedFindings {
     problems: Option<Problems>,
     is_wrong: bool,
 }
 
-fn told(shown: &str, text: &str, nodes: &[Examined]) -> Told {
+fn locate_findings(shown: &str, text: &str, nodes: &[Examined]) -> LocatedFindings {
     let mut by_finding: BTreeMap<&Finding, Vec<&str>> = BTreeMap::new();
     for node in nodes {
         for finding in defects(node) {
@@ -211,7 +223,7 @@ fn told(shown: &str, text: &str, nodes: &[Examined]) -> Told {
     let is_wrong = by_finding.keys().any(|finding| finding.wrong);
     let found: Vec<_> = by_finding.into_iter().map(|(finding, who)| (who.join(", "), finding.clone())).collect();
     let strangers: Vec<&NodeName> = nodes.iter().filter(|node| node.stranger).map(|node| &node.node).collect();
-    Told { problems: located(shown, text, &found, &strangers), is_wrong }
+    LocatedFindings { problems: located(shown, text, &found, &strangers), is_wrong }
 }
 
 #[cfg(test)]
@@ -220,7 +232,7 @@ mod tests {
     use crate::package::parse;
 
     #[test]
-    fn a_node_that_the_cluster_does_not_have_is_told_at_its_place_in_the_file_once_the_change_is_refused() {
+    fn an_unknown_node_is_located_in_the_file_after_the_change_is_refused() {
         let text =
             "name = \"p\"\nnodes = [\"n1\", \"n9\"]\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/true\"]\n";
         let name = parse("p.toml", text).unwrap().name;
@@ -234,14 +246,14 @@ mod tests {
         let judged = || judge(&Out::new(true), &name, ("p.toml", text), vec![stranger.clone()]);
         assert!(judged().refused.is_none(), "by now it may be a member");
         let refusal = || Failed::usage("p lists n9".to_owned());
-        let said = judged().placed(refusal().with_code(Some(INVALID.to_owned())));
+        let said = judged().locate_refusal(refusal().with_code(Some(INVALID.to_owned())));
         assert!(said.message.starts_with("p.toml:2:16: the cluster has no node 'n9'"), "{}", said.message);
         assert_eq!((said.number(), said.word()), (2, INVALID));
-        assert_eq!(judged().placed(refusal()).message, "p lists n9", "refused for something else");
+        assert_eq!(judged().locate_refusal(refusal()).message, "p lists n9", "refused for something else");
     }
 
     #[test]
-    fn what_nodes_lack_is_told_at_its_line_with_all_nodes_that_lack_it() {
+    fn a_finding_is_reported_once_with_its_line_and_all_affected_nodes() {
         let text = "name = \"p\"\nnodes = [\"n1\", \"n2\"]\n[[resource]]\nkind = \"ip\"\naddress = \"10.0.0.7/24\"\ndevice = \"eth7\"\n";
         let definition = parse("p.toml", text).unwrap();
         let lacks = Finding {
@@ -252,20 +264,20 @@ mod tests {
             wrong: false,
             prevents_start: false,
         };
-        let says = |node: &str| Examined {
+        let examined = |node: &str| Examined {
             node: crate::package::NodeName::new(node).unwrap(),
             unasked: None,
             stranger: false,
             findings: vec![lacks.clone()],
             advice: Vec::new(),
         };
-        let told = told("p.toml", text, &[says("n1"), says("n2")]);
-        let said = told.problems.unwrap().to_string();
+        let findings = locate_findings("p.toml", text, &[examined("n1"), examined("n2")]);
+        let said = findings.problems.unwrap().to_string();
         assert!(
             said.starts_with("p.toml:6:10: on n1, n2: there is no interface eth7\n   6 | device = \"eth7\""),
             "{said}"
         );
-        assert!(said.ends_with("1 problem in p.toml") && !told.is_wrong, "{said}");
+        assert!(said.ends_with("1 problem in p.toml") && !findings.is_wrong, "{said}");
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::net::http::{ANSWER_TIME_MAX, Call, Endpoint, HttpError, HttpResponse,
 use crate::net::tls::Expect;
 
 /// The header that carries a change's idempotency key.
-pub const REQUEST_NAME: &str = "idempotency-key";
+pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Overall timeout of a GET. No GET asks the agent to wait for more than a few seconds.
 const GET_WITHIN: Duration = Duration::from_secs(20);
 /// Timeout of one GET attempt if there are several agents. An agent waits up to three seconds for a leader.
@@ -34,11 +34,11 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// How long a change is retried after a lost response.
 const REPEAT_WITHIN: Duration = Duration::from_secs(30);
 /// How long a query about an accepted change is retried, to outlast an election or an agent restart.
-const OUTLAST_WITHIN: Duration = Duration::from_secs(60);
+const FOLLOW_WITHIN: Duration = Duration::from_secs(60);
 /// Pause between two rounds of the same request.
 const PAUSE: Duration = Duration::from_millis(200);
 /// A progress message is printed after this delay.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PROGRESS_DELAY: Duration = Duration::from_secs(3);
 
 /// An API client for one or more agents.
 #[derive(Clone, Debug)]
@@ -107,18 +107,18 @@ impl Client {
 
     /// Sends a GET and parses the JSON response.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failed> {
-        value(self.send(question(path)).await?)
+        value(self.send(get_request(path)).await?)
     }
 
     /// Like `get`, but returns `None` for a 404.
     pub async fn get_if_any<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failed> {
-        let answer = self.send(question(path)).await?;
+        let answer = self.send(get_request(path)).await?;
         if answer.status == 404 { Ok(None) } else { value(answer).map(Some) }
     }
 
     /// Sends a GET and returns the unparsed response with its headers.
     pub async fn get_raw(&self, path: &str) -> Result<HttpResponse, Failed> {
-        let answer = self.send(question(path)).await?;
+        let answer = self.send(get_request(path)).await?;
         if answer.status == 200 { Ok(answer) } else { Err(refused(&answer)) }
     }
 
@@ -147,24 +147,24 @@ impl Client {
 
     /// Opens a streaming response, and returns its status and lines.
     pub async fn lines(&self, call: &Call) -> Result<(u16, Lines), Failed> {
-        let mut missed = Vec::new();
+        let mut errors = Vec::new();
         for at in self.order() {
             match self.open(at, call).await {
                 Ok(opened) => {
                     self.current.store(at, Ordering::Relaxed);
                     return Ok(opened);
                 }
-                Err(error) => missed.push(error.to_string()),
+                Err(error) => errors.push(error.to_string()),
             }
         }
-        Err(Failed::unreachable(missed.join("; ")))
+        Err(Failed::unreachable(errors.join("; ")))
     }
 
     /// Sends a request and returns the response, even if it has an error status.
     pub async fn send(&self, call: Call) -> Result<HttpResponse, Failed> {
         let asking = self.rounds(&call);
         tokio::pin!(asking);
-        let answer = match timeout(PATIENCE, &mut asking).await {
+        let answer = match timeout(PROGRESS_DELAY, &mut asking).await {
             Ok(answer) => answer,
             Err(_elapsed) => {
                 self.out.progress("(waiting for the agent to respond)");
@@ -175,58 +175,58 @@ impl Client {
     }
 
     async fn rounds(&self, call: &Call) -> Result<HttpResponse, Failed> {
-        let repeats = repeats(call);
-        let mut tried = Tried::default();
+        let is_idempotent = is_idempotent(call);
+        let mut attempts = Attempts::default();
         let again = async {
             loop {
-                if let Some(answer) = self.round(call, repeats, &mut tried).await {
+                if let Some(answer) = self.round(call, is_idempotent, &mut attempts).await {
                     return Some(answer);
                 }
-                if !(repeats && (tried.uncertain || (self.after_change && !tried.is_forbidden()))) {
+                if !(is_idempotent && (attempts.uncertain || (self.after_change && !attempts.is_forbidden()))) {
                     return None;
                 }
                 sleep(PAUSE).await;
             }
         };
-        let all = match (call.method == Method::GET, repeats) {
-            (true, _) if self.after_change => OUTLAST_WITHIN,
+        let all = match (call.method == Method::GET, is_idempotent) {
+            (true, _) if self.after_change => FOLLOW_WITHIN,
             (true, _) => GET_WITHIN,
             (false, true) => REPEAT_WITHIN,
             (false, false) => call.within * 2,
         };
         match timeout(all, again).await {
             Ok(Some(answer)) => Ok(answer),
-            Err(_elapsed) if self.after_change => Err(tried.outlasted()),
-            Ok(None) | Err(_) => tried.failed(call, self.look().as_deref()),
+            Err(_elapsed) if self.after_change => Err(attempts.still_in_progress()),
+            Ok(None) | Err(_) => attempts.failed(call, self.agent_hint().as_deref()),
         }
     }
 
     /// A troubleshooting hint, if the client uses the local agent.
-    fn look(&self) -> Option<String> {
-        self.is_on_this_node().then(|| look(&self.places, self.places.config_file().exists()))
+    fn agent_hint(&self) -> Option<String> {
+        self.is_on_this_node().then(|| agent_hint(&self.places, self.places.config_file().exists()))
     }
 
     /// Tries each agent once, until one gives a definitive response.
-    async fn round(&self, call: &Call, repeats: bool, tried: &mut Tried) -> Option<HttpResponse> {
-        tried.missed.clear();
+    async fn round(&self, call: &Call, is_idempotent: bool, attempts: &mut Attempts) -> Option<HttpResponse> {
+        attempts.errors.clear();
         for at in self.order() {
-            let uncertain = std::mem::replace(&mut tried.uncertain, true);
-            let outcome = self.ask(at, call, repeats).await;
-            tried.uncertain = uncertain;
+            let uncertain = std::mem::replace(&mut attempts.uncertain, true);
+            let outcome = self.ask(at, call, is_idempotent).await;
+            attempts.uncertain = uncertain;
             match outcome {
-                Ok(answer) if elsewhere(answer.status, repeats) => {
-                    tried.uncertain |= answer.status == 504;
-                    tried.refusal = Some(answer);
+                Ok(answer) if should_try_next(answer.status, is_idempotent) => {
+                    attempts.uncertain |= answer.status == 504;
+                    attempts.refusal = Some(answer);
                 }
                 Ok(answer) => {
                     self.current.store(at, Ordering::Relaxed);
                     return Some(answer);
                 }
-                Err(HttpError::Unreachable { why }) => tried.missed.push(why),
+                Err(HttpError::Unreachable { why }) => attempts.errors.push(why),
                 Err(HttpError::Lost { why }) => {
-                    tried.uncertain = true;
-                    tried.missed.push(why);
-                    if !repeats {
+                    attempts.uncertain = true;
+                    attempts.errors.push(why);
+                    if !is_idempotent {
                         return None;
                     }
                 }
@@ -241,38 +241,38 @@ impl Client {
         (0..count).map(move |step| (first + step) % count)
     }
 
-    async fn ask(&self, at: usize, call: &Call, repeats: bool) -> Result<HttpResponse, HttpError> {
+    async fn ask(&self, at: usize, call: &Call, is_idempotent: bool) -> Result<HttpResponse, HttpError> {
         let several = self.endpoints.ways.len() > 1;
-        let within = match (repeats, call.method == Method::GET) {
+        let within = match (is_idempotent, call.method == Method::GET) {
             (true, true) if several => GET_TRY_WITHIN,
             (true, false) => CHANGE_TRY_WITHIN,
             (true, true) | (false, _) => call.within,
         };
         let call = Call { connect_within: self.connect_within(), within, ..call.clone() };
-        self.reached(at, call.connect_within, async |endpoint: Endpoint| endpoint.call(&call).await).await
+        self.try_addresses(at, call.connect_within, async |endpoint: Endpoint| endpoint.call(&call).await).await
     }
 
     async fn open(&self, at: usize, call: &Call) -> Result<(u16, Lines), HttpError> {
         let call = Call { connect_within: self.connect_within(), within: GET_WITHIN, ..call.clone() };
-        self.reached(at, call.connect_within, async |endpoint: Endpoint| endpoint.lines(&call).await).await
+        self.try_addresses(at, call.connect_within, async |endpoint: Endpoint| endpoint.lines(&call).await).await
     }
 
     /// Tries the addresses of one agent in turn, until one of them is reached.
-    async fn reached<T>(
+    async fn try_addresses<T>(
         &self,
         at: usize,
         within: Duration,
         ask: impl AsyncFn(Endpoint) -> Result<T, HttpError>,
     ) -> Result<T, HttpError> {
         let way = &self.endpoints.ways[at];
-        let mut missed = nobody(way);
+        let mut last_error = no_address(way);
         for endpoint in endpoints(way, within).await? {
             match ask(endpoint).await {
-                Err(unreachable @ HttpError::Unreachable { .. }) => missed = unreachable,
+                Err(unreachable @ HttpError::Unreachable { .. }) => last_error = unreachable,
                 other => return other,
             }
         }
-        Err(missed)
+        Err(last_error)
     }
 
     fn connect_within(&self) -> Duration {
@@ -281,22 +281,22 @@ impl Client {
 }
 
 /// A GET request with the standard timeout.
-fn question(path: &str) -> Call {
+fn get_request(path: &str) -> Call {
     Call { within: GET_WITHIN, ..Call::new(Method::GET, path) }
 }
 
-fn repeats(call: &Call) -> bool {
-    call.method == Method::GET || call.headers.iter().any(|(name, _)| *name == REQUEST_NAME)
+fn is_idempotent(call: &Call) -> bool {
+    call.method == Method::GET || call.headers.iter().any(|(name, _)| *name == IDEMPOTENCY_KEY)
 }
 
 /// Whether another agent might succeed: this one cannot reach a leader, or does not know the client yet.
-fn elsewhere(status: u16, repeats: bool) -> bool {
-    matches!(status, 403 | 503) || (status == 504 && repeats)
+fn should_try_next(status: u16, is_idempotent: bool) -> bool {
+    matches!(status, 403 | 503) || (status == 504 && is_idempotent)
 }
 
 /// A troubleshooting hint. systemd runs the agent only if the root is `/`; a node in another directory has its own
 /// process.
-fn look(places: &Places, is_set_up: bool) -> String {
+fn agent_hint(places: &Places, is_set_up: bool) -> String {
     if places.root() == Path::new("/") {
         let remedy = if is_set_up {
             "Check the agent with `systemctl status pkgctl-agent`"
@@ -312,56 +312,56 @@ fn look(places: &Places, is_set_up: bool) -> String {
 
 /// The results of a request's attempts so far.
 #[derive(Default)]
-struct Tried {
+struct Attempts {
     /// The errors from agents that were unreachable or did not respond.
-    missed: Vec<String>,
+    errors: Vec<String>,
     /// The latest error response that was not definitive.
     refusal: Option<HttpResponse>,
     /// Whether the request may have been executed. Also true while an attempt is in flight.
     uncertain: bool,
 }
 
-impl Tried {
+impl Attempts {
     /// Whether an agent does not know the client, which retrying does not fix.
     fn is_forbidden(&self) -> bool {
         self.refusal.as_ref().is_some_and(|answer| answer.status == 403)
     }
 
     fn why(&self) -> String {
-        if self.missed.is_empty() { "no agent answered in time".to_owned() } else { self.missed.join("; ") }
+        if self.errors.is_empty() { "no agent answered in time".to_owned() } else { self.errors.join("; ") }
     }
 
     /// The error when no agent reported the progress of an accepted change in time.
-    fn outlasted(self) -> Failed {
+    fn still_in_progress(self) -> Failed {
         let why = self.refusal.as_ref().map_or_else(|| self.why(), |answer| refused(answer).message);
         Failed::waiting(format!(
-            "the request was accepted, but no agent has reported its progress for {OUTLAST_WITHIN:?} ({why}); the \
+            "the request was accepted, but no agent has reported its progress for {FOLLOW_WITHIN:?} ({why}); the \
              operation continues in the background, see `pkgctl status`"
         ))
     }
 
-    /// The result when no attempt succeeded. `look` is the troubleshooting hint for the local agent.
-    fn failed(self, call: &Call, look: Option<&str>) -> Result<HttpResponse, Failed> {
-        let missed = self.why();
+    /// The result when no attempt succeeded. `agent_hint` is the troubleshooting hint for the local agent.
+    fn failed(self, call: &Call, agent_hint: Option<&str>) -> Result<HttpResponse, Failed> {
+        let errors = self.why();
         match (self.uncertain, call.method == Method::GET, self.refusal) {
             (false, _, Some(refusal)) | (true, true, Some(refusal)) => Ok(refusal),
-            (false, _, None) => Err(Failed::unreachable(match look {
-                Some(look) => format!("{missed}. {look}"),
-                None => missed,
+            (false, _, None) => Err(Failed::unreachable(match agent_hint {
+                Some(agent_hint) => format!("{errors}. {agent_hint}"),
+                None => errors,
             })),
             (true, true, None) => Err(Failed::unreachable(format!(
-                "{missed}; nothing was changed. Is the agent stuck? {}",
-                look.unwrap_or_default()
+                "{errors}; nothing was changed. Is the agent stuck? {}",
+                agent_hint.unwrap_or_default()
             ))),
             (true, false, _) => {
-                let lost = HttpError::Lost { why: missed };
+                let lost = HttpError::Lost { why: errors };
                 Err(Failed::unknown(lost.to_string()))
             }
         }
     }
 }
 
-fn nobody(way: &Way) -> HttpError {
+fn no_address(way: &Way) -> HttpError {
     let at = match way {
         Way::Socket(path) => path.display().to_string(),
         Way::Member { at, .. } => at.clone(),
@@ -421,14 +421,14 @@ mod tests {
     use super::*;
 
     /// A mock agent that records each request and sends the next of `answers`. `None` closes the connection instead.
-    fn agent(path: &Path, answers: Vec<Option<&'static str>>, heard: &Arc<Mutex<Vec<String>>>) {
-        let (listener, heard) = (UnixListener::bind(path).unwrap(), heard.clone());
+    fn agent(path: &Path, answers: Vec<Option<&'static str>>, requests: &Arc<Mutex<Vec<String>>>) {
+        let (listener, requests) = (UnixListener::bind(path).unwrap(), requests.clone());
         tokio::spawn(async move {
             for answer in answers {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut head = vec![0; 4096];
                 let length = stream.read(&mut head).await.unwrap();
-                heard.lock().unwrap().push(String::from_utf8_lossy(&head[..length]).into_owned());
+                requests.lock().unwrap().push(String::from_utf8_lossy(&head[..length]).into_owned());
                 if let Some(answer) = answer {
                     stream.write_all(answer.as_bytes()).await.unwrap();
                 }
@@ -446,68 +446,68 @@ mod tests {
     const NO_LEADER: &str = "HTTP/1.1 503 x\r\ncontent-length: 35\r\n\r\n{\"code\":\"unavailable\",\"message\":\"\"}";
 
     fn named() -> Call {
-        let headers = vec![(REQUEST_NAME, "7".to_owned())];
+        let headers = vec![(IDEMPOTENCY_KEY, "7".to_owned())];
         Call { headers, body: Some(b"x".to_vec()), ..Call::new(Method::PUT, "/v1/kv/a") }
     }
 
     #[test]
     fn systemd_is_named_only_where_it_runs_the_agent() {
-        assert!(look(&Places::under(None), true).contains("systemctl status pkgctl-agent"));
-        assert!(look(&Places::under(None), false).contains("pkgctl setup"));
-        let own = look(&Places::under(Some(Path::new("/srv/n1"))), true);
+        assert!(agent_hint(&Places::under(None), true).contains("systemctl status pkgctl-agent"));
+        assert!(agent_hint(&Places::under(None), false).contains("pkgctl setup"));
+        let own = agent_hint(&Places::under(Some(Path::new("/srv/n1"))), true);
         assert!(own.contains("pkgctl --root /srv/n1 node start") && !own.contains("systemctl"), "{own}");
     }
 
     #[tokio::test]
-    async fn a_named_change_whose_answer_was_lost_is_repeated_elsewhere_under_its_name() {
-        let (dir, heard) = (tempfile::tempdir().unwrap(), Arc::default());
+    async fn a_lost_idempotent_change_is_retried_on_another_agent_with_the_same_key() {
+        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
         let (one, two, none) = (dir.path().join("1"), dir.path().join("2"), dir.path().join("none"));
-        agent(&one, vec![None], &heard);
-        agent(&two, vec![Some(OK)], &heard);
+        agent(&one, vec![None], &requests);
+        agent(&two, vec![Some(OK)], &requests);
         let answer = client(&[&none, &one, &two]).send(named()).await.unwrap();
         assert_eq!(answer.status, 200);
-        let heard = heard.lock().unwrap();
-        assert_eq!(heard.len(), 2);
-        assert!(heard.iter().all(|head| head.contains("idempotency-key: 7")), "{heard:?}");
+        let requests = requests.lock().unwrap();
+        assert_eq!(requests.len(), 2);
+        assert!(requests.iter().all(|head| head.contains("idempotency-key: 7")), "{requests:?}");
     }
 
     #[tokio::test]
-    async fn a_named_change_is_repeated_at_the_only_agent_when_that_is_back() {
-        let (dir, heard) = (tempfile::tempdir().unwrap(), Arc::default());
+    async fn an_idempotent_change_is_retried_until_the_only_agent_responds() {
+        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
         let one = dir.path().join("1");
-        agent(&one, vec![None, None, Some(OK)], &heard);
+        agent(&one, vec![None, None, Some(OK)], &requests);
         assert_eq!(client(&[&one]).send(named()).await.unwrap().status, 200);
-        assert_eq!(heard.lock().unwrap().len(), 3);
+        assert_eq!(requests.lock().unwrap().len(), 3);
     }
 
     #[tokio::test]
-    async fn a_change_without_a_name_is_never_repeated_once_it_may_have_been_taken() {
-        let (dir, heard) = (tempfile::tempdir().unwrap(), Arc::default());
+    async fn a_change_without_an_idempotency_key_is_not_retried_after_a_lost_response() {
+        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
         let (one, two) = (dir.path().join("1"), dir.path().join("2"));
-        agent(&one, vec![None], &heard);
-        agent(&two, vec![Some(OK)], &heard);
+        agent(&one, vec![None], &requests);
+        agent(&two, vec![Some(OK)], &requests);
         let failed = client(&[&one, &two]).send(Call::new(Method::POST, "/x")).await.unwrap_err();
-        assert_eq!((failed.number(), heard.lock().unwrap().len()), (6, 1), "{}", failed.message);
+        assert_eq!((failed.number(), requests.lock().unwrap().len()), (6, 1), "{}", failed.message);
     }
 
     #[tokio::test]
-    async fn who_has_no_leader_is_passed_over_and_the_one_that_answered_is_asked_first_then() {
-        let (dir, heard) = (tempfile::tempdir().unwrap(), Arc::default());
+    async fn an_agent_without_a_leader_is_skipped_and_the_last_responder_is_tried_first() {
+        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
         let (one, two) = (dir.path().join("1"), dir.path().join("2"));
-        agent(&one, vec![Some(NO_LEADER)], &heard);
-        agent(&two, vec![Some(OK), Some(OK)], &heard);
+        agent(&one, vec![Some(NO_LEADER)], &requests);
+        agent(&two, vec![Some(OK), Some(OK)], &requests);
         let client = client(&[&one, &two]);
         for _ in 0..2 {
             assert_eq!(client.send(Call::new(Method::POST, "/x")).await.unwrap().status, 200);
         }
-        assert_eq!(heard.lock().unwrap().len(), 3);
+        assert_eq!(requests.lock().unwrap().len(), 3);
     }
 
     #[tokio::test]
-    async fn what_became_of_a_change_is_asked_on_where_there_is_no_leader_and_where_nobody_answers() {
-        let (dir, heard) = (tempfile::tempdir().unwrap(), Arc::default());
+    async fn queries_after_a_change_are_retried_through_elections_and_agent_restarts() {
+        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
         let one = dir.path().join("1");
-        agent(&one, vec![Some(NO_LEADER), None, Some(NO_LEADER), Some(OK)], &heard);
+        agent(&one, vec![Some(NO_LEADER), None, Some(NO_LEADER), Some(OK)], &requests);
         let asked = client(&[&one]).after_change().get::<serde_json::Value>("/x").await;
         assert_eq!(asked.unwrap(), serde_json::json!({}));
         // The socket is absent while an agent restarts.
@@ -515,22 +515,22 @@ mod tests {
         let asking = client(&[&two]).after_change();
         let comes = async {
             sleep(PAUSE * 2).await;
-            agent(&two, vec![Some(OK)], &heard);
+            agent(&two, vec![Some(OK)], &requests);
         };
         tokio::join!(asking.get::<serde_json::Value>("/x"), comes).0.unwrap();
-        assert_eq!(heard.lock().unwrap().len(), 5);
+        assert_eq!(requests.lock().unwrap().len(), 5);
     }
 
     #[test]
-    fn a_change_that_nobody_has_a_word_about_is_still_under_way() {
-        let missed = vec!["nobody listens".to_owned()];
-        let failed = Tried { missed, ..Tried::default() }.outlasted();
+    fn an_accepted_change_without_progress_reports_is_still_in_progress() {
+        let errors = vec!["nobody listens".to_owned()];
+        let failed = Attempts { errors, ..Attempts::default() }.still_in_progress();
         assert_eq!(failed.number(), 5);
         assert!(failed.message.contains("was accepted") && failed.message.contains("nobody listens"), "{failed:?}");
     }
 
     #[tokio::test]
-    async fn where_nobody_is_there_nothing_was_changed_and_it_is_told_at_once() {
+    async fn a_missing_agent_is_reported_as_unreachable() {
         let dir = tempfile::tempdir().unwrap();
         let failed = client(&[&dir.path().join("none")]).send(named()).await.unwrap_err();
         assert_eq!(failed.number(), 3, "{}", failed.message);

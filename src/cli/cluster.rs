@@ -28,11 +28,11 @@ use crate::package::{ClusterName, NodeName, pasted};
 /// How long to wait for a joining node to become a voter, or for a removal to finish.
 const CHANGE_WITHIN: Duration = Duration::from_secs(60);
 /// How long to wait for an unresponsive node's session to expire.
-const LAPSE_WITHIN: Duration = Duration::from_secs(15);
+const EXPIRY_WITHIN: Duration = Duration::from_secs(15);
 /// How long the cluster may take to detect that a node has just stopped.
-const SILENT_WITHIN: Duration = Duration::from_secs(4);
+const DETECTION_WITHIN: Duration = Duration::from_secs(4);
 /// Timeout of one long poll of `/v1/changes`.
-const STEP_MS: u64 = 500;
+const POLL_MS: u64 = 500;
 
 /// `pkgctl cluster …`.
 #[derive(Debug, Subcommand)]
@@ -118,11 +118,11 @@ pub struct ClusterJoin {
 
 pub async fn cluster(client: &Client, out: &Out, verb: &ClusterArgs) -> Result<(), Failed> {
     match verb {
-        ClusterArgs::Init(init) => found(client, out, init).await,
-        ClusterArgs::Join(join) => enter(client, out, join).await,
+        ClusterArgs::Init(init) => create(client, out, init).await,
+        ClusterArgs::Join(join) => join_cluster(client, out, join).await,
         ClusterArgs::Token => token(client, out).await,
         ClusterArgs::Secret(secret) => introduction::secret(client, out, secret),
-        ClusterArgs::Remove(remove) => give_up(client, out, remove).await,
+        ClusterArgs::Remove(remove) => remove_node(client, out, remove).await,
         ClusterArgs::Leave(leave) => leave::leave(client, out, leave).await,
         ClusterArgs::Client(client_of) => operators::issue(client, out, client_of).await,
         ClusterArgs::Role(client_of) => operators::permit(client, out, client_of).await,
@@ -136,7 +136,7 @@ pub async fn cluster(client: &Client, out: &Out, verb: &ClusterArgs) -> Result<(
 }
 
 /// Creates a cluster with this node as its only member.
-pub(super) async fn found(client: &Client, out: &Out, verb: &ClusterInit) -> Result<(), Failed> {
+pub(super) async fn create(client: &Client, out: &Out, verb: &ClusterInit) -> Result<(), Failed> {
     client.named_one("cluster init")?;
     let request = InitRequest { name: verb.name.clone(), profile: verb.profile.into() };
     let joined: Joined = client.call("POST", "/v1/cluster/init", &request).await?;
@@ -158,7 +158,7 @@ pub(super) async fn found(client: &Client, out: &Out, verb: &ClusterInit) -> Res
     Ok(())
 }
 
-async fn enter(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<(), Failed> {
+async fn join_cluster(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<(), Failed> {
     client.named_one("cluster join")?;
     let is_wrapped = verb.token.trim().starts_with(TOKEN_PREFIX);
     if !is_wrapped && let Some(word) = verb.rest.first() {
@@ -173,7 +173,7 @@ async fn enter(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<(), Fai
             client.on_this_node("cluster join ADDRESS")?;
             let found = introduction::token_from(&client.places, address).await;
             let is_address = address.contains(['.', ':']);
-            found.map_err(|failed| if is_address { failed } else { failed.and(&no_token()) })?.to_string()
+            found.map_err(|failed| if is_address { failed } else { failed.and(&token_hint()) })?.to_string()
         }
     };
     let request = JoinRequest { token, witness: verb.witness };
@@ -183,13 +183,13 @@ async fn enter(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<(), Fai
         wait_for_vote_of(client, out, None).await?;
     }
     out.say(if verb.witness { "this node has joined as a witness" } else { "this node has joined" });
-    say_what_it_survives(client, out).await;
+    warn_if_not_redundant(client, out).await;
     out.value(&joined);
     Ok(())
 }
 
 /// A hint for an argument that may have been intended as a join token.
-fn no_token() -> String {
+fn token_hint() -> String {
     format!("a join token begins with {TOKEN_PREFIX}; run `pkgctl cluster token` on a member to create one")
 }
 
@@ -212,41 +212,41 @@ async fn rotate_key(client: &Client, out: &Out) -> Result<(), Failed> {
 }
 
 /// Removes a node, or cancels its removal.
-pub(super) async fn give_up(client: &Client, out: &Out, verb: &ClusterRemove) -> Result<(), Failed> {
+pub(super) async fn remove_node(client: &Client, out: &Out, verb: &ClusterRemove) -> Result<(), Failed> {
     if verb.undo {
-        return keep(client, out, &verb.node).await;
+        return cancel_removal(client, out, &verb.node).await;
     }
     let (name, shown) = (&verb.node, Cell::new(String::new()));
     let is_witness = Cell::new(false);
-    let look = |status: Option<&Status>| {
+    let evaluate = |status: Option<&Status>| {
         is_witness.set(node_named(status, name).is_some_and(|node| node.witness));
-        lapsing(status, name)
+        expiry_step(status, name)
     };
     // Removal is refused until an unresponsive node's session expires. After a timeout, the refusal explains the cause.
-    let _ = timeout(LAPSE_WITHIN, watch(client, out, &shown, look)).await;
+    let _ = timeout(EXPIRY_WITHIN, watch(client, out, &shown, evaluate)).await;
     let request = RemoveRequest { node: name.clone() };
     let removal = async || client.call::<_, Changed>("POST", "/v1/cluster/remove", &request).await;
     let changed = match removal().await {
-        Err(failed) if failed.is_refusal() && falls_silent(client, out, name).await => {
-            let _ = timeout(LAPSE_WITHIN, watch(client, out, &shown, |status| lapsing(status, name))).await;
+        Err(failed) if failed.is_refusal() && becomes_unresponsive(client, out, name).await => {
+            let _ = timeout(EXPIRY_WITHIN, watch(client, out, &shown, |status| expiry_step(status, name))).await;
             removal().await?
         }
         outcome => outcome?,
     };
     if verb.no_wait {
         out.say(&format!("{name} is being removed; `pkgctl cluster status` shows the progress"));
-        say_who_knows_the_secret(client, out, name, is_witness.get());
+        warn_about_secret(client, out, name, is_witness.get());
         out.value(&changed);
         return Ok(());
     }
     let asking = client.after_change();
     let is_cancelled = Cell::new(false);
-    let look = |status: Option<&Status>| {
+    let evaluate = |status: Option<&Status>| {
         let current = status.filter(|status| status.applied >= changed.index);
         is_cancelled.set(node_named(current, name).is_some_and(|node| !node.leaving));
-        removing(status, name)
+        removal_step(status, name)
     };
-    match timeout(CHANGE_WITHIN, watch(&asking, out, &shown, look)).await {
+    match timeout(CHANGE_WITHIN, watch(&asking, out, &shown, evaluate)).await {
         Ok(Ok(())) if is_cancelled.get() => {
             return Err(Failed::outcome(format!("the removal of {name} was cancelled by a later request")));
         }
@@ -260,23 +260,23 @@ pub(super) async fn give_up(client: &Client, out: &Out, verb: &ClusterRemove) ->
         }
     }
     out.say(&format!("{name} is removed; it can rejoin as a new node with `pkgctl cluster join`"));
-    say_who_knows_the_secret(client, out, name, is_witness.get());
+    warn_about_secret(client, out, name, is_witness.get());
     out.value(&changed);
     Ok(())
 }
 
 /// Warns that the removed node could rejoin with the shared secret, if the cluster uses one.
-fn say_who_knows_the_secret(client: &Client, out: &Out, name: &NodeName, is_witness: bool) {
+fn warn_about_secret(client: &Client, out: &Out, name: &NodeName, is_witness: bool) {
     // Only a node can tell whether there is a secret. An unreadable file must not fail the removal.
     let shared = client.is_on_this_node().then(|| matches!(introduction::read(&client.places), Ok(Some(_))));
     if shared != Some(false) {
         // A witness normally joins with a token, and so never had the secret.
-        out.warn(&who_knows_the_secret(name, shared.is_some() && !is_witness));
+        out.warn(&secret_warning(name, shared.is_some() && !is_witness));
     }
 }
 
 /// The warning may be printed on the removed machine, so it must not suggest creating the new secret there.
-fn who_knows_the_secret(name: &NodeName, is_certain: bool) -> String {
+fn secret_warning(name: &NodeName, is_certain: bool) -> String {
     let has = if is_certain {
         format!("{name} still has the shared secret")
     } else {
@@ -288,7 +288,7 @@ fn who_knows_the_secret(name: &NodeName, is_certain: bool) -> String {
     )
 }
 
-async fn keep(client: &Client, out: &Out, name: &NodeName) -> Result<(), Failed> {
+async fn cancel_removal(client: &Client, out: &Out, name: &NodeName) -> Result<(), Failed> {
     let request = RemoveRequest { node: name.clone() };
     let changed: Changed = client.call("POST", "/v1/cluster/keep", &request).await?;
     out.say(&if changed.reply == Reply::Already {
@@ -301,19 +301,19 @@ async fn keep(client: &Client, out: &Out, name: &NodeName) -> Result<(), Failed>
 }
 
 /// The progress line to show, if any, and whether the wait is over.
-type Look = (Option<String>, bool);
+type WaitStep = (Option<String>, bool);
 
 /// Evaluates the status after every change until the wait is over. Each new step is printed and stored in `shown`.
 async fn watch(
     client: &Client,
     out: &Out,
     shown: &Cell<String>,
-    look: impl Fn(Option<&Status>) -> Look,
+    evaluate: impl Fn(Option<&Status>) -> WaitStep,
 ) -> Result<(), Failed> {
     let mut seen = 0;
     loop {
         let status: Option<Status> = client.get_if_any("/v1/status").await?;
-        let (step, over) = look(status.as_ref());
+        let (step, over) = evaluate(status.as_ref());
         if let Some(step) = step {
             if step != shown.take() {
                 out.progress(&format!("  {step}"));
@@ -323,7 +323,7 @@ async fn watch(
         if over {
             return Ok(());
         }
-        let path = format!("/v1/changes?after={seen}&within_ms={STEP_MS}");
+        let path = format!("/v1/changes?after={seen}&within_ms={POLL_MS}");
         seen = client.get_if_any::<Progress>(&path).await?.map_or(seen, |p| p.applied.0);
     }
 }
@@ -333,25 +333,25 @@ fn node_named<'a>(status: Option<&'a Status>, name: &NodeName) -> Option<&'a Nod
 }
 
 /// The progress of waiting for an unresponsive node's session to expire.
-fn lapsing(status: Option<&Status>, name: &NodeName) -> Look {
+fn expiry_step(status: Option<&Status>, name: &NodeName) -> WaitStep {
     let silent = node_named(status, name).is_some_and(|n| n.silent);
     (silent.then(|| format!("waiting for the lease of {name} to expire")), !silent)
 }
 
-/// Whether a member that appeared to be up is reported as unresponsive or down within `SILENT_WITHIN`.
-async fn falls_silent(client: &Client, out: &Out, name: &NodeName) -> bool {
-    let fell = Cell::new(false);
-    let look = |status: Option<&Status>| {
+/// Whether a member that appeared to be up is reported as unresponsive or down within `DETECTION_WITHIN`.
+async fn becomes_unresponsive(client: &Client, out: &Out, name: &NodeName) -> bool {
+    let is_down = Cell::new(false);
+    let evaluate = |status: Option<&Status>| {
         let node = node_named(status, name);
-        fell.set(node.is_some_and(|node| node.silent || node.session.is_none()));
-        (None, node.is_none() || fell.get())
+        is_down.set(node.is_some_and(|node| node.silent || node.session.is_none()));
+        (None, node.is_none() || is_down.get())
     };
-    let _ = timeout(SILENT_WITHIN, watch(client, out, &Cell::default(), look)).await;
-    fell.get()
+    let _ = timeout(DETECTION_WITHIN, watch(client, out, &Cell::default(), evaluate)).await;
+    is_down.get()
 }
 
 /// The progress of a removal. If the queried node is the one being removed, it finally reports no cluster.
-fn removing(status: Option<&Status>, name: &NodeName) -> Look {
+fn removal_step(status: Option<&Status>, name: &NodeName) -> WaitStep {
     // The agent has no status between two incarnations.
     let Some(status) = status else { return (None, false) };
     let Some(node) = node_named(Some(status), name).filter(|n| n.leaving) else { return (None, true) };
@@ -375,7 +375,7 @@ fn waits(status: &Status) -> String {
 /// step.
 pub(super) async fn wait_for_vote_of(client: &Client, out: &Out, node: Option<NodeId>) -> Result<(), Failed> {
     let (client, shown) = (&client.after_change(), Cell::new(String::new()));
-    match timeout(CHANGE_WITHIN, watch(client, out, &shown, |status| joining(status, node))).await {
+    match timeout(CHANGE_WITHIN, watch(client, out, &shown, |status| join_step(status, node))).await {
         Ok(voted) => voted,
         Err(_) => Err(Failed::waiting(format!(
             "{} is {} after {CHANGE_WITHIN:?}; the operation continues in the background, see `pkgctl cluster status`",
@@ -386,7 +386,7 @@ pub(super) async fn wait_for_vote_of(client: &Client, out: &Out, node: Option<No
 }
 
 /// Prints the cluster's warnings if it cannot tolerate a node failure.
-pub(super) async fn say_what_it_survives(client: &Client, out: &Out) {
+pub(super) async fn warn_if_not_redundant(client: &Client, out: &Out) {
     // The command has already succeeded, so ignore an error here.
     let status = client.get::<Status>("/v1/status").await.ok();
     let cluster = status.and_then(|status| status.cluster).filter(|cluster| cluster.survives == 0);
@@ -403,14 +403,14 @@ pub(super) async fn unconfigured(client: &Client, out: &Out, failed: Failed) -> 
     Ok(())
 }
 
-fn joining(status: Option<&Status>, node: Option<NodeId>) -> Look {
+fn join_step(status: Option<&Status>, node: Option<NodeId>) -> WaitStep {
     let step = status.map_or("starting".to_owned(), |status| step_of(status, node.unwrap_or(status.local.node)));
-    let votes = step == VOTES;
+    let votes = step == FINAL_JOIN_STEP;
     let waits = status.filter(|_| !votes).map(waits).unwrap_or_default();
     (Some(format!("{step}{waits}")), votes)
 }
 
-const VOTES: &str = "a voter with a lease";
+const FINAL_JOIN_STEP: &str = "a voter with a lease";
 
 fn step_of(status: &Status, node: NodeId) -> String {
     let Some(cluster) = &status.cluster else {
@@ -425,7 +425,7 @@ fn step_of(status: &Status, node: NodeId) -> String {
         Some(me) if !me.lease_voter => "a voter: not yet counted for lease renewals".to_owned(),
         Some(_) if changing => "a voter: waiting for leases from the previous set of voters to expire".to_owned(),
         Some(me) if me.session.is_none() => "a voter: registering its lease".to_owned(),
-        Some(_) => VOTES.to_owned(),
+        Some(_) => FINAL_JOIN_STEP.to_owned(),
     }
 }
 
@@ -509,10 +509,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_removed_is_shut_out_by_a_secret_that_is_made_elsewhere() {
+    fn the_removal_warning_advises_renewing_the_secret_on_a_remaining_node() {
         let name = NodeName::new("n1").unwrap();
         for is_certain in [true, false] {
-            let said = who_knows_the_secret(&name, is_certain);
+            let said = secret_warning(&name, is_certain);
             assert!(said.contains("on a remaining node, run `pkgctl cluster secret --renew`"), "{said}");
             assert!(said.contains("never to n1") && !said.contains("/etc"), "{said}");
             assert_eq!(said.contains("if n1 was given the shared secret"), !is_certain);

@@ -77,7 +77,7 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
     }
     standalone::typed(out, &verb.typed, "package", name.as_str(), "To start the drill")?;
     let Asker { who, now, .. } = client.get("/v1/whoami").await?;
-    let prober = match verb.probe.or_else(|| asked_by_checks(&detail)) {
+    let prober = match verb.probe.or_else(|| checked_address(&detail)) {
         None => None,
         Some(address) => Prober::begin(address).await.map(|prober| (address, prober)),
     };
@@ -150,30 +150,30 @@ async fn there_and_back(client: &Client, out: &Out, verb: &DrillArgs, home: &Nod
     let by_hand = format!(
         "`pkgctl status {name}` shows where the package runs, and `pkgctl move {name} --to {home}` moves it back"
     );
-    let unheard =
+    let signal_error =
         |e: std::io::Error| Failed::usage(format!("cannot install signal handlers: {e}; nothing was changed"));
     let mut signals = Vec::new();
     for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
-        signals.push(signal(kind).map_err(unheard)?);
+        signals.push(signal(kind).map_err(signal_error)?);
     }
-    let ways = async {
+    let round_trip = async {
         let there = switch::moved(client, out, name, verb.to.clone(), verb.force).await;
         let back = switch::moved(client, out, name, Some(home.clone()), verb.force).await;
         let back = back.map_err(|failed| failed.after("the package moved, but did not move back"));
         there.and_then(|there| back.map(|_| there)).map_err(|failed| failed.and(&by_hand))
     };
-    tokio::pin!(ways);
-    let mut is_told = false;
+    tokio::pin!(round_trip);
+    let mut is_interrupted = false;
     loop {
-        let told = select_all(signals.iter_mut().map(|signal| signal.recv().boxed()));
+        let interrupt = select_all(signals.iter_mut().map(|signal| signal.recv().boxed()));
         tokio::select! {
-            both = &mut ways => return both,
-            _ = told => {}
+            both = &mut round_trip => return both,
+            _ = interrupt => {}
         }
-        if is_told {
+        if is_interrupted {
             return Err(Failed::waiting(format!("drill aborted: {by_hand}")));
         }
-        is_told = true;
+        is_interrupted = true;
         out.progress("(moving the package back first; interrupt again to abort)");
     }
 }
@@ -225,7 +225,7 @@ fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: 
 
 /// The first address in the package's health checks. Loopback addresses are skipped, because here they would reach
 /// another program.
-fn asked_by_checks(detail: &PackageDetail) -> Option<SocketAddr> {
+fn checked_address(detail: &PackageDetail) -> Option<SocketAddr> {
     let mut asked =
         detail.definition.resources.iter().filter_map(|resource| resource.check.as_ref()?.question.address());
     asked.find(|address| !address.ip().is_loopback())

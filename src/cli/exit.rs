@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_one_document_with_what_was_found() {
+    fn a_failure_and_its_results_form_one_json_document() {
         let failed = || Failed::outcome("no".to_owned());
         assert_eq!(failed().as_json(), json!({"ok": false, "exit": 1, "code": "outcome", "message": "no"}));
         assert_eq!(failed().with_found(&["n1"]).as_json()["found"], json!(["n1"]));

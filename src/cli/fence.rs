@@ -28,7 +28,7 @@ use crate::package::{Millis, NodeName};
 /// Added to the fence agents' timeouts when waiting for a fencing request.
 const MARGIN: Duration = Duration::from_secs(30);
 /// Timeout of one long poll of `/v1/changes`.
-const STEP_MS: u64 = 1000;
+const POLL_MS: u64 = 1000;
 /// A power cycle can outlast the agent's `reboot`, so an "off" is rechecked this often, with this pause.
 const POWER_RECHECKS: u32 = 3;
 const POWER_PAUSE: Duration = Duration::from_secs(3);
@@ -199,7 +199,7 @@ fn path(node: &NodeName, verb: &str) -> String {
     format!("/v1/fences/{node}{verb}")
 }
 
-fn nothing() -> serde_json::Value {
+fn empty_body() -> serde_json::Value {
     serde_json::json!({})
 }
 
@@ -244,8 +244,8 @@ fn options(verb: &FenceSetArgs) -> Result<BTreeMap<String, String>, Failed> {
     if let Some(path) = &verb.option_file {
         match read_secrets(path) {
             Ok(text) => {
-                let lines_of_it = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-                lines.extend(lines_of_it.map(str::to_owned));
+                let file_lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+                lines.extend(file_lines.map(str::to_owned));
             }
             Err(why) => problems.push(why),
         }
@@ -317,7 +317,7 @@ fn row(view: &FenceView, devices: &[LeveledDevice]) -> Vec<String> {
     };
     let waiting: Vec<&str> = view.waiting.iter().map(|package| package.as_str()).collect();
     let waiting = if waiting.is_empty() { "-".to_owned() } else { waiting.join(" ") };
-    vec![view.node.to_string(), agent, action, cell(last_line(&stands(view, devices))), waiting]
+    vec![view.node.to_string(), agent, action, cell(last_line(&state_text(view, devices))), waiting]
 }
 
 /// The last non-blank line. Fence agents often print warnings before the actual error.
@@ -325,7 +325,7 @@ fn last_line(said: &str) -> &str {
     said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or(said)
 }
 
-fn stands(view: &FenceView, devices: &[LeveledDevice]) -> String {
+fn state_text(view: &FenceView, devices: &[LeveledDevice]) -> String {
     match &view.fencing {
         Some(Fencing { under_way: true, .. }) => "being fenced".to_owned(),
         Some(Fencing { ordered: Some(action), .. }) => format!("{} requested", action.word()),
@@ -367,7 +367,7 @@ async fn show(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
 }
 
 async fn delete(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
-    let changed: Changed = client.call("DELETE", &path(node, ""), &nothing()).await?;
+    let changed: Changed = client.call("DELETE", &path(node, ""), &empty_body()).await?;
     out.say(&match changed.reply {
         Reply::Already => format!("{node} had no fence device"),
         _ => format!("deleted all fence devices of {node}"),
@@ -379,7 +379,7 @@ async fn delete(client: &Client, out: &Out, node: &NodeName) -> Result<(), Faile
 async fn test(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
     let devices = devices(client, &view_of(client, node).await?).await?;
     let needs_status = !matches!(&devices[..], [only] if only.device.action == FenceAction::Reboot);
-    let tests: Vec<FenceTest> = client.call("POST", &path(node, "/test"), &nothing()).await?;
+    let tests: Vec<FenceTest> = client.call("POST", &path(node, "/test"), &empty_body()).await?;
     let row = |test: &FenceTest| {
         [test.from.to_string(), monitored(&test.monitor), power(&test.status)].map(|said| cell(last_line(&said))).into()
     };
@@ -460,7 +460,7 @@ async fn order(client: &Client, out: &Out, verb: &FenceEnd, action: FenceAction)
         out.value(&changed);
         return Ok(());
     }
-    match timeout(within, ended(&client.after_change(), node, action, before.fenced)).await {
+    match timeout(within, wait_for_fencing(&client.after_change(), node, action, before.fenced)).await {
         Ok(ended) => ended?,
         Err(_elapsed) => {
             return Err(Failed::waiting(format!(
@@ -483,7 +483,7 @@ async fn verify_power(client: &Client, out: &Out, node: &NodeName, devices: &[Le
         if recheck > 0 {
             sleep(POWER_PAUSE).await;
         }
-        let tests: Vec<FenceTest> = client.call("POST", &path(node, "/test"), &nothing()).await.unwrap_or_default();
+        let tests: Vec<FenceTest> = client.call("POST", &path(node, "/test"), &empty_body()).await.unwrap_or_default();
         let reports = |code| tests.iter().any(|test| test.status.expect("status", code).is_ok());
         if reports(CODE_ON) {
             warn_of_outlets(out, node, &tests, devices);
@@ -498,7 +498,12 @@ async fn verify_power(client: &Client, out: &Out, node: &NodeName, devices: &[Le
 }
 
 /// Waits until fencing succeeds or the request fails. `before` identifies the last success before the request.
-async fn ended(client: &Client, node: &NodeName, action: FenceAction, before: Option<LogIndex>) -> Result<(), Failed> {
+async fn wait_for_fencing(
+    client: &Client,
+    node: &NodeName,
+    action: FenceAction,
+    before: Option<LogIndex>,
+) -> Result<(), Failed> {
     let mut seen = 0;
     loop {
         let view = view_of(client, node).await?;
@@ -517,13 +522,13 @@ async fn ended(client: &Client, node: &NodeName, action: FenceAction, before: Op
             }
             Some(_) | None => return Err(Failed::outcome(format!("{node} is back online and was not fenced"))),
         }
-        let path = format!("/v1/changes?after={seen}&within_ms={STEP_MS}");
+        let path = format!("/v1/changes?after={seen}&within_ms={POLL_MS}");
         seen = client.get_if_any::<Progress>(&path).await?.map_or(seen, |p| p.applied.0);
     }
 }
 
 async fn on(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
-    let said: FenceSaid = client.call("POST", &path(node, "/on"), &nothing()).await?;
+    let said: FenceSaid = client.call("POST", &path(node, "/on"), &empty_body()).await?;
     said.expect("on", 0).map_err(|why| Failed::outcome(format!("cannot power on {node}: {why}")).with_found(&said))?;
     out.value(&said);
     out.say(&format!("{node} is powered on"));
@@ -532,18 +537,18 @@ async fn on(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
 
 async fn confirm(client: &Client, out: &Out, verb: &FenceConfirm) -> Result<(), Failed> {
     let node = verb.node.as_ref();
-    standalone::answer_for(client, out, node, &verb.typed).await?;
+    standalone::confirm_old_cluster_off(client, out, node, &verb.typed).await?;
     let Some(node) = node else {
-        let changed = client.call("POST", "/v1/raft/unlisted-off", &nothing()).await;
-        let changed: Changed = changed.map_err(standalone::not_taken)?;
-        let then = standalone::what_follows(client).await;
+        let changed = client.call("POST", "/v1/raft/unlisted-off", &empty_body()).await;
+        let changed: Changed = changed.map_err(standalone::with_standalone_hint)?;
+        let then = standalone::confirmation_effect(client).await;
         out.say(&format!("confirmed that the old cluster has no other active nodes; {then}"));
         out.value(&changed);
         return Ok(());
     };
-    let changed = client.call("POST", &path(node, "/confirm"), &nothing()).await;
-    let changed: Changed = changed.map_err(standalone::not_taken)?;
-    out.say(&format!("confirmed that {node} is off; {}", standalone::what_follows(client).await));
+    let changed = client.call("POST", &path(node, "/confirm"), &empty_body()).await;
+    let changed: Changed = changed.map_err(standalone::with_standalone_hint)?;
+    out.say(&format!("confirmed that {node} is off; {}", standalone::confirmation_effect(client).await));
     out.value(&changed);
     Ok(())
 }
@@ -578,7 +583,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_the_line_in_which_an_agent_says_why_it_failed() {
+    fn a_table_cell_shows_the_last_line_of_fence_agent_output() {
         let output =
             "fence_ipmilan:7: DeprecationWarning: pipes\n  import pipes\nERROR: Unable to connect\n\n".to_owned();
         let said = monitored(&FenceSaid::Ran { code: 1, output });

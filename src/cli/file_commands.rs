@@ -65,7 +65,7 @@ impl FileCommand {
         let out = Out::new(self.0.get_flag("json"));
         match self.0.subcommand() {
             Some(("new", matches)) => {
-                let verb = New::from_arg_matches(matches).map_err(|error| super::unusable(&error))?;
+                let verb = New::from_arg_matches(matches).map_err(|error| super::usage_error(&error))?;
                 changed::track(new(&self.with(VerbArgs::List), &out, &verb)).await
             }
             Some(("check", matches)) if matches.get_flag("offline") => offline::check(&out, &paths(matches)?),

@@ -17,7 +17,7 @@ use crate::package::{Package, PackageName};
 /// Added to a package's start and stop timeouts when waiting for a goal.
 const SLACK: Duration = Duration::from_secs(30);
 /// Timeout of one long poll of `/v1/changes`.
-const STEP_MS: u64 = 1000;
+const POLL_MS: u64 = 1000;
 /// How long a running package may be unavailable to clients, while a service settles or the leader finds a better node.
 const UNAVAILABLE_GRACE: Duration = Duration::from_secs(5);
 
@@ -61,7 +61,7 @@ pub(super) async fn follow_events(
 ) -> Result<PackageView, Failed> {
     let (client, path) = (&client.after_change(), format!("/v1/packages/{package}"));
     let first: PackageDetail = client.get(&path).await?;
-    match timeout(patience(&first.definition), watch(client, out, &path, judge, on_event)).await {
+    match timeout(wait_limit(&first.definition), watch(client, out, &path, judge, on_event)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => {
             let now: PackageDetail = client.get(&path).await?;
@@ -105,7 +105,7 @@ async fn watch(
                 }
             }
         }
-        let next: Progress = client.get(&format!("/v1/changes?after={seen}&within_ms={STEP_MS}")).await?;
+        let next: Progress = client.get(&format!("/v1/changes?after={seen}&within_ms={POLL_MS}")).await?;
         seen = next.applied;
     }
 }
@@ -120,7 +120,7 @@ fn reason(view: &PackageView) -> String {
 }
 
 /// Enough time to start and stop every resource twice (on the owner and on a standby), plus `SLACK`.
-pub(super) fn patience(package: &Package) -> Duration {
+pub(super) fn wait_limit(package: &Package) -> Duration {
     let each = package.resources.iter().map(|r| r.start_timeout.duration() + r.stop_timeout.duration());
     each.sum::<Duration>() * 2 + SLACK
 }

@@ -31,7 +31,7 @@ pub struct HistoryArgs {
     #[arg(value_name = "PACKAGE|ID", value_parser = subject)]
     pub of: Option<HistorySubject>,
     /// How far to look back
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = how_long)]
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = lookback)]
     pub since: Duration,
 }
 
@@ -41,7 +41,7 @@ pub enum HistorySubject {
     Incident(u64),
 }
 
-fn how_long(text: &str) -> Result<Duration, String> {
+fn lookback(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text.trim()).map_err(|_| "expected a duration such as 12h or 30d".to_owned())
 }
 
@@ -69,7 +69,7 @@ pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(
     out.value(&incidents);
     match &verb.of {
         Some(HistorySubject::Incident(_)) => {
-            let each: Vec<String> = incidents.iter().map(|incident| whole(incident, width()).join("\n")).collect();
+            let each: Vec<String> = incidents.iter().map(|incident| timeline(incident, width()).join("\n")).collect();
             out.say(&each.join("\n\n"));
         }
         _ if incidents.is_empty() => {
@@ -129,7 +129,7 @@ fn time(time: Millis) -> String {
 }
 
 /// A summary of the incident, and a bar for each phase, scaled to `width`.
-fn whole(incident: &Incident, width: usize) -> Vec<String> {
+fn timeline(incident: &Incident, width: usize) -> Vec<String> {
     let total = incident.phases.iter().map(|phase| phase.began.0 + phase.took.0).max().unwrap_or(0).max(1);
     let mut lines = vec![format!("{} of package '{}'", what(incident), incident.package)];
     lines.push(format!("  when     {}", when(Some(incident.since))));
@@ -204,13 +204,13 @@ mod tests {
         }))
         .unwrap();
         for width in [40, 80, 200] {
-            let lines = whole(&incident, width);
+            let lines = timeline(&incident, width);
             assert!(lines.iter().skip(6).all(|line| line.chars().count() <= width.max(60)), "{lines:#?}");
             let bar = |line: &String| line.chars().filter(|char| *char == '█').count();
             let bars: Vec<usize> = lines.iter().skip(6).map(bar).collect();
             assert!(bars[0] > bars[1] && bars[1] > bars[2] && bars[2] == 1 && bars[3] == 1, "{lines:#?}");
         }
         assert_eq!(what(&incident), "failover n1 → n2");
-        assert_eq!(whole(&incident, 80)[4], "  outcome  running, down for 1500 ms");
+        assert_eq!(timeline(&incident, 80)[4], "  outcome  running, down for 1500 ms");
     }
 }

@@ -53,8 +53,8 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
     let options = ImportOptions { nodes: verb.nodes.clone(), device: verb.device.clone() };
     let imported = read_all(&sources, &options).map_err(|error| Failed::usage(error.to_string()))?;
     let files = write(&verb.to, &imported)?;
-    say_what_differs(out, &imported);
-    say_what_is_next(out, &imported, &files);
+    print_notes(out, &imported);
+    print_next_steps(out, &imported, &files);
     let found = serde_json::json!({ "changed": !files.is_empty(), "files": files, "packages": imported.packages, "notes": imported.notes });
     if imported.packages.is_empty() {
         return Err(Failed::outcome(
@@ -116,7 +116,7 @@ fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
     Ok(files.into_iter().map(|(path, ..)| path).collect())
 }
 
-fn say_what_differs(out: &Out, imported: &Imported) {
+fn print_notes(out: &Out, imported: &Imported) {
     for (outcome, head) in [
         (ImportOutcome::LeftOut, "not imported:"),
         (ImportOutcome::Differs, "imported with differences:"),
@@ -130,7 +130,7 @@ fn say_what_differs(out: &Out, imported: &Imported) {
     }
 }
 
-fn say_what_is_next(out: &Out, imported: &Imported, files: &[PathBuf]) {
+fn print_next_steps(out: &Out, imported: &Imported, files: &[PathBuf]) {
     for (fence, path) in imported.fences.iter().zip(files.iter().skip(imported.packages.len())) {
         let (node, agent, path) = (&fence.node, &fence.agent, path.display());
         let command =
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_directory_for_the_files_is_made() {
+    fn the_output_directory_is_created() {
         let dir = tempfile::tempdir().unwrap();
         let to = dir.path().join("new/packages");
         let text = "package_name till\nnode_name a\nservice_name till\nservice_cmd /opt/till\n".to_owned();

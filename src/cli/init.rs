@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 use serde::Serialize;
 
-use super::check::{CheckOutcome, ask_nodes, with_those_of_nodes};
+use super::check::{CheckOutcome, check_on_nodes, with_node_findings};
 use super::client::Client;
 use super::exit::Failed;
 use super::follow::{GoalStatus, follow};
@@ -71,17 +71,18 @@ pub async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed>
 /// [`init`]; `force` skips the preflight of an update.
 pub(super) async fn init_with(client: &Client, out: &Out, verb: &Init, force: bool) -> Result<(), Failed> {
     let Loaded { shown, text, mut definition, .. } = load(client, &verb.package, verb.file.as_deref()).await?;
-    pasted_words(&definition).iter().for_each(|warning| out.warn(warning));
+    paste_warnings(&definition).iter().for_each(|warning| out.warn(warning));
     let name = &definition.name.clone();
     let mut stored: Option<PackageDetail> = client.get_if_any(&format!("/v1/packages/{name}")).await?;
     stored.iter_mut().for_each(|stored| stored.definition = stored.definition.clone().as_written());
     let mut checked = match &stored {
         Some(stored) if stored.definition == definition => CheckOutcome::default(),
-        _ => ask_nodes(client, out, &shown, &text, &mut definition).await,
+        _ => check_on_nodes(client, out, &shown, &text, &mut definition).await,
     };
     let Some(stored) = stored else {
         let lacking = checked.allowed()?;
-        let changed = define(client, &definition, None, false).await.map_err(|refusal| checked.placed(refusal))?;
+        let changed =
+            define(client, &definition, None, false).await.map_err(|refusal| checked.locate_refusal(refusal))?;
         out.say(&format!("package '{name}' is stored and halted; `pkgctl run {name}` starts it"));
         out.value(&Defined::new(changed, lacking));
         return Ok(());
@@ -95,7 +96,8 @@ pub(super) async fn init_with(client: &Client, out: &Out, verb: &Init, force: bo
     let before = rollout::status(client, name).await?;
     let restarts = check_update(verb, &stored, &definition, &before)?;
     let lacking = checked.allowed()?;
-    let changed = define(client, &definition, Some(&stored), force).await.map_err(|refusal| checked.placed(refusal))?;
+    let changed =
+        define(client, &definition, Some(&stored), force).await.map_err(|refusal| checked.locate_refusal(refusal))?;
     let (index, mut forced) = (changed.index, ForcedStops::default());
     let after = rollout::status(&client.after_change(), name).await?;
     let is_rolled_out = after.began == Some(index);
@@ -180,7 +182,7 @@ fn runs_again(view: &PackageView, before: &PackageView) -> GoalStatus {
 
 /// Warnings about invisible or look-alike characters, typically pasted from a web page, in values that are passed to
 /// programs.
-pub(super) fn pasted_words(definition: &Package) -> Vec<String> {
+pub(super) fn paste_warnings(definition: &Package) -> Vec<String> {
     let mut found = Vec::new();
     for resource in &definition.resources {
         found.extend(resource.kind.spec().passed_on().into_iter().filter_map(|word| {
@@ -262,7 +264,7 @@ pub(super) async fn load(client: &Client, package: &PackageName, file: Option<&P
     let definition = match parse(&shown, &text) {
         Ok(definition) => definition,
         Err(problems) => {
-            return Err(Failed::usage(with_those_of_nodes(client, &package, (&shown, &text), problems).await));
+            return Err(Failed::usage(with_node_findings(client, &package, (&shown, &text), problems).await));
         }
     };
     if definition.name != package {

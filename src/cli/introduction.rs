@@ -42,7 +42,7 @@ pub fn secret(client: &Client, out: &Out, verb: &ClusterSecret) -> Result<(), Fa
     let there = if verb.renew { None } else { read(places)? };
     let made = there.is_none();
     if made {
-        may_make_one(places)?;
+        check_not_removed(places)?;
     }
     let secret = match there {
         Some(secret) => secret,
@@ -72,7 +72,7 @@ struct Removal {
 
 /// Refuses to create a secret on a node that was removed from its cluster, because that machine must not know the next
 /// secret. A node that left voluntarily, or has since acquired a new identity, may create one.
-fn may_make_one(places: &Places) -> Result<(), Failed> {
+fn check_not_removed(places: &Places) -> Result<(), Failed> {
     let path = places.state_dir().join(REMOVAL_FILE);
     // A user who cannot read this file cannot write the secret either, and gets that error later.
     let Ok(text) = std::fs::read(&path) else { return Ok(()) };
@@ -85,8 +85,8 @@ fn may_make_one(places: &Places) -> Result<(), Failed> {
     };
     let removal: Removal = serde_json::from_slice(&text).map_err(|e| unclear(e.to_string()))?;
     let now = crate::raft::identity(&places.state_dir()).map_err(|e| unclear(e.to_string()))?;
-    let says = now.is_none_or(|now| (now.cluster, now.node) == (removal.cluster, removal.node));
-    if !says || removal.how.as_deref() == Some("left") {
+    let is_same_identity = now.is_none_or(|now| (now.cluster, now.node) == (removal.cluster, removal.node));
+    if !is_same_identity || removal.how.as_deref() == Some("left") {
         return Ok(());
     }
     let Removal { cluster, name, node, how: _ } = removal;
@@ -134,10 +134,10 @@ pub enum There {
 }
 
 /// The result for one address.
-enum Heard {
+enum AddressResult {
     Token(JoinToken),
     /// The node reported that it is in no cluster.
-    InNone(Failed),
+    NotInCluster(Failed),
     NobodyListens(Failed),
     Unclear(Failed),
 }
@@ -145,8 +145,8 @@ enum Heard {
 /// Requests a join token from the node at `given`. The port is either its cluster port, or its plain HTTP port, which
 /// lists the members' cluster ports. The issuer must prove that it knows the secret.
 pub async fn there(places: &Places, given: &str) -> There {
-    match prepared(places, given).await {
-        Ok((secret, addresses)) => heard(&addresses, &secret).await,
+    match secret_and_addresses(places, given).await {
+        Ok((secret, addresses)) => query_addresses(&addresses, &secret).await,
         Err(failed) => There::Unclear(failed),
     }
 }
@@ -159,20 +159,20 @@ pub async fn token_from(places: &Places, given: &str) -> Result<JoinToken, Faile
     }
 }
 
-async fn prepared(places: &Places, given: &str) -> Result<(SharedSecret, Vec<SocketAddr>), Failed> {
+async fn secret_and_addresses(places: &Places, given: &str) -> Result<(SharedSecret, Vec<SocketAddr>), Failed> {
     let secret = read(places)?.ok_or_else(|| no_secret(places))?;
     Ok((secret, resolve(given).await?))
 }
 
 /// Tries one node's addresses in turn. A definite response from any of them decides the result.
-async fn heard(addresses: &[SocketAddr], secret: &SharedSecret) -> There {
+async fn query_addresses(addresses: &[SocketAddr], secret: &SharedSecret) -> There {
     let (mut refused, mut unclear) = (None, None);
     for address in addresses {
-        match at(*address, secret).await {
-            Heard::Token(token) => return There::Token(token),
-            Heard::InNone(why) => return There::NoCluster(why),
-            Heard::NobodyListens(why) => refused = refused.or(Some(why)),
-            Heard::Unclear(why) => unclear = unclear.or(Some(why)),
+        match query_address(*address, secret).await {
+            AddressResult::Token(token) => return There::Token(token),
+            AddressResult::NotInCluster(why) => return There::NoCluster(why),
+            AddressResult::NobodyListens(why) => refused = refused.or(Some(why)),
+            AddressResult::Unclear(why) => unclear = unclear.or(Some(why)),
         }
     }
     match (unclear, refused) {
@@ -182,20 +182,22 @@ async fn heard(addresses: &[SocketAddr], secret: &SharedSecret) -> There {
     }
 }
 
-async fn at(address: SocketAddr, secret: &SharedSecret) -> Heard {
+async fn query_address(address: SocketAddr, secret: &SharedSecret) -> AddressResult {
     match ask(address, secret).await {
-        Ok(token) => Heard::Token(token),
-        Err(error @ IntroductionError::InNoCluster { .. }) => Heard::InNone(explained(&error)),
-        Err(error @ IntroductionError::NobodyListens { .. }) => Heard::NobodyListens(explained(&error)),
-        Err(IntroductionError::NotOurs { .. }) => match members_behind(address).await {
-            Ok(Some(members)) => first(&members, secret).await.map_or_else(Heard::Unclear, Heard::Token),
+        Ok(token) => AddressResult::Token(token),
+        Err(error @ IntroductionError::InNoCluster { .. }) => AddressResult::NotInCluster(explained(&error)),
+        Err(error @ IntroductionError::NobodyListens { .. }) => AddressResult::NobodyListens(explained(&error)),
+        Err(IntroductionError::NotOurs { .. }) => match members_via_http(address).await {
+            Ok(Some(members)) => {
+                token_from_any(&members, secret).await.map_or_else(AddressResult::Unclear, AddressResult::Token)
+            }
             Ok(None) => {
                 let why = format!("the node at {address} is not in a cluster; nothing was changed");
-                Heard::InNone(Failed::unreachable(why))
+                AddressResult::NotInCluster(Failed::unreachable(why))
             }
-            Err(why) => Heard::Unclear(Failed::unreachable(why)),
+            Err(why) => AddressResult::Unclear(Failed::unreachable(why)),
         },
-        Err(error) => Heard::Unclear(explained(&error)),
+        Err(error) => AddressResult::Unclear(explained(&error)),
     }
 }
 
@@ -203,7 +205,7 @@ async fn ask(to: SocketAddr, secret: &SharedSecret) -> Result<JoinToken, Introdu
     ask_for_token(Knock { to, from: None }, secret).await
 }
 
-async fn first(members: &[SocketAddr], secret: &SharedSecret) -> Result<JoinToken, Failed> {
+async fn token_from_any(members: &[SocketAddr], secret: &SharedSecret) -> Result<JoinToken, Failed> {
     let mut missed = None;
     for member in members {
         match ask(*member, secret).await {
@@ -242,7 +244,7 @@ fn no_secret(places: &Places) -> Failed {
 
 /// Fetches the voters' cluster addresses, the leader's first, from a plain HTTP port. The response is unauthenticated
 /// and only determines which addresses are tried. Returns `None` if the node is in no cluster.
-async fn members_behind(http: SocketAddr) -> Result<Option<Vec<SocketAddr>>, String> {
+async fn members_via_http(http: SocketAddr) -> Result<Option<Vec<SocketAddr>>, String> {
     let call = Call { within: ASK_WITHIN, ..Call::new(Method::GET, "/v1/status") };
     let answer = Endpoint::Plain(http).call(&call).await.map_err(|e| e.to_string())?;
     let status = serde_json::from_slice::<Status>(&answer.body).ok().filter(|_| answer.status == 200);
@@ -267,7 +269,7 @@ mod tests {
     }
 
     async fn of(addresses: &[SocketAddr]) -> There {
-        heard(addresses, &SharedSecret::of([9; 32])).await
+        query_addresses(addresses, &SharedSecret::of([9; 32])).await
     }
 
     /// Reads a request from each connection and responds with `bytes`.
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_nodes_word_and_a_refused_connection_say_that_there_is_no_cluster() {
+    async fn a_refused_connection_means_no_cluster_but_other_failures_are_inconclusive() {
         let (listener, closed) = port().await;
         drop(listener);
         assert!(matches!(of(&[closed]).await, There::NoCluster(_)));
@@ -303,10 +305,10 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_node_makes_no_secret_and_one_with_another_life_does() {
+    fn a_removed_node_cannot_create_a_secret_until_it_has_a_new_identity() {
         let dir = tempfile::tempdir().unwrap();
         let places = Places::under(Some(dir.path()));
-        may_make_one(&places).unwrap();
+        check_not_removed(&places).unwrap();
         std::fs::create_dir_all(places.state_dir()).unwrap();
         let removal = |how: &str| {
             let text = format!(
@@ -316,19 +318,19 @@ mod tests {
         };
         for how in ["", r#""how":"removed","#] {
             removal(how);
-            let refused = may_make_one(&places).unwrap_err();
+            let refused = check_not_removed(&places).unwrap_err();
             assert_eq!(refused.number(), 4, "{}", refused.message);
             for words in ["removed from cluster prod", "nothing was changed", "On a remaining node"] {
                 assert!(refused.message.contains(words), "{}", refused.message);
             }
         }
         removal(r#""how":"left","#);
-        may_make_one(&places).unwrap();
+        check_not_removed(&places).unwrap();
         removal("");
         let (cluster, node) = (ClusterId(7), NodeId(8));
         let later = crate::raft::Identity { cluster, node, profile: crate::engine::Profile::Default };
         crate::raft::create_store(&places.state_dir(), later).unwrap();
-        may_make_one(&places).unwrap();
+        check_not_removed(&places).unwrap();
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ use super::exit::Failed;
 use super::kv::save;
 use super::new_file;
 use super::print::{Out, count};
-use super::standalone::{CLUSTER, status_that, typed};
+use super::standalone::{CLUSTER, typed, wait_for_status};
 use crate::api::types::Status;
 use crate::api::types::raft::{LeavePlan, LeaveRequest, Left};
 use crate::engine::LogIndex;
@@ -69,7 +69,7 @@ pub async fn leave(client: &Client, out: &Out, verb: &ClusterLeave) -> Result<()
     };
     let upto = exported.as_ref().map(|exported| exported.upto);
     let left: Left = client.call("POST", "/v1/cluster/leave", &LeaveRequest { cluster, exported: upto }).await?;
-    if timeout(OUT_WITHIN, status_that(client, is_out)).await.is_err() {
+    if timeout(OUT_WITHIN, wait_for_status(client, is_out)).await.is_err() {
         return Err(Failed::waiting(format!(
             "this node is still a member after {OUT_WITHIN:?}; the operation continues in the background, see \
              `pkgctl status`"
@@ -115,7 +115,7 @@ async fn export(client: &Client, out: &Out, dir: &Path) -> Result<Exported, Fail
         let path = packages.join(format!("{}.toml", package.name));
         new_file::write(&path, &to_toml(package), new_file::PRIVATE).map_err(failed)?;
     }
-    let head = save::own_into_file(client, &dir.join(KEYS_FILE), plan.alone_after).await?;
+    let head = save::save_local_keys(client, &dir.join(KEYS_FILE), plan.alone_after).await?;
     for made in [&packages, dir] {
         File::open(made).and_then(|dir| dir.sync_all()).map_err(failed)?;
     }

@@ -33,10 +33,10 @@ pub struct Logs {
 pub async fn logs(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed> {
     let node = verb.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
     let path = format!("/v1/packages/{}/log", verb.package);
-    let mut printer = Printer { json: out.is_json(), open: Vec::new() };
+    let mut printer = Printer { json: out.is_json(), partial_line: Vec::new() };
     let (mut next, mut bytes) = printer.print(client, &format!("{path}?tail={}{node}", verb.tail)).await?;
     if (next, bytes) == (0, 0) && verb.tail > 0 && verb.node.is_none() {
-        out.progress(&nothing_yet(client, &verb.package).await);
+        out.progress(&empty_log_hint(client, &verb.package).await);
     }
     if !verb.follow {
         // A long tail spans several responses.
@@ -54,7 +54,7 @@ pub async fn logs(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed>
 }
 
 /// The message for an empty log. Each node has only the output that was written on it.
-async fn nothing_yet(client: &Client, package: &PackageName) -> String {
+async fn empty_log_hint(client: &Client, package: &PackageName) -> String {
     let never = format!("package '{package}' has not run on this node, or has written nothing here");
     let Ok(status) = client.get::<Status>("/v1/status").await else { return never };
     let owner = status.packages.into_iter().find(|view| view.name == *package).and_then(|view| view.owner);
@@ -67,7 +67,7 @@ async fn nothing_yet(client: &Client, package: &PackageName) -> String {
 struct Printer {
     json: bool,
     /// The incomplete last line, which is buffered only for `--json`.
-    open: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 impl Printer {
@@ -75,9 +75,9 @@ impl Printer {
     async fn print(&mut self, client: &Client, path: &str) -> Result<(u64, u64), Failed> {
         let answer = client.get_raw(path).await?;
         if self.json {
-            self.open.extend_from_slice(&answer.body);
-            while let Some(end) = self.open.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.open.drain(..=end).collect();
+            self.partial_line.extend_from_slice(&answer.body);
+            while let Some(end) = self.partial_line.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.partial_line.drain(..=end).collect();
                 self.write(&as_json(&line[..end]))?;
             }
         } else {
@@ -91,8 +91,8 @@ impl Printer {
     }
 
     fn end(&mut self) -> Result<(), Failed> {
-        let open = std::mem::take(&mut self.open);
-        if open.is_empty() { Ok(()) } else { self.write(&as_json(&open)) }
+        let partial_line = std::mem::take(&mut self.partial_line);
+        if partial_line.is_empty() { Ok(()) } else { self.write(&as_json(&partial_line)) }
     }
 
     fn write(&self, bytes: &[u8]) -> Result<(), Failed> {
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_leads_no_terminal() {
+    fn control_characters_in_a_log_are_escaped() {
         let shown = without_controls("a\u{1b}[2J\u{9b}2Jé\tb\r\n".as_bytes());
         assert_eq!(String::from_utf8(shown).unwrap(), "a^[[2J\u{a0}2Jé\tb^M\n");
     }

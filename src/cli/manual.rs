@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_has_a_page_and_every_shell_its_words() {
+    fn every_command_has_a_man_page_and_every_shell_has_completions() {
         let dir = tempfile::tempdir().unwrap();
         write(dir.path()).unwrap();
         let text =

@@ -20,7 +20,7 @@ use crate::package::{ClusterName, NodeName};
 
 /// Attempts to invite a node, [`PAUSE`] apart. A node that has just started or just received the secret may not be
 /// listening yet.
-const CALLS: u32 = 5;
+const INVITE_ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// `pkgctl raft add`.
@@ -46,11 +46,11 @@ pub async fn add(client: &Client, out: &Out, verb: &RaftAdd) -> Result<(), Faile
     let addresses = addresses(at).await?;
     let status: Status = client.get("/v1/status").await?;
     match &status.cluster {
-        None => found(client, out, verb, &status, &addresses).await,
+        None => create(client, out, verb, &status, &addresses).await,
         Some(cluster) => match cluster.nodes.iter().find(|node| node.name == verb.node) {
             Some(node) => {
                 let given = verb.address.as_ref().map(|_| &addresses[..]);
-                if let Some(why) = elsewhere(&node.name, (node.id, node.address), given) {
+                if let Some(why) = address_mismatch(&node.name, (node.id, node.address), given) {
                     return Err(Failed::rejected(why));
                 }
                 out.say(&format!("{} is a member already (node {}, {})", node.name, node.id, node.address));
@@ -63,7 +63,11 @@ pub async fn add(client: &Client, out: &Out, verb: &RaftAdd) -> Result<(), Faile
 }
 
 /// The error message if an existing member is added with a different address.
-fn elsewhere(name: &NodeName, (id, address): (NodeId, SocketAddr), given: Option<&[SocketAddr]>) -> Option<String> {
+fn address_mismatch(
+    name: &NodeName,
+    (id, address): (NodeId, SocketAddr),
+    given: Option<&[SocketAddr]>,
+) -> Option<String> {
     let given = given.filter(|given| !given.contains(&address))?.first()?;
     Some(format!(
         "{name} is a member already (node {id}), at {address}, not at {given}; nothing was changed. To change its \
@@ -73,7 +77,7 @@ fn elsewhere(name: &NodeName, (id, address): (NodeId, SocketAddr), given: Option
 }
 
 /// Creates a cluster if this unconfigured node is adding itself, with its own name and address.
-async fn found(
+async fn create(
     client: &Client,
     out: &Out,
     verb: &RaftAdd,
@@ -97,7 +101,7 @@ async fn found(
             addresses[0].ip()
         )));
     }
-    cluster::found(client, out, &ClusterInit { name: verb.cluster.clone(), profile: verb.profile, no_token: false })
+    cluster::create(client, out, &ClusterInit { name: verb.cluster.clone(), profile: verb.profile, no_token: false })
         .await
 }
 
@@ -115,17 +119,17 @@ async fn admit(
         )));
     }
     let Some(secret) = read(&client.places)? else { return Err(by_hand(client, name)) };
-    let newcomer = called(client, out, name, addresses, &secret).await?;
+    let newcomer = invite_with_retries(client, out, name, addresses, &secret).await?;
     out.progress(&format!("{name} was admitted as node {}", newcomer.node));
     cluster::wait_for_vote_of(client, out, Some(newcomer.node)).await?;
     out.say(&format!("{name} is a voter of the cluster"));
-    cluster::say_what_it_survives(client, out).await;
+    cluster::warn_if_not_redundant(client, out).await;
     out.value(&newcomer);
     Ok(())
 }
 
 /// Invites the node, and retries while it is unreachable or not ready.
-async fn called(
+async fn invite_with_retries(
     client: &Client,
     out: &Out,
     name: &NodeName,
@@ -136,7 +140,7 @@ async fn called(
         let issued: IssuedToken = client.call("POST", "/v1/cluster/token", &serde_json::json!({})).await?;
         Ok(Invitation { name: name.clone(), token: issued.token })
     };
-    for call in 1..=CALLS {
+    for call in 1..=INVITE_ATTEMPTS {
         for address in addresses {
             if call == 1 {
                 out.progress(&format!("inviting {name} at {address}"));
@@ -150,12 +154,12 @@ async fn called(
                     | IntroductionError::Busy { .. }
                     | IntroductionError::NotOurs { .. }),
                 ) => {
-                    if call == CALLS {
+                    if call == INVITE_ATTEMPTS {
                         return Err(explained(&error).and(&format!(
                             "check that pkgctl is running there, is not in a cluster, and has this node's secret \
                              ({}); it does not listen without the secret. Alternatively, use a join token:\n{}",
                             client.places.secret_file().display(),
-                            lines(name)
+                            token_instructions(name)
                         )));
                     }
                 }
@@ -172,11 +176,11 @@ fn by_hand(client: &Client, name: &NodeName) -> Failed {
         "there is no secret in {}, so {name} cannot authenticate this cluster; nothing was changed. Create one with \
          `pkgctl cluster secret` and copy it to every node, or use a join token:\n{}",
         client.places.secret_file().display(),
-        lines(name)
+        token_instructions(name)
     ))
 }
 
-fn lines(name: &NodeName) -> String {
+fn token_instructions(name: &NodeName) -> String {
     let there = format!("on {name}:");
     format!("  {:<2$}  pkgctl cluster token\n  {}  pkgctl cluster join TOKEN", "here:", there, there.len())
 }
@@ -189,7 +193,7 @@ mod tests {
     fn a_member_that_is_added_at_another_address_is_refused_with_the_way_to_move_it() {
         let name = NodeName::new("n4").unwrap();
         let [is, other]: [SocketAddr; 2] = ["10.9.0.4:7420", "10.9.0.7:7420"].map(|at| at.parse().unwrap());
-        let said = |given: Option<&[SocketAddr]>| elsewhere(&name, (NodeId(9), is), given);
+        let said = |given: Option<&[SocketAddr]>| address_mismatch(&name, (NodeId(9), is), given);
         assert_eq!(said(None), None);
         assert_eq!(said(Some(&[other, is])), None, "a host name may have several addresses");
         let refused = said(Some(&[other])).unwrap();

@@ -96,13 +96,13 @@ pub fn parse_or_run(words: impl IntoIterator<Item = OsString>) -> Result<Args, E
 
 fn parse_with(words: &[OsString], run: impl FnOnce(&FileCommand) -> ExitCode) -> Result<Args, ExitCode> {
     match read(words) {
-        Ok(Parsed::Verb(args)) => match of_this_machine(&args) {
+        Ok(Parsed::Verb(args)) => match check_local_only(&args) {
             Ok(()) => Ok(*args),
             Err(failed) => Err(report(&args, &failed)),
         },
         Ok(Parsed::Files(command)) => Err(run(&command)),
         Err(error) if wants_json(words) && error.use_stderr() => {
-            let failed = unusable(&error);
+            let failed = usage_error(&error);
             Out::new(true).failed(&failed);
             Err(failed.code())
         }
@@ -132,13 +132,13 @@ fn wants_json(words: &[OsString]) -> bool {
 }
 
 /// Converts a clap error to a usage failure with the full text.
-fn unusable(error: &clap::Error) -> Failed {
+fn usage_error(error: &clap::Error) -> Failed {
     let text = error.render().to_string();
     Failed::usage(text.strip_prefix("error: ").unwrap_or(&text).trim_end().to_owned())
 }
 
 /// Refuses `--endpoint` and `--client` for subcommands that act only on the local machine.
-fn of_this_machine(args: &Args) -> Result<(), Failed> {
+fn check_local_only(args: &Args) -> Result<(), Failed> {
     let verb = match &args.verb {
         VerbArgs::Agent(_) => "agent",
         VerbArgs::Serve(_) => "serve",
@@ -243,13 +243,13 @@ fn boxed_dispatch(args: &Args) -> futures::future::LocalBoxFuture<'_, Result<(),
 }
 
 /// Polling interval while an agent starts.
-const ASK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until the agent responds to status requests.
 pub async fn until_it_answers(args: &Args) -> Result<(), Failed> {
     let client = args.api_client()?;
     while client.get::<Status>("/v1/status").await.is_err() {
-        sleep(ASK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -329,20 +329,20 @@ mod tests {
     }
 
     #[test]
-    fn a_command_line_that_cannot_be_used_is_json_where_that_was_asked_for() {
+    fn usage_errors_honour_the_json_flag() {
         for (line, json) in [("pkgctl --json x", true), ("pkgctl kv set a -- --json", false), ("pkgctl run", false)] {
             assert_eq!(wants_json(&words(line)), json, "{line}");
         }
         let error = Args::try_parse_from(words("pkgctl --json cluster remove")).unwrap_err();
-        let failed = unusable(&error);
+        let failed = usage_error(&error);
         assert_eq!((failed.number(), failed.word()), (2, "usage"));
         assert!(failed.message.contains("<NODE>") && !failed.message.contains("error:"), "{}", failed.message);
         assert!(!failed.message.contains('\x1b'), "{:?}", failed.message);
     }
 
     #[test]
-    fn what_is_about_this_machine_is_not_done_here_for_another_one() {
-        let checked = |line: &str| of_this_machine(&Args::try_parse_from(words(line)).unwrap());
+    fn local_subcommands_refuse_remote_options() {
+        let checked = |line: &str| check_local_only(&Args::try_parse_from(words(line)).unwrap());
         for verb in ["serve", "node start", "node stop", "agent", "first-boot", "demo"] {
             assert!(checked(&format!("pkgctl {verb}")).is_ok(), "{verb}");
             for way in ["--endpoint n2", "--client a/client.toml"] {

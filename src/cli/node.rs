@@ -25,12 +25,12 @@ use crate::package::{Millis, NodeName};
 /// The output of `systemctl is-system-running` during shutdown.
 const STOPPING: &str = "stopping";
 /// How long a node waits for others that are also shutting down, in addition to their packages' stop timeouts.
-const OTHERS_END_WITHIN: Duration = Duration::from_secs(60);
+const PEER_SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
 /// How often a waiting node repeats its leave request. Otherwise the request would expire, and the node would receive
 /// packages again.
-const SAYS_SO_EVERY: Duration = Duration::from_secs(60);
+const RENEW_LEAVE_EVERY: Duration = Duration::from_secs(60);
 /// Polling interval for the cluster's status.
-const LOOK_EVERY_MS: u64 = 500;
+const POLL_MS: u64 = 500;
 
 const QUORUM_LOST: &str = "the cluster has lost quorum, so no more packages can move; those still running here will be \
      stopped, or killed when this node's lease expires";
@@ -177,17 +177,17 @@ async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
     let mut forced = ForcedStops::default();
     let away = async {
         for moving in &leaving.moving {
-            forced.follow(client, out, &moving.package, moving.index, |view| gone(view, &moving.from)).await?;
+            forced.follow(client, out, &moving.package, moving.index, |view| moved_away(view, &moving.from)).await?;
         }
         tokio::select! {
-            () = all_ended(client) => {}
-            () = say_again(client, path) => {}
+            () = wait_for_peer_shutdown(client) => {}
+            () = renew_leave(client, path) => {}
         }
         Ok::<(), Failed>(())
     };
     tokio::select! {
         done = away => done?,
-        () = no_majority(client) => out.warn(QUORUM_LOST),
+        () = until_quorum_lost(client) => out.warn(QUORUM_LOST),
     }
     out.value(&forced.added_to(leaving));
     Ok(())
@@ -209,7 +209,7 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
     };
     let result = tokio::select! {
         result = away => result,
-        () = no_majority(client) => Err(Failed::outcome(QUORUM_LOST.to_owned())),
+        () = until_quorum_lost(client) => Err(Failed::outcome(QUORUM_LOST.to_owned())),
     };
     if result.is_ok() {
         out.say(
@@ -278,7 +278,7 @@ async fn advise_on_shutdown(client: &Client, out: &Out, node: &NodeName) -> Opti
 
 /// Waits until no node that is shutting down still runs a package. Exiting earlier would remove a vote that the others
 /// need to stop gracefully.
-async fn all_ended(client: &Client) {
+async fn wait_for_peer_shutdown(client: &Client) {
     let runs = |node: &NodeStatus| node.ending && !node.silent && !node.owns.is_empty();
     let longest = match client.get::<Status>("/v1/status").await {
         Ok(status) => longest_stop(&status, runs),
@@ -289,14 +289,14 @@ async fn all_ended(client: &Client) {
             if status.stale || !status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(runs)) {
                 return;
             }
-            let next = format!("/v1/changes?after={}&within_ms={LOOK_EVERY_MS}", status.applied);
+            let next = format!("/v1/changes?after={}&within_ms={POLL_MS}", status.applied);
             if client.get::<Progress>(&next).await.is_err() {
                 return;
             }
         }
     };
     // After the timeout, any remaining packages are stopped by their own keepers.
-    let _ = timeout(OTHERS_END_WITHIN + longest, ended).await;
+    let _ = timeout(PEER_SHUTDOWN_MARGIN + longest, ended).await;
 }
 
 /// The longest total stop timeout of any package on the nodes that match `runs`.
@@ -314,26 +314,26 @@ fn longest_stop(status: &Status, runs: impl Fn(&NodeStatus) -> bool) -> Duration
     times.max().unwrap_or_default()
 }
 
-async fn say_again(client: &Client, path: &str) {
+async fn renew_leave(client: &Client, path: &str) {
     loop {
-        sleep(SAYS_SO_EVERY).await;
+        sleep(RENEW_LEAVE_EVERY).await;
         // A failed request is retried in the next round.
         let _ = client.call::<_, Leaving>("POST", path, &serde_json::json!({})).await;
     }
 }
 
 /// Returns once no leader has been reachable for longer than an election takes.
-async fn no_majority(client: &Client) {
+async fn until_quorum_lost(client: &Client) {
     loop {
         // The agent waits several seconds for a leader before it reports a stale status.
         match client.get::<Status>("/v1/status").await {
-            Ok(status) if !status.stale => sleep(Duration::from_millis(LOOK_EVERY_MS)).await,
+            Ok(status) if !status.stale => sleep(Duration::from_millis(POLL_MS)).await,
             Ok(_) | Err(_) => return,
         }
     }
 }
 
-fn gone(view: &PackageView, from: &NodeName) -> GoalStatus {
+fn moved_away(view: &PackageView, from: &NodeName) -> GoalStatus {
     match view.state {
         StateWord::Halted => GoalStatus::Reached(format!("package '{}' is {}", view.name, view.headline())),
         StateWord::Held | StateWord::Awaiting => {

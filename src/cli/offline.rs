@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::apply::files::list;
 use super::exit::Failed;
-use super::init::{pasted_words, read};
+use super::init::{paste_warnings, read};
 use super::print::{Out, count};
 use crate::config::FILE_LIMIT;
 use crate::package::{PackageName, Problem, parse};
@@ -63,7 +63,7 @@ fn validate(out: &Out, path: &Path) -> Verdict {
     };
     match parse(&file, &text) {
         Ok(definition) => {
-            let warnings = pasted_words(&definition);
+            let warnings = paste_warnings(&definition);
             warnings.iter().for_each(|warning| out.warn(&format!("{file}: {warning}")));
             out.say(&format!("{file}: package '{}' is valid", definition.name));
             Verdict { file, valid: true, package: Some(definition.name), warnings, ..Verdict::default() }

@@ -57,7 +57,7 @@ impl Out {
     /// Prints a progress message to standard error. Does nothing with `--json`.
     pub fn progress(self, text: &str) {
         if !self.json {
-            put_aside(&readable(text));
+            put_stderr(&readable(text));
         }
     }
 
@@ -75,7 +75,7 @@ impl Out {
         if self.json {
             put(&changed::annotate(failed.as_json().to_string(), failed.changed()));
         } else {
-            put_aside(&format!("pkgctl: {}", readable(&failed.message)));
+            put_stderr(&format!("pkgctl: {}", readable(&failed.message)));
         }
     }
 
@@ -109,7 +109,7 @@ fn printed(text: &str) -> std::io::Result<()> {
 }
 
 /// Like [`put`], for standard error.
-fn put_aside(text: &str) {
+fn put_stderr(text: &str) {
     let _ = writeln!(anstream::stderr(), "{text}");
 }
 
@@ -154,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn what_programs_write_leads_no_terminal() {
+    fn control_characters_in_output_are_escaped() {
         assert_eq!(readable("a\u{1b}[31m\u{7}\u{9b}2J\u{202e}é\tb\n\r"), "a^[[31m^G 2J é\tb\n^M");
         assert!(matches!(readable("plain é"), std::borrow::Cow::Borrowed(_)));
     }
 
     #[test]
-    fn one_is_not_told_as_many() {
+    fn count_uses_the_singular_only_for_one() {
         let told = |number: u64| count(number, "key is", "keys are");
         assert_eq!([0, 1, 2].map(told), ["0 keys are", "1 key is", "2 keys are"]);
     }

@@ -21,20 +21,20 @@ pub struct Prober {
 impl Prober {
     /// Starts probing. Returns `None` if no connection succeeds within `PROBE_WITHIN`.
     pub async fn begin(address: SocketAddr) -> Option<Self> {
-        let (tell, mut answers) = unbounded_channel();
+        let (sender, mut answers) = unbounded_channel();
         let task = tokio::spawn(async move {
             let mut pace = interval(PROBE_EVERY);
             pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
             // Attempts run concurrently, so one that hangs does not delay the next.
-            let mut asked = JoinSet::new();
+            let mut attempts = JoinSet::new();
             loop {
                 let began = pace.tick().await;
-                while asked.try_join_next().is_some() {}
-                let tell = tell.clone();
-                asked.spawn(async move {
+                while attempts.try_join_next().is_some() {}
+                let sender = sender.clone();
+                attempts.spawn(async move {
                     if matches!(timeout(PROBE_WITHIN, TcpStream::connect(address)).await, Ok(Ok(_))) {
                         // The receiver is dropped when the measurement is over.
-                        let _ = tell.send(began);
+                        let _ = sender.send(began);
                     }
                 });
             }

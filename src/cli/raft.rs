@@ -67,7 +67,7 @@ pub async fn raft(client: &Client, out: &Out, verb: &Raft) -> Result<(), Failed>
     match verb {
         Raft::Status => status(client, out).await,
         Raft::Add(verb) => members::add(client, out, verb).await,
-        Raft::Remove(verb) => cluster::give_up(client, out, verb).await,
+        Raft::Remove(verb) => cluster::remove_node(client, out, verb).await,
         Raft::StepDown(verb) => {
             let request = StepDownRequest { to: verb.to.clone() };
             change_leader(client, out, "/v1/raft/step-down", &request).await
@@ -85,11 +85,11 @@ async fn change_leader(client: &Client, out: &Out, path: &str, body: &impl serde
     let before = client.get::<RaftView>("/v1/raft").await.ok().map(|view| (view.leader, view.term));
     let leading: Leading = client.call("POST", path, body).await?;
     changed::set(before != Some((leading.leader.clone(), leading.term)));
-    led(out, &leading);
+    print_leader(out, &leading);
     Ok(())
 }
 
-fn led(out: &Out, leading: &Leading) {
+fn print_leader(out: &Out, leading: &Leading) {
     match &leading.leader {
         Some(leader) => out.say(&format!("{leader} is now the leader (term {})", leading.term)),
         None => out.say(
@@ -135,13 +135,13 @@ async fn status(client: &Client, out: &Out) -> Result<(), Failed> {
     if !view.by_the_leader {
         out.warn("cannot reach a leader: the replication progress of the other members is unknown");
     }
-    unfollowed(&view).iter().for_each(|text| out.warn(text));
+    quorum_warning(&view).iter().for_each(|text| out.warn(text));
     out.value(&view);
     Ok(())
 }
 
 /// A warning if the leader has had no response from a quorum for longer than the election timeout.
-fn unfollowed(view: &RaftView) -> Option<String> {
+fn quorum_warning(view: &RaftView) -> Option<String> {
     let (leader, profile) = (view.leader.as_ref()?, view.profile?);
     let ago = view.majority_heard.filter(|ago| ago.duration() > profile.election().1)?;
     Some(format!(

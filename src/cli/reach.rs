@@ -231,7 +231,7 @@ mod tests {
     const GOOD: &str = "endpoints = [\"n1\", \"10.0.0.2:99\"]\ncertificate = \"client.crt\"\nkey = \"/k/client.key\"\nca = \"ca.crt\"\n";
 
     #[test]
-    fn files_count_from_the_configurations_directory_and_ports_have_a_default() {
+    fn paths_are_relative_to_the_configuration_and_ports_have_a_default() {
         let file = ClientFile::parse("client.toml", GOOD, Path::new("/home/a")).unwrap();
         assert_eq!(file.endpoints, ["n1:7420", "10.0.0.2:99"]);
         assert_eq!(file.certificate, Path::new("/home/a/client.crt"));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn every_problem_of_the_file_is_told_at_once() {
+    fn all_problems_of_the_file_are_reported_together() {
         let bad = "endpoints = [\"a b\"]\nport = 1\nkey = 7\nca = \"ca.crt\"\n";
         let problems = ClientFile::parse("client.toml", bad, Path::new("/")).unwrap_err();
         assert_eq!(problems.count(), 4, "{problems}");

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::client::Client;
 use super::exit::Failed;
-use super::follow::{follow, patience};
+use super::follow::{follow, wait_limit};
 use super::forced::ForcedStops;
 use super::print::Out;
 use super::run::running;
@@ -122,6 +122,6 @@ fn step_limit(package: &Package) -> Duration {
     let verdict = |check: &Check| (check.every.duration() + check.timeout.duration()) * check.failures;
     let watch = package.resources.iter().map(Resource::update_watch).max().unwrap_or_default();
     watch
-        + patience(package)
+        + wait_limit(package)
         + package.resources.iter().filter_map(|one| one.check.as_ref()).map(verdict).sum::<Duration>()
 }

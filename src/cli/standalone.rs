@@ -24,7 +24,7 @@ const UP_WITHIN: Duration = Duration::from_secs(60);
 const KEEPER_WITHIN: Duration = Duration::from_secs(15);
 /// The API error code when there is no leader.
 const UNAVAILABLE: &str = "unavailable";
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -95,11 +95,11 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
 
 /// Waits until the agent reports the cluster `id` and `is_up` holds.
 async fn comes_up(client: &Client, id: ClusterId, is_up: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
-    status_that(client, |status| status.cluster.filter(|cluster| cluster.id == id && is_up(cluster))).await
+    wait_for_status(client, |status| status.cluster.filter(|cluster| cluster.id == id && is_up(cluster))).await
 }
 
 /// Polls the agent's status until `wanted` returns a value.
-pub async fn status_that<T>(client: &Client, wanted: impl Fn(Status) -> Option<T>) -> T {
+pub async fn wait_for_status<T>(client: &Client, wanted: impl Fn(Status) -> Option<T>) -> T {
     loop {
         // Errors are expected while the agent restarts.
         if let Ok(Some(status)) = client.get_if_any("/v1/status").await
@@ -107,7 +107,7 @@ pub async fn status_that<T>(client: &Client, wanted: impl Fn(Status) -> Option<T
         {
             return found;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -163,7 +163,12 @@ pub fn typed(out: &Out, given: &Typed, of: &str, name: &str, ask: &str) -> Resul
 
 /// In standalone mode, explains what `fence confirm` asserts and prompts for confirmation, because it lets packages
 /// start here. Does nothing unless this confirmation is outstanding.
-pub async fn answer_for(client: &Client, out: &Out, node: Option<&NodeName>, given: &Typed) -> Result<(), Failed> {
+pub async fn confirm_old_cluster_off(
+    client: &Client,
+    out: &Out,
+    node: Option<&NodeName>,
+    given: &Typed,
+) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
     let Some(cluster) = &status.cluster else { return Ok(()) };
     let Some(claims) = cluster.standalone.as_ref().and_then(|standalone| claims(standalone, node)) else {
@@ -199,23 +204,23 @@ fn claims(standalone: &Standalone, node: Option<&NodeName>) -> Option<[String; 2
             (claim, "an unlisted node")
         }
     };
-    let false_then = format!(
+    let risk = format!(
         "If this is wrong, {who} may run the same packages as this node (split-brain): two nodes would write to the \
          same data, and pkgctl cannot prevent it."
     );
-    Some([claim, false_then])
+    Some([claim, risk])
 }
 
 /// Describes the effect of a `fence confirm` on waiting packages.
-pub async fn what_follows(client: &Client) -> String {
+pub async fn confirmation_effect(client: &Client) -> String {
     match client.after_change().get::<Status>("/v1/status").await {
-        Ok(status) => follows(status.cluster.and_then(|cluster| cluster.standalone).as_ref()),
+        Ok(status) => effect_text(status.cluster.and_then(|cluster| cluster.standalone).as_ref()),
         Err(_) => "`pkgctl status` shows what packages wait for".to_owned(),
     }
 }
 
 /// Packages keep waiting until every outstanding confirmation has been given.
-fn follows(standalone: Option<&Standalone>) -> String {
+fn effect_text(standalone: Option<&Standalone>) -> String {
     match standalone.and_then(Standalone::wait) {
         Some(wait) => format!("no package starts yet: {wait}"),
         None => "packages that were waiting for this confirmation will now start".to_owned(),
@@ -223,19 +228,19 @@ fn follows(standalone: Option<&Standalone>) -> String {
 }
 
 /// The remedy when a confirmation fails for lack of quorum.
-const ALONE_FIRST: &str = "if quorum cannot be restored in time, first run `pkgctl raft force-standalone` on a surviving node, then repeat \
+const STANDALONE_HINT: &str = "if quorum cannot be restored in time, first run `pkgctl raft force-standalone` on a surviving node, then repeat \
      this command there (docs/guides/standalone.md)";
 
-/// Adds [`ALONE_FIRST`] to a failure that was caused by a missing leader.
-pub fn not_taken(failed: Failed) -> Failed {
-    if failed.is_any_of(&[UNAVAILABLE]) { failed.and(ALONE_FIRST) } else { failed }
+/// Adds [`STANDALONE_HINT`] to a failure that was caused by a missing leader.
+pub fn with_standalone_hint(failed: Failed) -> Failed {
+    if failed.is_any_of(&[UNAVAILABLE]) { failed.and(STANDALONE_HINT) } else { failed }
 }
 
 /// The error of `raft whole` outside standalone mode.
 fn nothing_to_declare(has_leader: bool) -> String {
     let nothing = "this cluster was not forced standalone, or has already been declared whole: there is nothing to declare, \
          and nothing was changed";
-    if has_leader { nothing.to_owned() } else { format!("{nothing}. The cluster has no leader: {ALONE_FIRST}") }
+    if has_leader { nothing.to_owned() } else { format!("{nothing}. The cluster has no leader: {STANDALONE_HINT}") }
 }
 
 /// `pkgctl raft whole`.
@@ -285,11 +290,11 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_lets_packages_start_is_claimed_in_full_and_one_that_was_given_asks_for_nothing() {
+    fn only_outstanding_confirmations_are_explained() {
         let mut standalone = standalone();
-        let [claim, false_then] = claims(&standalone, Some(&name("n2"))).unwrap();
+        let [claim, risk] = claims(&standalone, Some(&name("n2"))).unwrap();
         assert!(claim.contains("n2 (10.0.0.9:7420)") && claim.contains("will stay off"), "{claim}");
-        assert!(false_then.contains("n2 may run") && false_then.contains("two nodes"), "{false_then}");
+        assert!(risk.contains("n2 may run") && risk.contains("two nodes"), "{risk}");
         let [claim, _] = claims(&standalone, None).unwrap();
         assert!(claim.contains("apart from n2, n3"), "{claim}");
         assert_eq!(claims(&standalone, Some(&name("n3"))), None, "it was said before");
@@ -299,27 +304,30 @@ mod tests {
     }
 
     #[test]
-    fn packages_are_said_to_start_with_the_last_word_that_they_wait_for() {
+    fn package_starts_are_announced_only_after_the_last_confirmation() {
         let mut standalone = standalone();
         let word = Confirmation { at: WallMillis(6), how: "root".to_owned() };
-        let then = follows(Some(&standalone));
+        let then = effect_text(Some(&standalone));
         assert!(
             then.starts_with("no package starts yet") && then.contains("on n2") && then.contains("--unlisted"),
             "{then}"
         );
         standalone.unlisted = Some(word.clone());
-        assert!(follows(Some(&standalone)).starts_with("no package starts yet"));
+        assert!(effect_text(Some(&standalone)).starts_with("no package starts yet"));
         standalone.formers.get_mut(&NodeId(2)).unwrap().off = Some(word);
-        assert_eq!(follows(Some(&standalone)), "packages that were waiting for this confirmation will now start");
-        assert_eq!(follows(None), "packages that were waiting for this confirmation will now start");
+        assert_eq!(effect_text(Some(&standalone)), "packages that were waiting for this confirmation will now start");
+        assert_eq!(effect_text(None), "packages that were waiting for this confirmation will now start");
     }
 
     #[test]
-    fn a_word_that_meets_no_majority_is_told_what_comes_first() {
-        let lost = not_taken(Failed::unreachable("no leader".to_owned()).with_code(Some(UNAVAILABLE.to_owned())));
+    fn a_confirmation_without_quorum_suggests_force_standalone() {
+        let lost =
+            with_standalone_hint(Failed::unreachable("no leader".to_owned()).with_code(Some(UNAVAILABLE.to_owned())));
         assert!(lost.message.starts_with("no leader; ") && lost.message.contains("force-standalone"), "{lost:?}");
         assert_eq!(lost.number(), 3);
-        let refused = not_taken(Failed::rejected("no such node".to_owned()).with_code(Some("no_such_node".to_owned())));
+        let refused = with_standalone_hint(
+            Failed::rejected("no such node".to_owned()).with_code(Some("no_such_node".to_owned())),
+        );
         assert_eq!(refused.message, "no such node");
         assert!(nothing_to_declare(true).contains("nothing to declare"));
         assert!(!nothing_to_declare(true).contains("force-standalone"));
@@ -327,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_very_name_is_taken_for_a_word() {
+    fn a_confirmation_requires_the_exact_name() {
         let out = Out::new(true);
         let given = |given: Option<&str>| Typed { name: given.map(str::to_owned) };
         let ask = |words: &Typed| typed(&out, words, NODE, "n2", "To say so");

@@ -26,9 +26,9 @@ pub struct TuneArgs {
 }
 
 /// Added to the measurement's duration for the response timeout.
-const ANSWERS_LATE: Duration = Duration::from_secs(20);
+const RESPONSE_MARGIN: Duration = Duration::from_secs(20);
 /// How long the nodes may take to adopt the new lease duration.
-const TAKEN_UP_WITHIN: Duration = Duration::from_secs(60);
+const ADOPTED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Measures the nodes, prints the results and, with `--apply`, changes the profile.
 pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Failed> {
@@ -39,7 +39,7 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     };
     out.progress(&format!("(measuring on every member for {} s)", verb.seconds));
     let request = TuneRequest { seconds: verb.seconds };
-    let within = Duration::from_secs(verb.seconds) + ANSWERS_LATE;
+    let within = Duration::from_secs(verb.seconds) + RESPONSE_MARGIN;
     let nodes: Vec<MeasuredNode> = client.call_within(within, "POST", "/v1/tune", &request).await?;
     let measured: Vec<_> = nodes.iter().map(|one| (one.node.clone(), one.measured.clone())).collect();
     let cluster = client.get::<Status>("/v1/status").await?.cluster;
@@ -75,8 +75,8 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
         out.progress(&format!("(applying the longer lease although {against})"));
     }
     let changed: Changed = client.call("PUT", "/v1/cluster/profile", &ProfileRequest { profile }).await?;
-    let taken_up = timeout(TAKEN_UP_WITHIN, until_taken_up(client, out, profile)).await;
-    taken_up.map_err(|_| {
+    let adopted = timeout(ADOPTED_WITHIN, until_adopted(client, out, profile)).await;
+    adopted.map_err(|_| {
         Failed::waiting(
             "some nodes do not use the new lease duration yet; each will apply it as soon as it can".to_owned(),
         )
@@ -87,13 +87,13 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
         profile.word(),
         profile.ttl()
     ));
-    without_watchdog(client, out).await?;
+    report_unusable_watchdogs(client, out).await?;
     out.value(&serde_json::json!({"nodes": nodes, "profiles": advice, "best": best, "applied": profile, "index": changed.index}));
     Ok(())
 }
 
 /// Reports unusable watchdogs. An explicitly configured timeout may be too short for a longer lease.
-async fn without_watchdog(client: &Client, out: &Out) -> Result<(), Failed> {
+async fn report_unusable_watchdogs(client: &Client, out: &Out) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
     for node in status.cluster.into_iter().flat_map(|cluster| cluster.nodes) {
         if let Some(watchdog @ Watchdog::Unusable { .. }) = node.watchdog {
@@ -128,7 +128,7 @@ fn show(out: &Out, nodes: &[MeasuredNode], advice: &[ProfileAdvice]) {
 }
 
 /// Waits until every member with a session uses the profile's lease duration.
-async fn until_taken_up(client: &Client, out: &Out, profile: Profile) -> Result<(), Failed> {
+async fn until_adopted(client: &Client, out: &Out, profile: Profile) -> Result<(), Failed> {
     let (client, mut shown) = (client.after_change(), String::new());
     loop {
         let status: Status = client.get("/v1/status").await?;

@@ -54,7 +54,7 @@ const REQUESTS_MAX: usize = 64;
 /// Carries the one-time token to `POST /session`, and the secret with every API request.
 const SECRET: HeaderName = HeaderName::from_static("x-pkgctl-secret");
 /// The response headers that are forwarded to the browser.
-const PASSED_BACK: [HeaderName; 3] = [CONTENT_TYPE, DATE, ETAG];
+const FORWARDED_HEADERS: [HeaderName; 3] = [CONTENT_TYPE, DATE, ETAG];
 
 /// A request for the agent, and the channel for its response.
 type PendingRequest = (Call, oneshot::Sender<Result<HttpResponse, Failed>>);
@@ -74,10 +74,10 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
     // Check that the agent responds before opening a browser.
     client.get::<serde_json::Value>("/v1/overview").await?;
     let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, verb.port));
-    let taken =
+    let listen_error =
         |e: std::io::Error| Failed::usage(format!("cannot listen on {wanted}: {e}; choose another port with --port"));
-    let listener = TcpListener::bind(wanted).await.map_err(taken)?;
-    let address = listener.local_addr().map_err(taken)?;
+    let listener = TcpListener::bind(wanted).await.map_err(listen_error)?;
+    let address = listener.local_addr().map_err(listen_error)?;
     let (token, secret) = (secret(), secret());
     let url = format!("http://{address}/?token={token}");
     out.say(&url);
@@ -94,12 +94,12 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
          Press Ctrl-C to stop)"
     ));
     let opened = Arc::default();
-    let (requests, mut asked) = mpsc::channel::<PendingRequest>(REQUESTS_MAX);
+    let (requests, mut queued) = mpsc::channel::<PendingRequest>(REQUESTS_MAX);
     let backend = Backend { requests, address, token: token.into(), opened, secret: secret.into() };
     let pages: Router<Backend> = page_routes();
     let router =
-        pages.fallback(pass_on).layer(middleware::from_fn_with_state(backend.clone(), admit)).with_state(backend);
-    let (client, mut under_way) = (client.quiet(), FuturesUnordered::new());
+        pages.fallback(forward).layer(middleware::from_fn_with_state(backend.clone(), admit)).with_state(backend);
+    let (client, mut in_flight) = (client.quiet(), FuturesUnordered::new());
     let (input, output) = (std::io::stdin(), std::io::stdout());
     let gone = abandoned(input.as_fd(), output.as_fd());
     tokio::pin!(gone);
@@ -107,14 +107,14 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
         tokio::select! {
             () = &mut gone => return Ok(()),
             accepted = listener.accept() => {
-                let (stream, from) = accepted.map_err(taken)?;
+                let (stream, from) = accepted.map_err(listen_error)?;
                 tokio::spawn(serve_stream(router.clone(), stream, Caller::Plain { from }));
             }
-            Some((call, answer)) = asked.recv() => {
+            Some((call, answer)) = queued.recv() => {
                 let client = &client;
-                under_way.push(async move { drop(answer.send(client.send(call).await)) });
+                in_flight.push(async move { drop(answer.send(client.send(call).await)) });
             }
-            Some(()) = under_way.next() => {}
+            Some(()) = in_flight.next() => {}
         }
     }
 }
@@ -180,7 +180,7 @@ fn refused(status: StatusCode, why: &str) -> Response {
 }
 
 /// Forwards a request to the agent and returns the response.
-async fn pass_on(State(backend): State<Backend>, request: Request) -> Response {
+async fn forward(State(backend): State<Backend>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let path = head.uri.path_and_query().map_or_else(String::new, ToString::to_string);
     if !path.starts_with("/v1/") {
@@ -200,7 +200,7 @@ async fn pass_on(State(backend): State<Backend>, request: Request) -> Response {
         Ok(answer) => {
             let status = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY);
             let next = HeaderName::from_static(NEXT_OFFSET);
-            let kept = PASSED_BACK.into_iter().chain([next]);
+            let kept = FORWARDED_HEADERS.into_iter().chain([next]);
             let headers: HeaderMap =
                 kept.filter_map(|name| Some((name.clone(), answer.headers.get(&name)?.clone()))).collect();
             (status, headers, answer.body).into_response()

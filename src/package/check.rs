@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_reads_back_as_it_was_given_and_needs_one_line() {
+    fn one_line_checks_round_trip() {
         for check in [
             "{ tcp = \"127.0.0.1:5432\" }",
             "{ tcp = \"[fd00::7]:80\", every = \"1s\", timeout = \"500ms\", failures = 1 }",
@@ -305,13 +305,13 @@ mod tests {
     }
 
     #[test]
-    fn what_means_the_same_is_the_same() {
+    fn equivalent_spellings_give_equal_checks() {
         assert_eq!(read("{ tcp = \"localhost:80\" }"), read("{ tcp = \"127.0.0.1:80\" }"));
         assert_eq!(read("{ http = \"http://127.0.0.1\" }"), read("{ http = \"http://127.0.0.1:80/\" }"));
     }
 
     #[test]
-    fn a_bad_check_is_told_with_the_right_one() {
+    fn an_invalid_check_is_reported_with_a_remedy() {
         for (check, words) in [
             ("\"tcp\"", "must be a table"),
             ("{ every = \"1s\" }", "has no method"),

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn every_other_package_is_told() {
+    fn every_conflicting_package_is_reported() {
         let taken = [package("b", &["fd00::1/64"]), package("c", &["fd00:0::1/64"])];
         let others: Vec<_> = conflicts(&package("a", &["fd00::1/64"]), &taken).into_iter().map(|c| c.other).collect();
         assert_eq!(others.iter().map(PackageName::as_str).collect::<Vec<_>>(), ["b", "c"]);

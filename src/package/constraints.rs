@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn wishes_read_back_as_they_were_written() {
+    fn constraints_round_trip() {
         for keys in [
             "",
             "placement = \"fewest\"\npriority = -1000",
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_wish_is_told_with_the_right_one() {
+    fn an_invalid_constraint_is_reported_with_a_remedy() {
         for (keys, words) in [
             ("placement = \"spread\"", "\"fewest\""),
             ("failback = \"always\"", "\"automatic\""),
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn hours_may_pass_midnight() {
+    fn a_failback_window_may_span_midnight() {
         let open = |text: &str, minutes: [u16; 4]| minutes.map(|m| text.parse::<Failback>().unwrap().is_open(m));
         assert_eq!(open("02:00-04:00", [119, 120, 239, 240]), [false, true, true, false]);
         assert_eq!(open("22:00-02:00", [0, 120, 1319, 1320]), [true, false, false, true]);

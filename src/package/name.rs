@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rule_tells_the_limit_that_holds() {
+    fn the_rule_states_the_actual_length_limit() {
         assert!(BadName::RULE.contains(&format!("1 to {NAME_MAX_BYTES} characters")));
     }
 }

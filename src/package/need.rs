@@ -161,11 +161,11 @@ pub fn needs(package: &Package) -> Vec<Need> {
             things.extend(request.needs().into_iter().map(|thing| ("check", thing)));
         }
         for (key, mut thing) in things {
-            let is_brought = match &mut thing {
+            let is_provided = match &mut thing {
                 Thing::Executable(path) | Thing::Script(path) | Thing::Directory(path) => is_mounted(path),
                 Thing::Secret(path) | Thing::Certificates(path) | Thing::Path(path) => is_mounted(path),
                 Thing::Device(device) => {
-                    package.resources[..at].iter().any(|earlier| brings(earlier.kind.hold(), device))
+                    package.resources[..at].iter().any(|earlier| activates(earlier.kind.hold(), device))
                         || uuid::search(&package.resources, resource).is_some()
                 }
                 Thing::Agent { is_complete, .. } => {
@@ -182,7 +182,7 @@ pub fn needs(package: &Package) -> Vec<Need> {
                 | Thing::Unit(_)
                 | Thing::VolumeGroup(_) => false,
             };
-            if !is_brought {
+            if !is_provided {
                 found.push(Need { resource: resource.name.clone(), key, thing });
             }
         }
@@ -199,7 +199,7 @@ fn mount(hold: Hold<'_>) -> Option<&str> {
 }
 
 /// Whether `device` exists only while this resource is active.
-fn brings(hold: Hold<'_>, device: &str) -> bool {
+fn activates(hold: Hold<'_>, device: &str) -> bool {
     matches!(hold, Hold::Volumes(group) if super::kind::Spec::provides(group, device))
         || matches!(hold, Hold::Replica(super::kind::Replicated::Drbd(drbd)) if drbd.device() == device)
 }
@@ -210,7 +210,7 @@ mod tests {
     use crate::package::parse;
 
     #[test]
-    fn what_the_package_brings_along_itself_is_not_asked_for() {
+    fn files_and_devices_that_the_package_provides_are_not_required() {
         let text = r#"
 name = "db"
 nodes = ["n1"]

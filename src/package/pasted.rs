@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_pasted_outside_of_strings_is_plain_again() {
+    fn pasted_characters_outside_strings_are_normalized() {
         for (pasted, clean) in [
             ("name\u{a0}=\u{a0}\"n\"", "name = \"n\""),
             ("\u{200b}name = “n”", "name = \"n\""),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_in_a_string_or_a_comment_stays() {
+    fn strings_and_comments_are_unchanged() {
         for kept in [
             "a = \"x “y”\u{a0}z\\\" “\" # “it”\u{a0}",
             "a = 'x\\' # ’",
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_is_freed_from_what_is_around_and_in_it() {
+    fn a_pasted_token_is_cleaned_up() {
         for pasted in
             ["`pkgctl1_a-b--c`", " “pkgctl1_a–b—c”\n", "pkgctl1_a\u{2011}b\u{ad}-\n  -c", "\u{feff}<pkgctl1_a−b--c>"]
         {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn an_argument_that_no_program_understands_is_pointed_at() {
+    fn typographic_characters_in_arguments_are_detected() {
         assert!(odd("daemon\u{a0}off;").is_some_and(|what| what.contains("space")));
         assert!(odd("–f").is_some_and(|what| what.contains("dash")));
         assert!(odd("“a”").is_some_and(|what| what.contains("quote")));

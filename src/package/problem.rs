@@ -109,7 +109,7 @@ testpkg1.toml:4:1: an ip resource has no key 'adress'
     }
 
     #[test]
-    fn what_is_not_listed_is_counted() {
+    fn unlisted_problems_are_counted() {
         let problems = Problems { file: "p".into(), problems: vec![problem(1), problem(2)], unlisted: 7 };
         assert!(problems.to_string().ends_with("9 problems in p, 7 of them not listed"));
     }

@@ -178,7 +178,7 @@ stop_timeout = "1500ms"
     }
 
     #[test]
-    fn only_what_a_running_resource_cannot_take_up_needs_a_restart() {
+    fn live_settings_change_without_a_restart() {
         let mut new = package();
         new.nodes.pop();
         new.resources[1].stop_timeout = super::super::Millis(7000);

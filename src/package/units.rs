@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_reads_back() {
+    fn displayed_durations_round_trip() {
         for ms in [0, 1, 999, 1000, 1001, 1010, 1500, 61_001, 90_000, u64::from(u32::MAX)] {
             assert_eq!(Millis(ms).to_string().parse(), Ok(Millis(ms)));
         }

@@ -142,12 +142,12 @@ fn hex(sum: Context) -> String {
 pub struct Backup {
     pub head: Head,
     /// Sorted by key.
-    pub items: Vec<(Key, Filed)>,
+    pub items: Vec<(Key, SavedValue)>,
 }
 
 /// A key's entry in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Filed {
+pub struct SavedValue {
     pub value: Value,
     /// The log entry that wrote the value in the source cluster.
     pub revision: LogIndex,
@@ -212,7 +212,7 @@ fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_b
     let range = head.range()?;
     sum.update(&first);
     let mut bytes = 0;
-    let mut items: Vec<(Key, Filed)> = Vec::new();
+    let mut items: Vec<(Key, SavedValue)> = Vec::new();
     while let Some((at, line)) = next()? {
         let bad = |why: String| format!("line {at}: {why}");
         if let Ok(end) = serde_json::from_slice::<End>(&line) {
@@ -222,14 +222,14 @@ fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_b
                 Some(_) => Err(bad("unexpected data after the backup's trailer".to_owned())),
             };
         }
-        let (key, filed) = item(&line).map_err(bad)?;
+        let (key, in_file) = item(&line).map_err(bad)?;
         if !range.contains(&key) {
             return Err(bad(format!("'{key}' is not below '{}', the directory in the header", head.dir)));
         }
         if items.last().is_some_and(|(before, _)| *before >= key) {
             return Err(bad(format!("'{key}' is out of order or duplicated")));
         }
-        bytes += (key.as_str().len() + filed.value.bytes().len()) as u64 + ITEM_COST_BYTES;
+        bytes += (key.as_str().len() + in_file.value.bytes().len()) as u64 + ITEM_COST_BYTES;
         if bytes > tree_max_bytes {
             let most = in_units(tree_max_bytes as usize);
             return Err(bad(format!(
@@ -237,7 +237,7 @@ fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_b
             )));
         }
         sum.update(&line);
-        items.push((key, filed));
+        items.push((key, in_file));
     }
     Err(format!("the file is truncated: it ends after {} of {} keys, without a trailer", items.len(), head.keys))
 }
@@ -256,7 +256,7 @@ impl Head {
     }
 }
 
-fn item(line: &[u8]) -> Result<(Key, Filed), String> {
+fn item(line: &[u8]) -> Result<(Key, SavedValue), String> {
     let item: KvItem = serde_json::from_slice(line).map_err(|e| match e.is_eof() {
         true => "the file is truncated here; save or copy the backup again".to_owned(),
         false => format!("invalid key record: {e}"),
@@ -266,10 +266,10 @@ fn item(line: &[u8]) -> Result<(Key, Filed), String> {
     if length > VALUE_MAX_BYTES {
         return Err(format!("the value of '{}' has {length} bytes; the limit is {VALUE_MAX_BYTES}", item.key));
     }
-    Ok((item.key, Filed { value, revision: item.revision }))
+    Ok((item.key, SavedValue { value, revision: item.revision }))
 }
 
-fn finish(head: &Head, items: &[(Key, Filed)], end: &End, sum: &str) -> Result<(), String> {
+fn finish(head: &Head, items: &[(Key, SavedValue)], end: &End, sum: &str) -> Result<(), String> {
     let keys = items.len() as u64;
     if keys != end.keys || keys != head.keys {
         return Err(format!(
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_saved_comes_back() {
+    fn a_backup_round_trips() {
         let keys: [(&str, &[u8]); 3] = [("a/b", b"1"), ("a/c d", b"\xff\n"), ("a/\u{e9}", b"")];
         let backup = read(&*saved(&keys, "a/")).unwrap();
         let came: Vec<(&str, &[u8])> = backup.items.iter().map(|(k, v)| (k.as_str(), v.value.bytes())).collect();
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_text_goes_through_on_its_way_changes_nothing() {
+    fn a_backup_survives_changed_line_endings_and_encodings() {
         let keys: [(&str, &[u8]); 3] = [("a", "é😀\r\n\u{1a}".as_bytes()), ("b/ü", b"\xff"), ("c", b"")];
         let file = saved(&keys, "");
         let whole = read(&*file).unwrap();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_an_earlier_version_has_its_characters_as_they_are() {
+    fn an_older_backup_with_unescaped_utf8_is_readable() {
         let lines = [
             r#"{"format":"pkgctl-kv","version":1,"cluster":"0000000000000007","dir":"","revision":9,"keys":1}"#,
             r#"{"key":"a","value":"Noë","created":1,"revision":2}"#,
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_line() {
+    fn errors_include_the_line_number() {
         let order = saved(&[("b", b"1"), ("a", b"2")], "");
         assert!(read(&*order).unwrap_err().starts_with("line 3: 'a' is out of order"));
         let outside = saved(&[("b", b"1")], "a/");
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_an_end_is_read_no_further_than_a_line_and_a_tree_may_be_long() {
+    fn endless_input_stops_at_the_line_and_store_limits() {
         let zero = BufReader::new(std::fs::File::open("/dev/zero").unwrap());
         let said = read(zero).unwrap_err();
         assert!(

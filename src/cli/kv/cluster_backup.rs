@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 use serde_json::json;
 
-use super::load::{Plan, carry};
+use super::load::{Plan, apply_plan};
 use super::save::{Saved, into_file, next_value, open, protect_contents};
 use super::{Client, Failed, Out, backup};
 use crate::api::types::backup::{BackupStart, RestoreRequest, Restored};
@@ -119,7 +119,7 @@ pub async fn restore(client: &Client, out: &Out, verb: &ClusterRestore) -> Resul
         restored.different.extend(different_keys());
     }
     if !verb.dry_run && new_keys > 0 {
-        carry(client, out, keys).await?;
+        apply_plan(client, out, keys).await?;
     }
     report(out, restored, new_keys, verb.dry_run);
     Ok(())

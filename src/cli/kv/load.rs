@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal, Write};
 
-use super::backup::{self, Backup, Filed};
+use super::backup::{self, Backup, SavedValue};
 use super::save::Saved;
 use super::verbs::Load;
 use super::write::carry_out;
@@ -24,21 +24,21 @@ const BATCH_KEYS: usize = TXN_STEPS_MAX / 2;
 /// Progress is printed after this many transactions.
 const PROGRESS_EVERY: usize = 16;
 
-/// One change, which applies only if the key still has the revision `was`.
+/// One change, which applies only if the key still has the revision `expected_revision`.
 struct Step {
     key: Key,
-    was: LogIndex,
+    expected_revision: LogIndex,
     value: Option<Value>,
     /// The key's revision in the file.
-    filed: Option<LogIndex>,
+    in_file: Option<LogIndex>,
 }
 
 impl Step {
     /// The key with its revisions in the file and now.
     fn shown(&self) -> String {
-        let now = (self.was != LogIndex(0)).then(|| format!("{} now", self.was));
-        let filed = self.filed.map(|revision| format!("{revision} in the file"));
-        let revisions: Vec<String> = filed.into_iter().chain(now).collect();
+        let now = (self.expected_revision != LogIndex(0)).then(|| format!("{} now", self.expected_revision));
+        let in_file = self.in_file.map(|revision| format!("{revision} in the file"));
+        let revisions: Vec<String> = in_file.into_iter().chain(now).collect();
         format!("{} (revision {})", self.key, revisions.join(", "))
     }
 }
@@ -78,8 +78,8 @@ pub async fn load(client: &Client, out: &Out, verb: &Load) -> Result<(), Failed>
     let range = match &verb.below {
         Some(dir) => {
             let below = directory(Some(dir))?;
-            some_of(&backup, &below, dir).map_err(bad)?;
-            inner(saved, below)
+            require_keys_below(&backup, &below, dir).map_err(bad)?;
+            narrower(saved, below)
         }
         None => saved,
     };
@@ -94,24 +94,24 @@ pub async fn load(client: &Client, out: &Out, verb: &Load) -> Result<(), Failed>
     show(out, &plan);
     let counts = (plan.new.len(), plan.changed.len(), plan.deleted.len());
     let (same, older) = (plan.same, plan.older);
-    let told = |revision: Option<LogIndex>| {
+    let print_json = |revision: Option<LogIndex>| {
         let (new, changed, deleted) = counts;
         out.value(&serde_json::json!({"new": new, "changed": changed, "deleted": deleted, "same": same, "older": older, "revision": revision}));
     };
     if verb.check || counts == (0, 0, 0) {
         out.say(if verb.check { "the file is valid; nothing was changed" } else { "no changes are needed" });
-        told(None);
+        print_json(None);
         return Ok(());
     }
     if counts.1 + counts.2 > 0 && !verb.yes {
-        agreed(out)?;
+        confirm(out)?;
     }
-    told(Some(carry(client, out, plan).await?));
+    print_json(Some(apply_plan(client, out, plan).await?));
     Ok(())
 }
 
 /// The narrower of two nested directories. `--replace` must not treat keys outside the saved directory as deleted.
-fn inner(saved: Range, below: Range) -> Range {
+fn narrower(saved: Range, below: Range) -> Range {
     match &saved {
         Range::Below(dir) if below.contains(dir) => saved,
         _ => below,
@@ -119,7 +119,7 @@ fn inner(saved: Range, below: Range) -> Range {
 }
 
 /// Refuses a `--below` directory that has no keys in the file: nothing would be loaded, and `--replace` would empty it.
-fn some_of(backup: &Backup, range: &Range, dir: &str) -> Result<(), String> {
+fn require_keys_below(backup: &Backup, range: &Range, dir: &str) -> Result<(), String> {
     if backup.items.iter().any(|(key, _)| range.contains(key)) {
         return Ok(());
     }
@@ -142,27 +142,31 @@ async fn plan(
     let mut plan = Plan { older, ..Plan::default() };
     let mut now = Saved::ask(client, range, "consistent").await?;
     while let Some(item) = now.next().await? {
-        let (key, was) = (item.key, item.revision);
+        let (key, expected_revision) = (item.key, item.revision);
         match wanted.remove(&key) {
-            Some(Filed { value, .. }) if item.value.is_some_and(|is| is.0 == value) => plan.same += 1,
-            Some(Filed { value, revision }) => {
-                plan.changed.push(Step { key, was, value: Some(value), filed: Some(revision) });
+            Some(SavedValue { value, .. }) if item.value.is_some_and(|is| is.0 == value) => plan.same += 1,
+            Some(SavedValue { value, revision }) => {
+                plan.changed.push(Step { key, expected_revision, value: Some(value), in_file: Some(revision) });
             }
-            None if replace => plan.deleted.push(Step { key, was, value: None, filed: None }),
+            None if replace => plan.deleted.push(Step { key, expected_revision, value: None, in_file: None }),
             None => {}
         }
     }
-    let new =
-        |(key, Filed { value, revision })| Step { key, was: LogIndex(0), value: Some(value), filed: Some(revision) };
+    let new = |(key, SavedValue { value, revision })| Step {
+        key,
+        expected_revision: LogIndex(0),
+        value: Some(value),
+        in_file: Some(revision),
+    };
     plan.new = wanted.into_iter().map(new).collect();
     Ok(plan)
 }
 
 /// The keys to load, and the number that `newer_than` excludes.
-fn wanted(backup: Backup, range: &Range, newer_than: Option<LogIndex>) -> (BTreeMap<Key, Filed>, usize) {
+fn wanted(backup: Backup, range: &Range, newer_than: Option<LogIndex>) -> (BTreeMap<Key, SavedValue>, usize) {
     let within = backup.items.into_iter().filter(|(key, _)| range.contains(key));
     let (wanted, older): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        within.partition(|(_, filed)| newer_than.is_none_or(|after| filed.revision > after));
+        within.partition(|(_, in_file)| newer_than.is_none_or(|after| in_file.revision > after));
     (wanted, older.len())
 }
 
@@ -180,7 +184,7 @@ fn show(out: &Out, plan: &Plan) {
     out.say(&format!("{new} new, {changed} overwritten, {deleted} deleted, {} unchanged{older}", plan.same));
 }
 
-fn agreed(out: &Out) -> Result<(), Failed> {
+fn confirm(out: &Out) -> Result<(), Failed> {
     let asked = std::io::stdin().is_terminal() && !out.is_json();
     if !asked {
         return Err(Failed::usage(
@@ -198,7 +202,7 @@ fn agreed(out: &Out) -> Result<(), Failed> {
 }
 
 /// Applies the plan in batches, and returns the last transaction's revision.
-pub(super) async fn carry(client: &Client, out: &Out, plan: Plan) -> Result<LogIndex, Failed> {
+pub(super) async fn apply_plan(client: &Client, out: &Out, plan: Plan) -> Result<LogIndex, Failed> {
     let steps: Vec<Step> = plan.deleted.into_iter().chain(plan.changed).chain(plan.new).collect();
     let (all, mut done, mut revision) = (steps.len(), 0, LogIndex(0));
     for (at, batch) in batches(steps).into_iter().enumerate() {
@@ -223,7 +227,7 @@ pub(super) async fn carry(client: &Client, out: &Out, plan: Plan) -> Result<LogI
 fn batches(steps: Vec<Step>) -> Vec<Txn> {
     let mut batches: Vec<Txn> = Vec::new();
     let mut bytes = 0;
-    for Step { key, was, value, filed: _ } in steps {
+    for Step { key, expected_revision, value, in_file: _ } in steps {
         let size = key.as_str().len() + value.as_ref().map_or(0, |value| value.bytes().len());
         let fits = batches.last().is_some_and(|txn| txn.then.len() < BATCH_KEYS && bytes + size <= TXN_MAX_BYTES);
         if !fits {
@@ -232,7 +236,7 @@ fn batches(steps: Vec<Step>) -> Vec<Txn> {
         }
         bytes += size;
         if let Some(txn) = batches.last_mut() {
-            txn.when.push(Condition { key: key.clone(), test: Test::Revision(Compare::Equal, was) });
+            txn.when.push(Condition { key: key.clone(), test: Test::Revision(Compare::Equal, expected_revision) });
             txn.then.push(match value {
                 Some(value) => Change::Put { key, value },
                 None => Change::Delete { key },
@@ -250,13 +254,13 @@ mod tests {
     use crate::engine::kv::{Tree, VALUE_MAX_BYTES};
 
     #[test]
-    fn only_what_was_written_after_the_revision_is_wanted() {
+    fn newer_than_selects_only_later_revisions() {
         let backup = || {
-            let filed = |revision| Filed { value: b"1".as_slice().into(), revision: LogIndex(revision) };
+            let in_file = |revision| SavedValue { value: b"1".as_slice().into(), revision: LogIndex(revision) };
             let items = [("a/alone", 1001), ("a/begun", 1000), ("a/old", 7), ("b/alone", 1002)];
             Backup {
                 head: Head::new(ClusterId(7), String::new(), LogIndex(1002), 4),
-                items: items.map(|(key, revision)| (Key::new(key).unwrap(), filed(revision))).to_vec(),
+                items: items.map(|(key, revision)| (Key::new(key).unwrap(), in_file(revision))).to_vec(),
             }
         };
         let names = |range: &Range, after| {
@@ -271,9 +275,10 @@ mod tests {
 
     #[test]
     fn a_key_is_shown_with_its_revisions_in_the_file_and_now() {
-        let step = |was, filed: Option<u64>| {
+        let step = |expected_revision, in_file: Option<u64>| {
             let key = Key::new("a").unwrap();
-            Step { key, was: LogIndex(was), value: None, filed: filed.map(LogIndex) }.shown()
+            Step { key, expected_revision: LogIndex(expected_revision), value: None, in_file: in_file.map(LogIndex) }
+                .shown()
         };
         assert_eq!(step(812, Some(7)), "a (revision 7 in the file, 812 now)");
         assert_eq!(step(0, Some(7)), "a (revision 7 in the file)");
@@ -281,12 +286,12 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_nothing_of_the_file_is_in_is_refused() {
+    fn a_directory_without_keys_in_the_backup_is_refused() {
         let head = Head::new(ClusterId(7), "app/".to_owned(), LogIndex(9), 1);
-        let filed = Filed { value: b"x".as_slice().into(), revision: LogIndex(9) };
-        let items = vec![(Key::new("app/url").unwrap(), filed)];
+        let in_file = SavedValue { value: b"x".as_slice().into(), revision: LogIndex(9) };
+        let items = vec![(Key::new("app/url").unwrap(), in_file)];
         let backup = Backup { head, items };
-        let below = |dir: &str| some_of(&backup, &directory(Some(dir)).unwrap(), dir);
+        let below = |dir: &str| require_keys_below(&backup, &directory(Some(dir)).unwrap(), dir);
         assert_eq!(below("app"), Ok(()));
         for dir in ["ap", "url", "app/url"] {
             let why = below(dir).unwrap_err();
@@ -295,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_outside_of_what_was_saved_is_looked_at() {
+    fn the_range_never_exceeds_the_saved_directory() {
         let below = |dir: &str| directory(Some(dir)).unwrap();
         for (saved, asked, looked_at) in [
             ("app/b", "app", "app/b"),
@@ -305,17 +310,17 @@ mod tests {
             ("/", "app", "app"),
             ("/", "/", "/"),
         ] {
-            assert_eq!(inner(below(saved), below(asked)), below(looked_at), "{saved} {asked}");
+            assert_eq!(narrower(below(saved), below(asked)), below(looked_at), "{saved} {asked}");
         }
     }
 
     #[test]
-    fn every_batch_is_one_that_the_tree_takes_and_none_is_lost() {
+    fn batches_respect_the_limits_and_cover_every_key() {
         let step = |n: usize| Step {
             key: Key::new(&format!("k{n:04}")).unwrap(),
-            was: LogIndex(0),
+            expected_revision: LogIndex(0),
             value: Some("x".repeat(if n.is_multiple_of(50) { VALUE_MAX_BYTES } else { n % 700 }).as_bytes().into()),
-            filed: Some(LogIndex(7)),
+            in_file: Some(LogIndex(7)),
         };
         let mut tree = Tree::default();
         let batches = batches((0..1000).map(step).collect());

@@ -4,22 +4,22 @@
 //! - `read`: get, list. `write`: set, unset, if, txn. `watch`: streams changes.
 //! - `backup`: the file format of `save` and `load`.
 //! - `cluster_backup`: `pkgctl cluster backup` and `restore`, which use the same format.
-//! - `shown`: escapes values for display.
+//! - `escape`: escapes values for display.
 
 pub mod verbs;
 
 mod backup;
 pub(super) mod cluster_backup;
+mod escape;
 mod load;
 mod read;
 pub(super) mod save;
-mod shown;
 mod watch;
 mod write;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::client::{CHANGE_TRY_WITHIN, Client, REQUEST_NAME, refused, value};
+use super::client::{CHANGE_TRY_WITHIN, Client, IDEMPOTENCY_KEY, refused, value};
 use super::exit::Failed;
 use super::print::Out;
 use crate::api::types::Failure;
@@ -51,7 +51,7 @@ fn change(method: Method, path: String, body: Option<Vec<u8>>) -> Call {
 
 /// A request with the given idempotency key.
 fn named(method: Method, path: String, body: Option<Vec<u8>>, name: RequestId) -> Call {
-    let headers = vec![(REQUEST_NAME, name.to_string())];
+    let headers = vec![(IDEMPOTENCY_KEY, name.to_string())];
     Call { headers, body, within: CHANGE_TRY_WITHIN, ..Call::new(method, path) }
 }
 
@@ -62,8 +62,8 @@ fn outcome<T: serde::de::DeserializeOwned>(answer: HttpResponse) -> Result<T, Fa
         _ => None,
     };
     let Some(failure) = failure else { return value(answer) };
-    let had = failure.found.as_ref().map(|found| format!("; {}", had(found))).unwrap_or_default();
-    let message = format!("{}{had}", failure.message);
+    let current_value = failure.found.as_ref().map(|found| format!("; {}", current_value(found))).unwrap_or_default();
+    let message = format!("{}{current_value}", failure.message);
     match failure.code.as_str() {
         "no_such_key" => Err(Failed::no_such_key(message)),
         "exists" => Err(Failed::already_set(message)),
@@ -73,12 +73,12 @@ fn outcome<T: serde::de::DeserializeOwned>(answer: HttpResponse) -> Result<T, Fa
 }
 
 /// Describes the current value of a key whose condition failed.
-fn had(found: &KvFound) -> String {
-    format!("the current value is {} (revision {})", shown::cut(found.value.0.bytes()), found.revision)
+fn current_value(found: &KvFound) -> String {
+    format!("the current value is {} (revision {})", escape::quoted(found.value.0.bytes()), found.revision)
 }
 
 /// Percent-encodes a key or directory for a URL.
-fn address(path: &str) -> String {
+fn url_encode(path: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
     utf8_percent_encode(path, RESERVED).to_string()
 }
@@ -105,7 +105,7 @@ fn meant(given: &str) -> Result<Meant, Failed> {
 /// The URL path of a directory.
 fn below(range: &Range) -> String {
     match range {
-        Range::Below(dir) => format!("{}/", address(dir.as_str())),
+        Range::Below(dir) => format!("{}/", url_encode(dir.as_str())),
         // A path cannot express an interval.
         Range::All | Range::Between { .. } => String::new(),
     }
@@ -113,7 +113,7 @@ fn below(range: &Range) -> String {
 
 /// A query string such as `?a=1&b=2`, or an empty string.
 fn query(parts: &[(&str, Option<String>)]) -> String {
-    let given = parts.iter().filter_map(|(name, value)| Some(format!("{name}={}", address(value.as_ref()?))));
+    let given = parts.iter().filter_map(|(name, value)| Some(format!("{name}={}", url_encode(value.as_ref()?))));
     let all = given.collect::<Vec<_>>().join("&");
     if all.is_empty() { all } else { format!("?{all}") }
 }
@@ -123,15 +123,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_address_cannot_hold_is_escaped() {
-        assert_eq!(address("app/a b?c#d%é"), "app/a%20b%3Fc%23d%25%C3%A9");
+    fn reserved_url_characters_are_escaped() {
+        assert_eq!(url_encode("app/a b?c#d%é"), "app/a%20b%3Fc%23d%25%C3%A9");
         let parts = [("level", Some("stale".to_owned())), ("from", None), ("to", Some("a&b".to_owned()))];
         assert_eq!(query(&parts), "?level=stale&to=a%26b");
         assert_eq!(query(&[("from", None)]), "");
     }
 
     #[test]
-    fn a_directory_is_one_with_a_slash_or_without() {
+    fn the_trailing_slash_of_a_directory_is_optional() {
         for (given, path) in [(None, ""), (Some("/"), ""), (Some("app"), "app/"), (Some("/app/"), "app/")] {
             assert_eq!(below(&directory(given).unwrap()), path, "{given:?}");
         }

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Write};
 
 use super::verbs::{Get, List};
-use super::{Client, Failed, Out, address, below, directory, outcome, query, shown};
+use super::{Client, Failed, Out, below, directory, escape, outcome, query, url_encode};
 use crate::api::types::kv::{KvItem, KvList, KvOne};
 use crate::engine::kv::Key;
 use crate::net::http::{Call, Method};
@@ -14,7 +14,8 @@ const PAGE: usize = 1000;
 /// `pkgctl kv get K`: prints the raw value. On a terminal, it adds a newline and escapes control characters.
 pub async fn get(client: &Client, out: &Out, verb: &Get) -> Result<(), Failed> {
     let level = ("level", Some(verb.level.word().to_owned()));
-    let path = format!("/v1/kv/{}{}", address(verb.key.as_str()), query(&[("json", Some("true".to_owned())), level]));
+    let path =
+        format!("/v1/kv/{}{}", url_encode(verb.key.as_str()), query(&[("json", Some("true".to_owned())), level]));
     let one: KvOne = outcome(client.send(Call::new(Method::GET, path)).await?)?;
     out.value(&one);
     let value = one.item.value.unwrap_or_default().0;
@@ -23,7 +24,7 @@ pub async fn get(client: &Client, out: &Out, verb: &Get) -> Result<(), Failed> {
     }
     let bytes = value.bytes();
     let terminal = std::io::stdout().is_terminal();
-    match (terminal && !verb.raw, shown::is_plain(bytes)) {
+    match (terminal && !verb.raw, escape::is_plain(bytes)) {
         (false, _) => write(bytes),
         (true, true) if bytes.ends_with(b"\n") => write(bytes),
         (true, true) => write(&[bytes, b"\n"].concat()),
@@ -32,7 +33,7 @@ pub async fn get(client: &Client, out: &Out, verb: &Get) -> Result<(), Failed> {
                 "({} bytes of binary data, shown escaped; use --raw to print them unescaped)",
                 bytes.len()
             ));
-            write(format!("{}\n", shown::line(bytes)).as_bytes())
+            write(format!("{}\n", escape::line(bytes)).as_bytes())
         }
     }
 }
@@ -87,7 +88,7 @@ async fn page(client: &Client, verb: &List, path: &str, from: Option<&Key>, limi
 
 /// One line per key or directory, sorted by name.
 fn lines(page: &KvList, values: bool) -> Vec<String> {
-    let value = |item: &KvItem| item.value.as_ref().filter(|_| values).map(|value| shown::line(value.0.bytes()));
+    let value = |item: &KvItem| item.value.as_ref().filter(|_| values).map(|value| escape::line(value.0.bytes()));
     let of = |item: &KvItem| match value(item) {
         Some(value) => format!("{}\t{value}", item.key),
         None => item.key.to_string(),

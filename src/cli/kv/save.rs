@@ -46,12 +46,12 @@ impl Saved {
     }
 
     pub async fn next(&mut self) -> Result<Option<KvItem>, Failed> {
-        let line = self.lines.next().await.map_err(broke)?;
+        let line = self.lines.next().await.map_err(stream_error)?;
         match (line, self.left) {
             (None, 0) => Ok(None),
             (Some(line), 1..) => {
                 self.left -= 1;
-                serde_json::from_str(&line).map(Some).map_err(odd)
+                serde_json::from_str(&line).map(Some).map_err(parse_error)
             }
             (None, left) => {
                 let left = count(left, "key", "keys");
@@ -68,20 +68,20 @@ pub(super) async fn open(client: &Client, path: String) -> Result<Lines, Failed>
     if status == 200 {
         return Ok(lines);
     }
-    let first = lines.next().await.map_err(broke)?.unwrap_or_default();
+    let first = lines.next().await.map_err(stream_error)?.unwrap_or_default();
     let message = serde_json::from_str::<Failure>(&first).map_or(first, |failure| failure.message);
     Err(if status == 503 { Failed::unreachable(message) } else { Failed::rejected(message) })
 }
 
 pub(super) async fn next_value<T: serde::de::DeserializeOwned>(lines: &mut Lines) -> Result<T, Failed> {
-    serde_json::from_str(&lines.next().await.map_err(broke)?.unwrap_or_default()).map_err(odd)
+    serde_json::from_str(&lines.next().await.map_err(stream_error)?.unwrap_or_default()).map_err(parse_error)
 }
 
-fn broke(error: crate::net::http::HttpError) -> Failed {
+fn stream_error(error: crate::net::http::HttpError) -> Failed {
     Failed::unreachable(format!("{error}; nothing was changed"))
 }
 
-fn odd(error: serde_json::Error) -> Failed {
+fn parse_error(error: serde_json::Error) -> Failed {
     Failed::outcome(format!(
         "cannot parse the agent's response: {error}; check that the agent runs the same version of pkgctl"
     ))
@@ -101,7 +101,7 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
         Range::Below(dir) => format!("{dir}/"),
         Range::All | Range::Between { .. } => String::new(),
     };
-    let output = verb.output.as_deref().filter(|path| *path != Path::new("-")).map(place_of).transpose()?;
+    let output = verb.output.as_deref().filter(|path| *path != Path::new("-")).map(resolve_output).transpose()?;
     let saved = Saved::ask(client, &range, verb.level.word()).await?;
     if saved.head.keys == 0 {
         if let Some(given) = possible_file {
@@ -153,7 +153,7 @@ fn output_hint(given: &str) -> String {
 }
 
 /// Resolves symbolic links in the output path. The backup replaces the target, which must therefore be a regular file.
-fn place_of(path: &Path) -> Result<PathBuf, Failed> {
+fn resolve_output(path: &Path) -> Result<PathBuf, Failed> {
     let shown = path.display();
     match std::fs::canonicalize(path) {
         Ok(place) if place.is_file() => Ok(place),
@@ -182,7 +182,7 @@ fn empty(dir: &str) -> String {
 
 /// Saves all keys of this node's local state, which works without quorum. `alone_after` is the index at which the node
 /// was forced standalone, if it was.
-pub async fn own_into_file(client: &Client, path: &Path, alone_after: Option<LogIndex>) -> Result<Head, Failed> {
+pub async fn save_local_keys(client: &Client, path: &Path, alone_after: Option<LogIndex>) -> Result<Head, Failed> {
     let saved = Saved::of(client, "/v1/cluster/leave/keys".to_owned()).await?;
     let mut head = saved.file_head(String::new());
     head.alone_after = alone_after;
@@ -217,22 +217,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_takes_the_place_of_files_alone() {
+    fn a_backup_replaces_only_regular_files() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         std::fs::write(at("file"), "old").unwrap();
         std::os::unix::fs::symlink(at("file"), at("link")).unwrap();
         std::os::unix::fs::symlink(at("none"), at("nowhere")).unwrap();
         let file = at("file").canonicalize().unwrap();
-        assert_eq!((place_of(&at("file")).unwrap(), place_of(&at("link")).unwrap()), (file.clone(), file));
-        assert_eq!(place_of(&at("new")).unwrap(), at("new"));
-        let refused = |path: &Path| place_of(path).unwrap_err().message;
+        assert_eq!((resolve_output(&at("file")).unwrap(), resolve_output(&at("link")).unwrap()), (file.clone(), file));
+        assert_eq!(resolve_output(&at("new")).unwrap(), at("new"));
+        let refused = |path: &Path| resolve_output(path).unwrap_err().message;
         assert!(refused(Path::new("/dev/null")).contains("kv save > /dev/null"));
         assert!(refused(dir.path()).contains("is a directory") && refused(&at("nowhere")).contains("dangling"));
     }
 
     #[test]
-    fn an_empty_backup_says_of_what_it_is_empty() {
+    fn the_message_for_an_empty_backup_names_the_directory() {
         assert!(empty("").starts_with("there are no keys:"));
         assert!(empty("app/").starts_with("there are no keys below 'app/'"), "{}", empty("app/"));
     }

@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 
 use super::save::Saved;
 use super::verbs::WatchArgs;
-use super::{Client, Failed, Out, address, below, shown};
+use super::{Client, Failed, Out, below, escape, url_encode};
 use crate::api::routes::APPLIED;
 use crate::api::types::Failure;
 use crate::api::types::kv::{KvGone, KvItem, KvOne, Meant};
@@ -15,14 +15,14 @@ use crate::engine::kv::{Key, Range};
 use crate::net::http::{Call, Lines, Method};
 
 /// A watch without data for this long is considered lost. Members send a keep-alive every ten seconds.
-const SILENT_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a lost watch is opened again.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The state of the watch after an event.
-enum Heard {
+enum WatchState {
     /// No changes were missed.
-    Going,
+    Current,
     /// Changes were missed.
     Behind,
 }
@@ -43,7 +43,7 @@ pub async fn watch(client: &Client, out: &Out, verb: &WatchArgs) -> Result<(), F
             Ok(()) => out.progress("(the watch was closed; reconnecting)"),
             Err(Lost::Behind) => {
                 out.warn("some changes were missed; listing the current keys");
-                after = Some(all(client, out, &meant).await?);
+                after = Some(print_current(client, out, &meant).await?);
             }
             Err(Lost::Broken(why)) => out.progress(&format!("({why}; reconnecting)")),
             Err(Lost::Refused(failed)) => return Err(failed),
@@ -62,7 +62,7 @@ enum Lost {
 async fn follow(client: &Client, out: &Out, meant: &Meant, after: &mut Option<LogIndex>) -> Result<(), Lost> {
     let from = after.map(|after| format!("?after={after}")).unwrap_or_default();
     let path = match meant {
-        Meant::Key(key) => format!("/v1/watch/{}{from}", address(key.as_str())),
+        Meant::Key(key) => format!("/v1/watch/{}{from}", url_encode(key.as_str())),
         Meant::Below(range) => format!("/v1/watch/{}{from}", below(range)),
     };
     let broken = |failed: Failed| Lost::Broken(failed.message);
@@ -79,9 +79,9 @@ async fn follow(client: &Client, out: &Out, meant: &Meant, after: &mut Option<Lo
         } else if let Some(data) = line.strip_prefix("data: ") {
             event.data = data.to_owned();
         } else if line.is_empty() {
-            match heard(out, &std::mem::take(&mut event)).map_err(Lost::Refused)? {
-                Heard::Going => {}
-                Heard::Behind => return Err(Lost::Behind),
+            match print_event(out, &std::mem::take(&mut event)).map_err(Lost::Refused)? {
+                WatchState::Current => {}
+                WatchState::Behind => return Err(Lost::Behind),
             }
         }
     }
@@ -89,10 +89,10 @@ async fn follow(client: &Client, out: &Out, meant: &Meant, after: &mut Option<Lo
 }
 
 async fn next(lines: &mut Lines) -> Result<Option<String>, Lost> {
-    match timeout(SILENT_MAX, lines.next()).await {
+    match timeout(IDLE_TIMEOUT, lines.next()).await {
         Ok(Ok(line)) => Ok(line),
         Ok(Err(error)) => Err(Lost::Broken(error.to_string())),
-        Err(_elapsed) => Err(Lost::Broken(format!("the member has sent no data for {SILENT_MAX:?}"))),
+        Err(_elapsed) => Err(Lost::Broken(format!("the member has sent no data for {IDLE_TIMEOUT:?}"))),
     }
 }
 
@@ -107,33 +107,33 @@ fn refused(status: u16, body: String) -> Lost {
     }
 }
 
-fn heard(out: &Out, event: &Event) -> Result<Heard, Failed> {
-    let odd = |e: serde_json::Error| {
+fn print_event(out: &Out, event: &Event) -> Result<WatchState, Failed> {
+    let parse_error = |e: serde_json::Error| {
         Failed::outcome(format!(
             "cannot parse the agent's event: {e}; check that the agent runs the same version of pkgctl"
         ))
     };
     match event.name.as_str() {
-        "put" => put(out, &serde_json::from_str(&event.data).map_err(odd)?)?,
-        "delete" => gone(out, &serde_json::from_str(&event.data).map_err(odd)?)?,
+        "put" => put(out, &serde_json::from_str(&event.data).map_err(parse_error)?)?,
+        "delete" => gone(out, &serde_json::from_str(&event.data).map_err(parse_error)?)?,
         "end" => {
-            let failure: Failure = serde_json::from_str(&event.data).map_err(odd)?;
+            let failure: Failure = serde_json::from_str(&event.data).map_err(parse_error)?;
             if failure.code == "behind" {
-                return Ok(Heard::Behind);
+                return Ok(WatchState::Behind);
             }
             out.progress(&format!("({})", failure.message));
         }
         // An empty event is a keep-alive.
         _ => {}
     }
-    Ok(Heard::Going)
+    Ok(WatchState::Current)
 }
 
 fn put(out: &Out, item: &KvItem) -> Result<(), Failed> {
     if out.is_json() {
         return out.line(&serde_json::json!({"event": "put", "item": item}).to_string());
     }
-    let value = item.value.as_ref().map(|value| shown::line(value.0.bytes())).unwrap_or_default();
+    let value = item.value.as_ref().map(|value| escape::line(value.0.bytes())).unwrap_or_default();
     out.line(&format!("{} put {} {value}", item.revision, item.key))
 }
 
@@ -145,14 +145,14 @@ fn gone(out: &Out, gone: &KvGone) -> Result<(), Failed> {
 }
 
 /// Prints the current values, and returns the revision from which to resume.
-async fn all(client: &Client, out: &Out, meant: &Meant) -> Result<LogIndex, Failed> {
+async fn print_current(client: &Client, out: &Out, meant: &Meant) -> Result<LogIndex, Failed> {
     match meant {
-        Meant::Below(range) => below_now(client, out, range).await,
-        Meant::Key(key) => one_now(client, out, key).await,
+        Meant::Below(range) => print_range(client, out, range).await,
+        Meant::Key(key) => print_key(client, out, key).await,
     }
 }
 
-async fn below_now(client: &Client, out: &Out, range: &Range) -> Result<LogIndex, Failed> {
+async fn print_range(client: &Client, out: &Out, range: &Range) -> Result<LogIndex, Failed> {
     let mut saved = Saved::ask(client, range, "default").await?;
     while let Some(item) = saved.next().await? {
         put(out, &item)?;
@@ -160,8 +160,8 @@ async fn below_now(client: &Client, out: &Out, range: &Range) -> Result<LogIndex
     Ok(saved.head.revision)
 }
 
-async fn one_now(client: &Client, out: &Out, key: &Key) -> Result<LogIndex, Failed> {
-    let path = format!("/v1/kv/{}?json=true", address(key.as_str()));
+async fn print_key(client: &Client, out: &Out, key: &Key) -> Result<LogIndex, Failed> {
+    let path = format!("/v1/kv/{}?json=true", url_encode(key.as_str()));
     let answer = client.send(Call::new(Method::GET, path)).await?;
     let applied = answer.header(APPLIED.as_str()).and_then(|text| text.parse().ok()).map(LogIndex);
     if answer.status == 404 {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::verbs::{ConditionalChange, If, OwnerArgs, Set, TxnFile, Unset};
-use super::{Client, Failed, Out, address, change, directory, had, named, outcome, query};
+use super::{Client, Failed, Out, change, current_value, directory, named, outcome, query, url_encode};
 use crate::api::types::kv::{KvDeleted, KvOutcome, KvPut, KvTxn, TXN_TEXT_MAX_BYTES};
 use crate::bounded::{self, Limit, TooLarge};
 use crate::cli::print::count;
@@ -21,7 +21,7 @@ const TXN_LIMIT: Limit = Limit { of: "the transaction's text", bytes: TXN_TEXT_M
 pub async fn set(client: &Client, out: &Out, verb: &Set) -> Result<(), Failed> {
     let value = value(&verb.value, verb.literal)?;
     let revision = if verb.new { Some(LogIndex(0)) } else { verb.revision };
-    let path = format!("/v1/kv/{}{}", address(verb.key.as_str()), terms(revision, &verb.owner)?);
+    let path = format!("/v1/kv/{}{}", url_encode(verb.key.as_str()), condition_query(revision, &verb.owner)?);
     let put: KvPut = outcome(client.send(change(Method::PUT, path, Some(value))).await?)?;
     out.progress(&format!("'{}' is set (revision {})", verb.key, put.revision));
     out.value(&put);
@@ -43,7 +43,7 @@ pub async fn unset(client: &Client, out: &Out, verb: &Unset) -> Result<(), Faile
         return Err(Failed::usage(text));
     }
     let key = Key::new(given).map_err(|e| Failed::usage(e.to_string()))?;
-    let path = format!("/v1/kv/{}{}", address(key.as_str()), terms(verb.revision, &verb.owner)?);
+    let path = format!("/v1/kv/{}{}", url_encode(key.as_str()), condition_query(verb.revision, &verb.owner)?);
     let deleted: KvDeleted = outcome(client.send(change(Method::DELETE, path, None)).await?)?;
     if deleted.deleted == 0 {
         return Err(Failed::no_such_key(format!("key '{key}' does not exist; nothing was changed")));
@@ -135,7 +135,7 @@ fn judge(done: &KvOutcome, what: impl Fn() -> String) -> Result<(), Failed> {
     match &unmet.found {
         None if done.changed.is_empty() => Err(Failed::no_such_key(format!("key '{key}' does not exist; {changed}"))),
         None => Err(Failed::unmet(format!("{}: key '{key}' does not exist; {changed}", what()))),
-        Some(found) => Err(Failed::unmet(format!("{}: '{key}': {}; {changed}", what(), had(found)))),
+        Some(found) => Err(Failed::unmet(format!("{}: '{key}': {}; {changed}", what(), current_value(found)))),
     }
 }
 
@@ -162,7 +162,7 @@ fn input(file: Option<&Path>, limit: Limit) -> Result<Vec<u8>, Failed> {
 }
 
 /// The conditions of a single change as a query.
-fn terms(revision: Option<LogIndex>, owner: &OwnerArgs) -> Result<String, Failed> {
+fn condition_query(revision: Option<LogIndex>, owner: &OwnerArgs) -> Result<String, Failed> {
     let guard = guard(owner)?;
     Ok(query(&[
         ("if_revision", revision.map(|revision| revision.to_string())),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_not_there_or_none_is_told_apart() {
+    fn missing_and_invalid_tokens_have_different_errors() {
         assert_eq!(own_token(Some("7")).unwrap(), Token(7));
         let why = |given| own_token(given).unwrap_err().message;
         assert!(why(None).contains("not set") && why(Some("zzz")).contains("'zzz', which is not a number"));
@@ -216,13 +216,13 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_taken_as_it_is_where_that_is_asked_for() {
+    fn a_literal_value_is_not_read_from_a_file_or_stdin() {
         assert_eq!(value("@/dev/zero", true).unwrap(), b"@/dev/zero");
         assert_eq!(value("-", true).unwrap(), b"-");
     }
 
     #[test]
-    fn a_transaction_that_never_ends_is_not_read_to_its_end() {
+    fn endless_transaction_input_stops_at_the_limit() {
         let said = input(Some(Path::new("/dev/zero")), TXN_LIMIT).unwrap_err().message;
         assert!(said.contains("the transaction's text has more than 1572864 bytes"), "{said}");
     }

@@ -8,7 +8,7 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Cell, Clear, Paragraph, Row, Table, TableState, Wrap};
 
-use super::screen::{Act, Cover, Detail, Screen};
+use super::screen::{Action, Detail, Overlay, Screen};
 use super::since;
 use crate::api::types::NodeStatus;
 use crate::api::types::overview::{Health, PackageSummary};
@@ -58,11 +58,11 @@ pub fn draw(frame: &mut Frame, screen: &Screen, now: WallMillis) {
     frame.render_widget(Paragraph::new(reason(screen)).wrap(Wrap { trim: true }), why);
     frame.render_widget(Paragraph::new(foot(screen)), bottom);
     let under = list.union(nodes).union(why);
-    match &screen.cover {
-        Cover::None => {}
-        Cover::Help => cover(frame, under, " Keys ", HELP.lines().map(Line::from).collect()),
-        Cover::Package(detail) => cover(frame, under, &format!(" {} ", detail.view.name), package(detail, now)),
-        Cover::Question(act, forecast) => cover(frame, under, &title(act), question(forecast)),
+    match &screen.overlay {
+        Overlay::None => {}
+        Overlay::Help => overlay(frame, under, " Keys ", HELP.lines().map(Line::from).collect()),
+        Overlay::Package(detail) => overlay(frame, under, &format!(" {} ", detail.view.name), package(detail, now)),
+        Overlay::Confirm(action, forecast) => overlay(frame, under, &title(action), question(forecast)),
     }
 }
 
@@ -78,8 +78,8 @@ fn headline(screen: &Screen) -> Paragraph<'_> {
         (None, Health::Weakened) => (Color::Yellow, screen.overview.headline.sentence.clone()),
         (None, Health::Down) => (Color::Red, screen.overview.headline.sentence.clone()),
     };
-    let said = Span::styled(sentence, coloured(colour).patch(bold()));
-    Paragraph::new(Line::from(vec![Span::styled(format!("{name}  "), bold()), said]))
+    let message = Span::styled(sentence, coloured(colour).patch(bold()));
+    Paragraph::new(Line::from(vec![Span::styled(format!("{name}  "), bold()), message]))
 }
 
 fn warnings(screen: &Screen) -> Vec<Line<'_>> {
@@ -147,33 +147,33 @@ fn packages(frame: &mut Frame, screen: &Screen, area: Rect, now: WallMillis) {
     let table = Table::new(listed.iter().map(row), widths)
         .header(Row::new(["PACKAGE", "STATE", "NODE", "SINCE", "REASON"]).style(bold()))
         .row_highlight_style(Style::new().add_modifier(Modifier::REVERSED));
-    let mut state = TableState::default().with_selected(screen.chosen.as_ref().map(|_| screen.place()));
+    let mut state = TableState::default().with_selected(screen.selected.as_ref().map(|_| screen.selected_index()));
     frame.render_stateful_widget(table, area, &mut state);
 }
 
 /// The selected package's reason, which may be truncated in the list.
 fn reason(screen: &Screen) -> Line<'_> {
-    let chosen = screen.listed().into_iter().find(|package| Some(&package.name) == screen.chosen.as_ref());
-    chosen.map_or_else(Line::default, |package| Line::styled(format!("{}: {}", package.name, package.reason), dim()))
+    let selected = screen.listed().into_iter().find(|package| Some(&package.name) == screen.selected.as_ref());
+    selected.map_or_else(Line::default, |package| Line::styled(format!("{}: {}", package.name, package.reason), dim()))
 }
 
 fn foot(screen: &Screen) -> Line<'_> {
-    match &screen.said {
-        _ if screen.types => Line::from(format!("filter: {}_", screen.filter)),
-        Some(said) => Line::styled(said.replace('\n', " "), bold()),
+    match &screen.message {
+        _ if screen.edits_filter => Line::from(format!("filter: {}_", screen.filter)),
+        Some(message) => Line::styled(message.replace('\n', " "), bold()),
         None if !screen.filter.is_empty() => Line::from(format!("filter: {}   (Esc to clear)", screen.filter)),
         None => Line::styled(KEYS, dim()),
     }
 }
 
-fn cover(frame: &mut Frame, area: Rect, title: &str, text: Vec<Line>) {
+fn overlay(frame: &mut Frame, area: Rect, title: &str, text: Vec<Line>) {
     let block = Block::bordered().title(title.to_owned());
     frame.render_widget(Clear, area);
     frame.render_widget(Paragraph::new(text).wrap(Wrap { trim: false }).block(block), area);
 }
 
-fn title(act: &Act) -> String {
-    format!(" {}? ", act.title())
+fn title(action: &Action) -> String {
+    format!(" {}? ", action.title())
 }
 
 fn question(forecast: &Result<Forecast, String>) -> Vec<Line<'static>> {
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_users_wrote_moves_no_cursor() {
+    fn control_characters_are_not_rendered() {
         let mut all = overview(&["a"]);
         all.packages[0].reason = "\u{1b}[2J\u{7}bad".to_owned();
         let board = shown(&Screen::new(all));

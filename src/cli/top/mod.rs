@@ -16,7 +16,7 @@ use ratatui::crossterm::event::{self, Event, KeyEventKind};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use self::screen::{Act, Detail, Effect, News, Screen};
+use self::screen::{Action, Detail, Effect, Screen, Update};
 use super::client::Client;
 use super::exit::Failed;
 use super::print::Out;
@@ -30,7 +30,7 @@ use crate::net::http::{Call, Method};
 use crate::package::PackageName;
 
 /// Timeout of one long poll of the overview.
-const QUIET_MS: u64 = 4_000;
+const POLL_MS: u64 = 4_000;
 /// Delay before a failed overview request is retried.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How often elapsed times are refreshed. Only changed cells are sent to the terminal.
@@ -38,7 +38,7 @@ const TICK: Duration = Duration::from_secs(5);
 /// How far back the incidents of a package are shown.
 const PAST_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
-type PendingRequest<'a> = LocalBoxFuture<'a, News>;
+type PendingRequest<'a> = LocalBoxFuture<'a, Update>;
 
 /// Shows the cluster until the user quits.
 pub async fn top(client: &Client, out: &Out) -> Result<(), Failed> {
@@ -63,7 +63,7 @@ async fn show(
     terminal: &mut ratatui::DefaultTerminal,
 ) -> std::io::Result<()> {
     let mut screen = Screen::new(first);
-    let mut keys = typed();
+    let mut keys = terminal_events();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Use the agent's clock, which may differ from this machine's.
@@ -78,14 +78,14 @@ async fn show(
                 Some(_) => Effect::Nothing,
                 None => return Ok(()),
             },
-            Some(news) = requests.next() => {
-                if let News::Overview { tag, .. } | News::Same { tag } = &news {
+            Some(update) = requests.next() => {
+                if let Update::Overview { tag, .. } | Update::Same { tag } = &update {
                     requests.push(follow(client, tag.clone()).boxed_local());
                 }
-                if let News::Lost(_) = &news {
+                if let Update::Lost(_) = &update {
                     requests.push(async { sleep(PAUSE).await; follow(client, String::new()).await }.boxed_local());
                 }
-                screen.hear(news)
+                screen.apply(update)
             }
             at = tick.tick() => {
                 now = WallMillis(began.0 + u64::try_from((at - first_tick).as_millis()).unwrap_or(0));
@@ -94,16 +94,16 @@ async fn show(
         };
         match effect {
             Effect::Nothing => {}
-            Effect::Leave => return Ok(()),
-            Effect::Look(name) => requests.push(look(client, name).boxed_local()),
-            Effect::Preview(act) => requests.push(preview(client, act).boxed_local()),
-            Effect::Perform(act) => requests.push(perform(client, act).boxed_local()),
+            Effect::Quit => return Ok(()),
+            Effect::FetchDetail(name) => requests.push(fetch_detail(client, name).boxed_local()),
+            Effect::Preview(action) => requests.push(preview(client, action).boxed_local()),
+            Effect::Perform(action) => requests.push(perform(client, action).boxed_local()),
         }
     }
 }
 
 /// Reads key and resize events in a thread that lasts until the process exits.
-fn typed() -> mpsc::Receiver<Event> {
+fn terminal_events() -> mpsc::Receiver<Event> {
     let (to, from) = mpsc::channel(16);
     std::thread::spawn(move || {
         while let Ok(event) = event::read() {
@@ -116,39 +116,39 @@ fn typed() -> mpsc::Receiver<Event> {
 }
 
 /// Long-polls for an overview whose ETag differs from `tag`.
-async fn follow(client: &Client, tag: String) -> News {
+async fn follow(client: &Client, tag: String) -> Update {
     let headers = if tag.is_empty() { Vec::new() } else { vec![("if-none-match", tag.clone())] };
-    let path = format!("/v1/overview?within_ms={QUIET_MS}");
+    let path = format!("/v1/overview?within_ms={POLL_MS}");
     match client.send(Call { headers, ..Call::new(Method::GET, path) }).await {
-        Ok(answer) if answer.status == 304 => News::Same { tag },
+        Ok(answer) if answer.status == 304 => Update::Same { tag },
         Ok(answer) => {
             let tag = answer.header("etag").unwrap_or_default().to_owned();
             match super::client::value::<Overview>(answer) {
-                Ok(overview) => News::Overview { tag, overview: Box::new(overview) },
-                Err(failed) => News::Lost(failed.message),
+                Ok(overview) => Update::Overview { tag, overview: Box::new(overview) },
+                Err(failed) => Update::Lost(failed.message),
             }
         }
-        Err(failed) => News::Lost(failed.message),
+        Err(failed) => Update::Lost(failed.message),
     }
 }
 
-async fn look(client: &Client, name: PackageName) -> News {
+async fn fetch_detail(client: &Client, name: PackageName) -> Update {
     let view = client.get::<PackageView>(&format!("/v1/packages/{name}/view")).await;
     let past = client.get::<Vec<Incident>>(&format!("/v1/incidents?package={name}&last_ms={PAST_MS}")).await;
     match view {
-        Ok(view) => News::Package(Detail { view, past: past.unwrap_or_default() }),
-        Err(failed) => News::Said(failed.message),
+        Ok(view) => Update::Package(Detail { view, past: past.unwrap_or_default() }),
+        Err(failed) => Update::Message(failed.message),
     }
 }
 
-async fn preview(client: &Client, act: Act) -> News {
-    let forecast = client.get::<Forecast>(&format!("/v1/plan?{}", act.query())).await;
-    News::Previewed { act, forecast: forecast.map_err(|failed| failed.message) }
+async fn preview(client: &Client, action: Action) -> Update {
+    let forecast = client.get::<Forecast>(&format!("/v1/plan?{}", action.query())).await;
+    Update::Previewed { action, forecast: forecast.map_err(|failed| failed.message) }
 }
 
-async fn perform(client: &Client, act: Act) -> News {
-    let done = client.call::<_, serde_json::Value>("POST", &act.path(), &act.body()).await;
-    News::Said(done.map_or_else(|failed| failed.message, |_| format!("{}: requested", act.title())))
+async fn perform(client: &Client, action: Action) -> Update {
+    let done = client.call::<_, serde_json::Value>("POST", &action.path(), &action.body()).await;
+    Update::Message(done.map_or_else(|failed| failed.message, |_| format!("{}: requested", action.title())))
 }
 
 /// The elapsed time in short form, such as `5 min`.

@@ -14,7 +14,7 @@ const PAGE: usize = 10;
 
 /// An action on a package.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum Action {
     Run(PackageName),
     /// Stop the package on its owner, so that a standby takes over.
     Stop(PackageName),
@@ -24,35 +24,35 @@ pub enum Act {
     Move(PackageName, Option<NodeName>),
 }
 
-impl Act {
+impl Action {
     /// The text of the confirmation prompt, without the question mark.
     pub fn title(&self) -> String {
         match self {
-            Act::Run(name) => format!("run {name}"),
-            Act::Stop(name) => format!("stop {name} on its owner"),
-            Act::Halt(name) => format!("stop {name} everywhere"),
-            Act::Move(name, Some(to)) => format!("move {name} to {to}"),
-            Act::Move(name, None) => format!("move {name}"),
+            Action::Run(name) => format!("run {name}"),
+            Action::Stop(name) => format!("stop {name} on its owner"),
+            Action::Halt(name) => format!("stop {name} everywhere"),
+            Action::Move(name, Some(to)) => format!("move {name} to {to}"),
+            Action::Move(name, None) => format!("move {name}"),
         }
     }
 
     /// The query string for a preview from `/v1/plan`.
     pub fn query(&self) -> String {
         match self {
-            Act::Run(name) => format!("run={name}"),
-            Act::Stop(name) => format!("stop={name}"),
-            Act::Halt(name) => format!("halt={name}"),
-            Act::Move(name, Some(to)) => format!("move={name}&node={to}"),
-            Act::Move(name, None) => format!("move={name}"),
+            Action::Run(name) => format!("run={name}"),
+            Action::Stop(name) => format!("stop={name}"),
+            Action::Halt(name) => format!("halt={name}"),
+            Action::Move(name, Some(to)) => format!("move={name}&node={to}"),
+            Action::Move(name, None) => format!("move={name}"),
         }
     }
 
     /// The request path.
     pub fn path(&self) -> String {
         let (name, verb) = match self {
-            Act::Run(name) => (name, "run"),
-            Act::Stop(name) | Act::Halt(name) => (name, "stop"),
-            Act::Move(name, _) => (name, "move"),
+            Action::Run(name) => (name, "run"),
+            Action::Stop(name) | Action::Halt(name) => (name, "stop"),
+            Action::Move(name, _) => (name, "move"),
         };
         format!("/v1/packages/{name}/{verb}")
     }
@@ -60,10 +60,10 @@ impl Act {
     /// The request body.
     pub fn body(&self) -> Value {
         match self {
-            Act::Run(_) => json!({}),
-            Act::Stop(_) => json!({"scope": "owner"}),
-            Act::Halt(_) => json!({"scope": "everywhere"}),
-            Act::Move(_, to) => json!({ "to": to }),
+            Action::Run(_) => json!({}),
+            Action::Stop(_) => json!({"scope": "owner"}),
+            Action::Halt(_) => json!({"scope": "everywhere"}),
+            Action::Move(_, to) => json!({ "to": to }),
         }
     }
 }
@@ -78,7 +78,7 @@ pub struct Detail {
 
 /// The result of a request to the agent.
 #[derive(Debug)]
-pub enum News {
+pub enum Update {
     Overview {
         /// The ETag for the next long poll.
         tag: String,
@@ -93,32 +93,32 @@ pub enum News {
     Package(Detail),
     /// An action's preview, or the reason why the action is refused.
     Previewed {
-        act: Act,
+        action: Action,
         forecast: Result<Forecast, String>,
     },
     /// A line for the bottom of the screen.
-    Said(String),
+    Message(String),
 }
 
 /// Work for the event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     Nothing,
-    Leave,
+    Quit,
     /// Fetch a package's details.
-    Look(PackageName),
-    Preview(Act),
-    Perform(Act),
+    FetchDetail(PackageName),
+    Preview(Action),
+    Perform(Action),
 }
 
 /// The panel that covers the package list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Cover {
+pub enum Overlay {
     None,
     Help,
     Package(Box<Detail>),
     /// The confirmation prompt for an action, with its preview.
-    Question(Act, Result<Forecast, String>),
+    Confirm(Action, Result<Forecast, String>),
 }
 
 /// The state of the display.
@@ -127,24 +127,32 @@ pub struct Screen {
     pub overview: Overview,
     /// The error of the last overview request, if it failed.
     pub lost: Option<String>,
-    pub chosen: Option<PackageName>,
+    pub selected: Option<PackageName>,
     /// Only packages with these words are listed.
     pub filter: String,
     /// The filter is being typed.
-    pub types: bool,
-    pub cover: Cover,
+    pub edits_filter: bool,
+    pub overlay: Overlay,
     /// A message for the bottom line.
-    pub said: Option<String>,
+    pub message: Option<String>,
     /// The action whose preview was requested last.
-    asked: Option<Act>,
+    awaited_preview: Option<Action>,
 }
 
 impl Screen {
     /// Starts with the first package selected.
     pub fn new(overview: Overview) -> Self {
-        let (filter, cover) = (String::new(), Cover::None);
-        let mut screen =
-            Self { overview, lost: None, chosen: None, filter, types: false, cover, said: None, asked: None };
+        let (filter, overlay) = (String::new(), Overlay::None);
+        let mut screen = Self {
+            overview,
+            lost: None,
+            selected: None,
+            filter,
+            edits_filter: false,
+            overlay,
+            message: None,
+            awaited_preview: None,
+        };
         screen.step(0);
         screen
     }
@@ -163,44 +171,44 @@ impl Screen {
     }
 
     /// The index of the selected package in the list.
-    pub fn place(&self) -> usize {
-        self.listed().iter().position(|package| Some(&package.name) == self.chosen.as_ref()).unwrap_or(0)
+    pub fn selected_index(&self) -> usize {
+        self.listed().iter().position(|package| Some(&package.name) == self.selected.as_ref()).unwrap_or(0)
     }
 
     fn step(&mut self, by: isize) {
         let listed = self.listed();
-        let at = self.place().saturating_add_signed(by).min(listed.len().saturating_sub(1));
-        self.chosen = listed.get(at).map(|package| package.name.clone());
+        let at = self.selected_index().saturating_add_signed(by).min(listed.len().saturating_sub(1));
+        self.selected = listed.get(at).map(|package| package.name.clone());
     }
 
     /// Applies a response from the agent.
-    pub fn hear(&mut self, news: News) -> Effect {
-        match news {
-            News::Overview { overview, .. } => {
+    pub fn apply(&mut self, update: Update) -> Effect {
+        match update {
+            Update::Overview { overview, .. } => {
                 (self.overview, self.lost) = (*overview, None);
                 self.step(0);
-                if let Cover::Package(detail) = &self.cover {
-                    return Effect::Look(detail.view.name.clone());
+                if let Overlay::Package(detail) = &self.overlay {
+                    return Effect::FetchDetail(detail.view.name.clone());
                 }
             }
-            News::Same { .. } => self.lost = None,
-            News::Lost(why) => self.lost = Some(why),
-            News::Package(detail) => {
-                let is_asked = match &self.cover {
-                    Cover::None => true,
-                    Cover::Package(shown) => shown.view.name == detail.view.name,
-                    Cover::Help | Cover::Question(..) => false,
+            Update::Same { .. } => self.lost = None,
+            Update::Lost(why) => self.lost = Some(why),
+            Update::Package(detail) => {
+                let is_asked = match &self.overlay {
+                    Overlay::None => true,
+                    Overlay::Package(shown) => shown.view.name == detail.view.name,
+                    Overlay::Help | Overlay::Confirm(..) => false,
                 };
                 if is_asked {
-                    self.cover = Cover::Package(Box::new(detail));
+                    self.overlay = Overlay::Package(Box::new(detail));
                 }
             }
             // Only the preview of the latest action opens a prompt.
-            News::Previewed { act, forecast } if self.asked.as_ref() == Some(&act) => {
-                self.cover = Cover::Question(act, forecast);
+            Update::Previewed { action, forecast } if self.awaited_preview.as_ref() == Some(&action) => {
+                self.overlay = Overlay::Confirm(action, forecast);
             }
-            News::Previewed { .. } => {}
-            News::Said(text) => self.said = Some(text),
+            Update::Previewed { .. } => {}
+            Update::Message(text) => self.message = Some(text),
         }
         Effect::Nothing
     }
@@ -208,21 +216,21 @@ impl Screen {
     /// Handles a key press.
     pub fn press(&mut self, key: KeyEvent) -> Effect {
         if key.modifiers.contains(KeyModifiers::CONTROL) && key.code == KeyCode::Char('c') {
-            return Effect::Leave;
+            return Effect::Quit;
         }
-        (self.said, self.asked) = (None, None);
-        if self.types {
+        (self.message, self.awaited_preview) = (None, None);
+        if self.edits_filter {
             self.write(key.code);
             return Effect::Nothing;
         }
-        let effect = match std::mem::replace(&mut self.cover, Cover::None) {
-            Cover::Question(act, Ok(_)) if key.code == KeyCode::Char('y') => Effect::Perform(act),
-            Cover::Question(..) | Cover::Help => Effect::Nothing,
-            Cover::Package(detail) => self.press_on_package(key.code, detail),
-            Cover::None => self.press_on_list(key.code),
+        let effect = match std::mem::replace(&mut self.overlay, Overlay::None) {
+            Overlay::Confirm(action, Ok(_)) if key.code == KeyCode::Char('y') => Effect::Perform(action),
+            Overlay::Confirm(..) | Overlay::Help => Effect::Nothing,
+            Overlay::Package(detail) => self.press_on_package(key.code, detail),
+            Overlay::None => self.press_on_list(key.code),
         };
-        if let Effect::Preview(act) = &effect {
-            self.asked = Some(act.clone());
+        if let Effect::Preview(action) = &effect {
+            self.awaited_preview = Some(action.clone());
         }
         effect
     }
@@ -231,8 +239,8 @@ impl Screen {
         match key {
             KeyCode::Char(letter) => self.filter.push(letter),
             KeyCode::Backspace => drop(self.filter.pop()),
-            KeyCode::Esc => (self.filter, self.types) = (String::new(), false),
-            _ => self.types = false,
+            KeyCode::Esc => (self.filter, self.edits_filter) = (String::new(), false),
+            _ => self.edits_filter = false,
         }
         self.step(0);
     }
@@ -243,17 +251,17 @@ impl Screen {
                 self.filter.clear();
                 self.step(0);
             }
-            KeyCode::Char('q') | KeyCode::Esc => return Effect::Leave,
-            KeyCode::Char('/') => self.types = true,
-            KeyCode::Char('?') => self.cover = Cover::Help,
+            KeyCode::Char('q') | KeyCode::Esc => return Effect::Quit,
+            KeyCode::Char('/') => self.edits_filter = true,
+            KeyCode::Char('?') => self.overlay = Overlay::Help,
             KeyCode::Down | KeyCode::Char('j') => self.step(1),
             KeyCode::Up | KeyCode::Char('k') => self.step(-1),
             KeyCode::PageDown => self.step(PAGE.cast_signed()),
             KeyCode::PageUp => self.step(-PAGE.cast_signed()),
             KeyCode::Home => self.step(isize::MIN),
             KeyCode::End => self.step(isize::MAX),
-            KeyCode::Enter => return self.chosen.clone().map_or(Effect::Nothing, Effect::Look),
-            key => return self.chosen.clone().map_or(Effect::Nothing, |name| act(key, name)),
+            KeyCode::Enter => return self.selected.clone().map_or(Effect::Nothing, Effect::FetchDetail),
+            key => return self.selected.clone().map_or(Effect::Nothing, |name| action(key, name)),
         }
         Effect::Nothing
     }
@@ -265,14 +273,14 @@ impl Screen {
             _ => None,
         };
         if let Some(node) = numbered {
-            return Effect::Preview(Act::Move(name, Some(node.name.clone())));
+            return Effect::Preview(Action::Move(name, Some(node.name.clone())));
         }
-        match (key, act(key, name)) {
+        match (key, action(key, name)) {
             (KeyCode::Char('q') | KeyCode::Esc | KeyCode::Enter | KeyCode::Left | KeyCode::Backspace, _) => {
                 Effect::Nothing
             }
             (_, Effect::Nothing) => {
-                self.cover = Cover::Package(detail);
+                self.overlay = Overlay::Package(detail);
                 Effect::Nothing
             }
             (_, effect) => effect,
@@ -280,12 +288,12 @@ impl Screen {
     }
 }
 
-fn act(key: KeyCode, name: PackageName) -> Effect {
+fn action(key: KeyCode, name: PackageName) -> Effect {
     match key {
-        KeyCode::Char('r') => Effect::Preview(Act::Run(name)),
-        KeyCode::Char('s') => Effect::Preview(Act::Stop(name)),
-        KeyCode::Char('h') => Effect::Preview(Act::Halt(name)),
-        KeyCode::Char('m') => Effect::Preview(Act::Move(name, None)),
+        KeyCode::Char('r') => Effect::Preview(Action::Run(name)),
+        KeyCode::Char('s') => Effect::Preview(Action::Stop(name)),
+        KeyCode::Char('h') => Effect::Preview(Action::Halt(name)),
+        KeyCode::Char('m') => Effect::Preview(Action::Move(name, None)),
         _ => Effect::Nothing,
     }
 }
@@ -331,38 +339,38 @@ pub mod tests {
     }
 
     #[test]
-    fn who_is_missed_stands_first_and_the_choice_stays_with_its_package() {
+    fn unavailable_packages_come_first_and_the_selection_follows_its_package() {
         let mut screen = Screen::new(overview(&["a", "!b", "c"]));
         let names =
             |screen: &Screen| screen.listed().iter().map(|package| package.name.to_string()).collect::<Vec<_>>();
-        assert_eq!((names(&screen), screen.place()), (vec!["b".into(), "a".into(), "c".into()], 0));
+        assert_eq!((names(&screen), screen.selected_index()), (vec!["b".into(), "a".into(), "c".into()], 0));
         press(&mut screen, "vv");
-        assert_eq!(screen.chosen.as_ref().unwrap().as_str(), "c");
-        screen.hear(News::Overview { tag: String::new(), overview: Box::new(overview(&["a", "b", "!c"])) });
-        assert_eq!((screen.place(), screen.chosen.as_ref().unwrap().as_str()), (0, "c"));
+        assert_eq!(screen.selected.as_ref().unwrap().as_str(), "c");
+        screen.apply(Update::Overview { tag: String::new(), overview: Box::new(overview(&["a", "b", "!c"])) });
+        assert_eq!((screen.selected_index(), screen.selected.as_ref().unwrap().as_str()), (0, "c"));
         press(&mut screen, "/RUN b\n");
         assert_eq!(names(&screen), ["b"], "letters are letters while a filter is typed");
     }
 
     #[test]
-    fn nothing_is_done_before_its_forecast_was_seen_and_affirmed() {
+    fn an_action_runs_only_after_its_preview_is_confirmed() {
         let mut screen = Screen::new(overview(&["a"]));
-        let Effect::Preview(act) = press(&mut screen, "m") else { panic!("it was not previewed") };
-        let previewed = |forecast| News::Previewed { act: act.clone(), forecast };
+        let Effect::Preview(action) = press(&mut screen, "m") else { panic!("it was not previewed") };
+        let previewed = |forecast| Update::Previewed { action: action.clone(), forecast };
         for key in ["n", "\n"] {
-            screen.hear(previewed(Ok(Forecast::default())));
+            screen.apply(previewed(Ok(Forecast::default())));
             assert_eq!(press(&mut screen, key), Effect::Nothing);
             assert!(matches!(press(&mut screen, "m"), Effect::Preview(_)));
         }
         press(&mut screen, "h");
-        screen.hear(previewed(Ok(Forecast::default())));
-        assert_eq!(screen.cover, Cover::None, "what was asked before is no question any more");
+        screen.apply(previewed(Ok(Forecast::default())));
+        assert_eq!(screen.overlay, Overlay::None, "what was asked before is no question any more");
         press(&mut screen, "m");
-        screen.hear(previewed(Ok(Forecast::default())));
-        assert_eq!(press(&mut screen, "y"), Effect::Perform(act.clone()));
+        screen.apply(previewed(Ok(Forecast::default())));
+        assert_eq!(press(&mut screen, "y"), Effect::Perform(action.clone()));
         press(&mut screen, "m");
-        screen.hear(previewed(Err("n2 is silent".to_owned())));
+        screen.apply(previewed(Err("n2 is silent".to_owned())));
         assert_eq!(press(&mut screen, "y"), Effect::Nothing, "what is refused cannot be affirmed");
-        assert_eq!(press(&mut screen, "q"), Effect::Leave);
+        assert_eq!(press(&mut screen, "q"), Effect::Quit);
     }
 }

@@ -108,7 +108,11 @@ impl<'t> Keys<'t> {
             Err(bad) => report.add(span, format!("{} is not a duration", quoted(given.get_ref())), bad.to_string()),
             Ok(length) if !limits.contains(&length) => report.add(
                 span,
-                format!("'{key}' must be between {} and {}", spoken(*limits.start()), spoken(*limits.end())),
+                format!(
+                    "'{key}' must be between {} and {}",
+                    natural_units(*limits.start()),
+                    natural_units(*limits.end())
+                ),
                 format!("write for example {example}, which is the default"),
             ),
             Ok(length) => return length,
@@ -192,7 +196,7 @@ pub fn name<N: FromStr<Err = BadName>>(given: &At<&str>, report: &mut Diagnostic
 }
 
 /// Formats a limit in natural units: `1day` rather than `86400s`.
-fn spoken(limit: Millis) -> humantime::FormattedDuration {
+fn natural_units(limit: Millis) -> humantime::FormattedDuration {
     humantime::format_duration(limit.duration())
 }
 

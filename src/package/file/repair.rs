@@ -53,7 +53,7 @@ impl Damage {
 }
 
 /// Returns the repaired text and its syntax errors. Valid text is returned unchanged.
-pub(super) fn mend(text: &str) -> (String, Damage) {
+pub(super) fn repair(text: &str) -> (String, Damage) {
     let original: Vec<String> = text.split('\n').map(|l| l.trim_end_matches('\r').to_owned()).collect();
     let mut lines: Vec<String> = text.split('\n').map(str::to_owned).collect();
     let mut damage = Damage::default();
@@ -68,12 +68,12 @@ pub(super) fn mend(text: &str) -> (String, Damage) {
         // Errors after the unclosed bracket are only its consequences.
         faults.iter().filter(|f| f.line < opened).for_each(|f| damage.note(&original, f, f.line));
         damage.note(&original, fault, opened);
-        let Some(target) = line_to_mend(&lines, fault.line, opened, how) else {
+        let Some(target) = line_to_repair(&lines, fault.line, opened, how) else {
             damage.lost_after = Some(opened);
             return (lines.join("\n"), damage);
         };
         let line = &mut lines[target - 1];
-        *line = mended(line, how).filter(|_| tried.insert(target)).unwrap_or_default();
+        *line = repaired(line, how).filter(|_| tried.insert(target)).unwrap_or_default();
         damage.lines.insert(target);
         damage.mentioned.insert(first_word(&original[target - 1]));
     }
@@ -94,7 +94,7 @@ fn opening_line(lines: &[String], line: usize, how: Break) -> usize {
 }
 
 /// The 1-based line to close or blank, or `None` if no repair is possible.
-fn line_to_mend(lines: &[String], line: usize, opened: usize, how: Break) -> Option<usize> {
+fn line_to_repair(lines: &[String], line: usize, opened: usize, how: Break) -> Option<usize> {
     match how {
         Break::Pair | Break::Header => Some(line),
         Break::List(close) => Some(last_of_list(lines, opened, close)),
@@ -109,8 +109,8 @@ fn last_of_list(lines: &[String], opened: usize, close: char) -> usize {
     for (number, text) in (1..).zip(lines).skip(opened) {
         let text = without_comment(text);
         // Keys may follow in an inline table, but only after a comma.
-        let goes_on = without_comment(&lines[last - 1]).ends_with([',', '{']);
-        if is_header(text) || is_pair(text) && (close == ']' || !goes_on) {
+        let continues = without_comment(&lines[last - 1]).ends_with([',', '{']);
+        if is_header(text) || is_pair(text) && (close == ']' || !continues) {
             break;
         }
         if !text.is_empty() {
@@ -121,7 +121,7 @@ fn last_of_list(lines: &[String], opened: usize, close: char) -> usize {
 }
 
 /// The line with its closing brackets added, or `None` if it can only be blanked.
-fn mended(line: &str, how: Break) -> Option<String> {
+fn repaired(line: &str, how: Break) -> Option<String> {
     match how {
         Break::Header => closed_header(line),
         Break::List(close) => Some(format!("{}{close}", without_comment(line))),

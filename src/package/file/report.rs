@@ -47,8 +47,8 @@ impl Diagnostics {
 
     /// The sheet's syntax errors and the reported problems that they did not cause, sorted by position.
     pub fn finish(self, sheet: &Sheet) -> Option<Problems> {
-        let echoes = |found: &Found| sheet.damage.explains(found, sheet.line_of(found.span.start));
-        let mut problems: Vec<_> = self.found.iter().filter(|f| !echoes(f)).map(|f| sheet.problem(f)).collect();
+        let is_consequence = |found: &Found| sheet.damage.explains(found, sheet.line_of(found.span.start));
+        let mut problems: Vec<_> = self.found.iter().filter(|f| !is_consequence(f)).map(|f| sheet.problem(f)).collect();
         problems.extend(sheet.damage.problems.iter().cloned());
         problems.sort_by_key(|p| (p.line, p.column));
         problems.dedup();

@@ -51,10 +51,10 @@ impl Sheet {
             let what = format!("the file is {} bytes long; the maximum is {max_bytes}", text.len());
             return Err(too_large(file, &what));
         }
-        let (mended, damage) = repair::mend(plain);
-        let starts = line_starts(&mended);
+        let (repaired, damage) = repair::repair(plain);
+        let starts = line_starts(&repaired);
         let lines = text.split('\n').map(|l| l.trim_end_matches('\r').to_owned()).collect();
-        Ok(Self { file: file.to_owned(), damage, lines, text: mended, starts })
+        Ok(Self { file: file.to_owned(), damage, lines, text: repaired, starts })
     }
 
     /// The root table, as far as it can be parsed.
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_told_by_line_and_column() {
+    fn a_span_is_reported_as_line_and_column() {
         let sheet = Sheet::read("p", "a = 1\nb = 2\n").unwrap();
         let mut report = Diagnostics::default();
         report.add(6..7, "what", "remedy");
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_a_file_can_steer_a_terminal() {
+    fn control_characters_in_problems_are_replaced() {
         let shown = place(&["a\u{1b}b\u{202e}c\td".into()], 1, 1, 1, "x\u{1b}[2J", "y\ry");
         assert_eq!(
             (shown.excerpt.as_str(), shown.what.as_str(), shown.remedy.as_str()),

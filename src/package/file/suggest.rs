@@ -3,7 +3,7 @@
 use crate::package::pasted;
 
 /// Synonyms from other cluster managers and common usage, each with pkgctl's key.
-const ALSO_CALLED: &[(&str, &str)] = &[
+const SYNONYMS: &[(&str, &str)] = &[
     ("cmd", "command"),
     ("cidr_netmask", "address"),
     ("command", "script"),
@@ -28,7 +28,7 @@ const ALSO_CALLED: &[(&str, &str)] = &[
 /// The word in `known` of which `given` is a synonym.
 pub fn also_called<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
     let is_meant = |(called, meant): &&(&str, &str)| *called == given && known.contains(meant);
-    ALSO_CALLED.iter().find(is_meant).map(|(_, meant)| *meant)
+    SYNONYMS.iter().find(is_meant).map(|(_, meant)| *meant)
 }
 
 /// The known word that was most likely meant, if one is near enough.
@@ -62,7 +62,7 @@ mod tests {
     const KEYS: &[&str] = &["address", "command", "device", "kind", "name", "start_timeout", "stop_timeout"];
 
     #[test]
-    fn slips_of_the_finger_are_understood() {
+    fn typos_and_synonyms_get_a_suggestion() {
         for (given, meant) in [
             ("adress", "address"),
             ("Address", "address"),

@@ -142,12 +142,12 @@ const TYPE_MAX_BYTES: usize = 32;
 const NOT_ON_A_DEVICE: &[&str] =
     &["auto", "bind", "cifs", "fuse", "nfs", "nfs4", "none", "overlay", "proc", "smb3", "swap", "sysfs", "tmpfs"];
 /// System directories that a mount must not hide. Their subdirectories are allowed.
-const SYSTEMS_OWN: &[&str] = &[
+const SYSTEM_DIRECTORIES: &[&str] = &[
     "/bin", "/boot", "/etc", "/lib", "/lib64", "/root", "/run", "/sbin", "/tmp", "/usr", "/var", "/var/lib",
     "/var/log", "/var/run",
 ];
 /// Trees of the kernel, system programs and pkgctl, in which nothing may be mounted.
-const NOBODYS: &[&str] = &[
+const RESERVED_TREES: &[&str] = &[
     "/bin",
     "/dev",
     "/etc/pkgctl",
@@ -166,7 +166,7 @@ const NOBODYS: &[&str] = &[
     "/var/run/pkgctl",
 ];
 /// Options that are meant for fstab, or that change the kind of mount operation.
-const NOT_HERE: &[&str] = &[
+const REFUSED_OPTIONS: &[&str] = &[
     "_netdev",
     "auto",
     "bind",
@@ -205,7 +205,9 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<FilesystemResou
 
 /// Whether `path` is a system directory, which must not be used as a mount point.
 pub fn is_systems_own(path: &str) -> bool {
-    path == "/" || SYSTEMS_OWN.contains(&path) || NOBODYS.iter().any(|directory| is_below(path, directory))
+    path == "/"
+        || SYSTEM_DIRECTORIES.contains(&path)
+        || RESERVED_TREES.iter().any(|directory| is_below(path, directory))
 }
 
 /// Whether `path` is `directory` or is inside it.
@@ -244,7 +246,8 @@ fn filesystem(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
 
 pub(super) fn options(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<String> {
     let example = keys.get("options").and_then(|value| value.get_ref().as_str()).map(|line| {
-        let options: Vec<&str> = line.split(',').map(str::trim).filter(|option| unfit(option).is_none()).collect();
+        let options: Vec<&str> =
+            line.split(',').map(str::trim).filter(|option| option_problem(option).is_none()).collect();
         format!("options = {}", Value::from(options))
     });
     let Some(given) = keys.texts("options", example.as_deref().unwrap_or(OPTIONS), report) else { return Vec::new() };
@@ -253,14 +256,14 @@ pub(super) fn options(keys: &Keys<'_>, report: &mut Diagnostics) -> Vec<String> 
         report.add(given.span(), what, "list only options that differ from the filesystem's defaults");
     }
     for one in given.get_ref() {
-        if let Some((what, remedy)) = unfit(one.get_ref()) {
+        if let Some((what, remedy)) = option_problem(one.get_ref()) {
             report.add(one.span(), format!("{} {what}", quoted(one.get_ref())), remedy);
         }
     }
     given.get_ref().iter().map(|one| (*one.get_ref()).to_owned()).collect()
 }
 
-fn unfit(option: &str) -> Option<(&'static str, String)> {
+fn option_problem(option: &str) -> Option<(&'static str, String)> {
     let word = option.split('=').next().unwrap_or_default();
     if option.contains(',') {
         let words: Vec<String> = option.split(',').map(|w| format!("{:?}", w.trim())).collect();
@@ -273,6 +276,6 @@ fn unfit(option: &str) -> Option<(&'static str, String)> {
     if option.starts_with("user=") {
         return Some(("is ambiguous", "for CIFS, write username=NAME; otherwise remove it".to_owned()));
     }
-    let here = !NOT_HERE.contains(&word) && !word.starts_with("x-") && !word.starts_with("comment");
-    (!here).then(|| ("is an option for fstab or mount(8), not for the filesystem", "remove it".to_owned()))
+    let is_allowed = !REFUSED_OPTIONS.contains(&word) && !word.starts_with("x-") && !word.starts_with("comment");
+    (!is_allowed).then(|| ("is an option for fstab or mount(8), not for the filesystem", "remove it".to_owned()))
 }

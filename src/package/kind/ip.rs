@@ -154,7 +154,7 @@ fn read_address(given: &str) -> Result<(IpAddr, u8), (String, String)> {
             return Err((format!("the prefix length must be 1 to {bits}, not {}", quoted(prefix)), remedy));
         }
     };
-    match unfit(ip, number) {
+    match address_problem(ip, number) {
         Some((what, remedy)) => Err((format!("{ip} is {what}"), remedy)),
         None => Ok((ip, number)),
     }
@@ -168,7 +168,7 @@ fn netmask(text: &str) -> Option<u8> {
 }
 
 /// Why an address cannot be a floating address, and the remedy.
-fn unfit(ip: IpAddr, prefix: u8) -> Option<(&'static str, String)> {
+fn address_problem(ip: IpAddr, prefix: u8) -> Option<(&'static str, String)> {
     let free = || "use a free address on a network that clients can reach".to_owned();
     if ip.is_unspecified() {
         return Some(("the unspecified address", free()));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_address_is_told_with_the_right_one() {
+    fn an_invalid_address_is_reported_with_a_remedy() {
         for (text, what, remedy) in [
             ("10.0.0.100", "no prefix length", "\"10.0.0.100/24\""),
             ("fd00::7", "no prefix length", "\"fd00::7/64\""),

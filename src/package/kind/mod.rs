@@ -6,7 +6,7 @@
 //!
 //! - `schema`: a kind's name and keys. `spec`: the trait that every kind implements. `hold`: the mechanisms.
 //! - `verbs`: resources that start, stop and status commands control.
-//! - `named`: the addresses, devices and paths that are cross-checked between the resources of a file.
+//! - `references`: the addresses, devices and paths that are cross-checked between the resources of a file.
 //!
 //! # Adding a resource kind
 //!
@@ -55,11 +55,11 @@ mod hold;
 pub mod ip;
 mod ip_options;
 pub mod lun;
-mod named;
 mod network_mount;
 pub mod ocf;
 mod postgresql;
 pub mod program;
+mod references;
 mod replicated;
 mod schema;
 pub mod script;
@@ -82,12 +82,12 @@ pub use self::hold::Hold;
 pub use self::ip::IpResource;
 pub use self::ip_options::{Announce, IpOptions, IpRoute, IpWithOptions};
 pub use self::lun::LunResource;
-pub use self::named::{Given, Named};
 pub use self::network_mount::NetworkMountResource;
 pub use self::ocf::OcfResource;
 pub use self::postgresql::PostgresqlResource;
 pub(crate) use self::postgresql::{Configuration, DELAY_KEY, DIRECTORY_KEY, INCOMPLETE_KEY, RESTORE_KEY};
 pub use self::program::ProgramResource;
+pub use self::references::{Given, Named};
 pub use self::replicated::{Promotable, Replicated, ReplicationMode};
 pub use self::schema::{Field, Schema};
 pub use self::script::ScriptResource;
@@ -272,7 +272,7 @@ mod tests {
     use crate::package::parse;
 
     #[test]
-    fn every_kind_is_stored_under_its_word_and_writes_keys_that_it_has() {
+    fn every_kind_is_stored_under_its_name_and_writes_only_its_schema_keys() {
         let file = include_str!("all.toml");
         let package = parse("all.toml", file).unwrap();
         let words: Vec<&str> = package.resources.iter().map(|resource| resource.kind.word()).collect();

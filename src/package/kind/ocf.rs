@@ -76,7 +76,7 @@ pub struct OcfResource {
 }
 
 impl OcfResource {
-    fn halves(&self) -> (&str, &str) {
+    fn provider_and_type(&self) -> (&str, &str) {
         self.agent.split_once(':').unwrap_or(("heartbeat", &self.agent))
     }
 }
@@ -116,7 +116,7 @@ impl Spec for OcfResource {
 
 impl Verbs for OcfResource {
     fn command(&self, verb: Verb) -> Vec<String> {
-        let (provider, agent) = self.halves();
+        let (provider, agent) = self.provider_and_type();
         let word = match verb {
             Verb::Start => "start",
             Verb::Stop => "stop",
@@ -126,7 +126,7 @@ impl Verbs for OcfResource {
     }
 
     fn environment(&self, resource: &str, verb: Verb, within: Millis) -> BTreeMap<String, String> {
-        let (provider, agent) = self.halves();
+        let (provider, agent) = self.provider_and_type();
         let interval = if verb == Verb::Ask { "10000" } else { "0" };
         let fixed = [
             ("OCF_ROOT", ROOT),
@@ -156,7 +156,7 @@ impl Verbs for OcfResource {
     fn recovery_command(&self, resource: &str) -> Option<Vec<String>> {
         let container = self.parameters.get("name").map_or(resource, String::as_str);
         let command = ["podman", "stop", "--ignore", "--time", "0", "--", container];
-        (self.halves().1 == "podman").then(|| command.map(str::to_owned).to_vec())
+        (self.provider_and_type().1 == "podman").then(|| command.map(str::to_owned).to_vec())
     }
 
     fn trouble(&self, verb: Verb, code: Option<i32>) -> Option<String> {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_is_named_as_in_pacemaker_and_refused_with_what_to_use() {
+    fn pacemaker_agent_names_are_accepted_and_refusals_have_a_remedy() {
         for written in ["heartbeat:nginx", "ocf:heartbeat:nginx", "ocf::heartbeat:nginx"] {
             assert_eq!(read(written).unwrap().agent, "heartbeat:nginx");
         }
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_a_signal_has_ended_has_not_done_as_it_was_asked() {
+    fn an_agent_killed_by_a_signal_has_failed() {
         let ocf = read("heartbeat:nginx").unwrap();
         assert_eq!(ocf.trouble(Verb::Start, Some(0)), None);
         assert_eq!(ocf.trouble(Verb::Ask, Some(8)), None);

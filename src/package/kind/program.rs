@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_what_a_shell_can_name() {
+    fn variable_names_follow_shell_rules() {
         assert!(is_variable("PORT") && is_variable("_x9"));
         for bad in ["", "9x", "a=b", "a-b", "ä"] {
             assert!(!is_variable(bad), "{bad}");

@@ -69,7 +69,7 @@ impl Spec for SystemdResource {
 const SERVICE: &str = ".service";
 const EXAMPLE: &str = "unit = \"nginx.service\"";
 /// The suffixes of all other unit types.
-const OTHERS: &[&str] =
+const OTHER_UNIT_SUFFIXES: &[&str] =
     &[".socket", ".timer", ".target", ".mount", ".automount", ".path", ".slice", ".scope", ".swap", ".device"];
 /// Longest name: a socket is named after it, and the kernel allows 107 bytes for its path.
 pub(super) const NAME_MAX_BYTES: usize = 80;
@@ -90,7 +90,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<SystemdResource
 /// Validates a service name and, like systemctl, appends `.service` if it is missing.
 pub(in crate::package) fn unit(word: &str) -> Result<String, (String, String)> {
     let bad = |what: &str, remedy: &str| Err((what.to_owned(), remedy.to_owned()));
-    if let Some(other) = OTHERS.iter().find(|other| word.ends_with(**other)) {
+    if let Some(other) = OTHER_UNIT_SUFFIXES.iter().find(|other| word.ends_with(**other)) {
         return bad(&format!("is a {} unit, not a service", &other[1..]), "specify the corresponding service unit");
     }
     let name = word.strip_suffix(SERVICE).unwrap_or(word);

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_is_told_by_both_of_its_names() {
+    fn a_volume_is_recognized_by_both_of_its_names() {
         for (group, device) in [
             ("vg1", "/dev/vg1/data"),
             ("vg1", "/dev/mapper/vg1-data"),

@@ -46,7 +46,7 @@ mod tests {
     use crate::package::{Millis, ResourceName, parse};
 
     #[test]
-    fn the_longest_advice_holds_where_the_file_names_no_time_or_none_as_long_stands_by_default() {
+    fn the_longest_advice_raises_only_timeouts_that_the_file_omits() {
         let text = "name = \"p\"\nnodes = [\"n1\"]\n[[resource]]\nkind = \"ocf\"\nagent = \"heartbeat:nginx\"\nstop_timeout = \
                     \"70s\"\n[[resource]]\nkind = \"script\"\nscript = \"/x\"\ncheck = { timeout = \"1s\" }\n";
         let mut package = parse("p", text).unwrap();

@@ -161,7 +161,7 @@ fn read(sheet: Sheet) -> Result<Package, Problems> {
     let table = sheet.table();
     let mut report = Diagnostics::default();
     let keys = Keys::new(table.get_ref(), 0..0, "a package");
-    let package = draft(&keys, &mut report).whole();
+    let package = draft(&keys, &mut report).into_package();
     match (package, report.finish(&sheet)) {
         (Some(package), None) => Ok(package),
         (_, Some(problems)) => Err(problems),
@@ -179,7 +179,7 @@ struct Draft {
 }
 
 impl Draft {
-    fn whole(self) -> Option<Package> {
+    fn into_package(self) -> Option<Package> {
         let resources: Option<Vec<_>> = self.resources?.into_iter().map(|read| read.resource).collect();
         let nodes: Option<Vec<_>> = self.nodes?.into_iter().collect();
         let (name, description, wishes) = (self.name?, self.description, self.wishes);

@@ -222,7 +222,8 @@ fn read(
     let schema = kind(keys, report)?;
     schema.whose.clone_into(&mut keys.whose);
     let known: Vec<&str> = KEYS.iter().copied().chain(schema.fields.iter().map(|field| field.key)).collect();
-    let remedy = |key: &str| foreign::remedy(foreign::RESOURCE, keys, &known, key).or_else(|| elsewhere(schema, key));
+    let remedy =
+        |key: &str| foreign::remedy(foreign::RESOURCE, keys, &known, key).or_else(|| misplaced_key_remedy(schema, key));
     keys.check(&known, remedy, report);
     let on = on(keys, schema, report);
     let limits = TIMEOUT_MIN..=TIMEOUT_MAX;
@@ -231,7 +232,7 @@ fn read(
     let kind = Kind::read(schema, keys, report);
     let check = check::read(keys, schema, report);
     if on == On::EveryNode {
-        refuse_to_ask_the_owner(keys, check.as_ref(), floating, report);
+        refuse_floating_ip_check(keys, check.as_ref(), floating, report);
     }
     Some(Resource { name: name?, on, start_timeout, stop_timeout, check, kind: kind? })
 }
@@ -260,7 +261,7 @@ fn on(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> On {
 }
 
 /// Refuses an every-node check of the floating IP, which would test the owner instead of the local node.
-fn refuse_to_ask_the_owner(keys: &Keys<'_>, check: Option<&Check>, floating: &[IpAddr], report: &mut Diagnostics) {
+fn refuse_floating_ip_check(keys: &Keys<'_>, check: Option<&Check>, floating: &[IpAddr], report: &mut Diagnostics) {
     let asked = check.and_then(|check| check.question.address());
     let Some(asked) = asked.filter(|asked| floating.contains(&asked.ip())) else { return };
     let Some(value) = keys.get("check") else { return };
@@ -270,7 +271,7 @@ fn refuse_to_ask_the_owner(keys: &Keys<'_>, check: Option<&Check>, floating: &[I
 }
 
 /// The remedy for a key that belongs to the package, to an OCF agent's parameters or to another kind.
-fn elsewhere(schema: &Schema, key: &str) -> Option<String> {
+fn misplaced_key_remedy(schema: &Schema, key: &str) -> Option<String> {
     if super::KEYS.contains(&key) {
         return Some("this key belongs to the package: move it above the first [[resource]]".to_owned());
     }

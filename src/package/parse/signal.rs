@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn signals_that_end_nothing_or_do_not_exist_are_refused() {
+    fn unknown_and_non_terminating_signals_are_refused() {
         for given in
             ["SIGSTOP", "CONT", "CHLD", "SIGFOO", "", "0", "-9", "65", "32", "RTMIN-1", "RTMIN+99", "RTMIN+4294967296"]
         {

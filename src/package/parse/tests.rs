@@ -65,7 +65,7 @@ fn a_broken_line_does_not_hide_the_problems_after_it() {
 }
 
 #[test]
-fn a_key_of_the_other_kind_is_told_where_it_belongs() {
+fn the_remedy_for_a_misplaced_key_names_the_kinds_that_accept_it() {
     let text = problems(&GOOD.replace("device = \"eth0\"", "device = \"eth0\"\nuser = \"x\"")).to_string();
     assert!(text.contains("only a program resource or a postgresql resource accepts this key"), "{text}");
 }
@@ -80,14 +80,14 @@ fn resources_of_one_kind_are_numbered_and_names_are_unique() {
 }
 
 #[test]
-fn one_address_cannot_float_twice() {
+fn a_duplicate_address_is_refused() {
     let again = "\n[[resource]]\nkind = \"ip\"\naddress = \"10.0.0.100/24\"\ndevice = \"eth1\"\n";
     assert!(problems(&format!("{GOOD}{again}")).to_string().contains("already"));
 }
 
 /// Single mistakes: the text to replace in `GOOD`, its replacement, and the expected line and message. Each must yield
 /// exactly one problem, without follow-on errors.
-const SLIPS: &[(&str, &str, usize, &str)] = &[
+const MISTAKES: &[(&str, &str, usize, &str)] = &[
     ("name = \"testpkg1\"\n", "\n", 1, "needs 'name'"),
     ("\"testpkg1\"", "\"-x\"", 1, "is not a valid name"),
     ("\"testpkg1\"", "7", 1, "'name' must be a string, not an integer"),
@@ -134,8 +134,8 @@ const SLIPS: &[(&str, &str, usize, &str)] = &[
 ];
 
 #[test]
-fn every_slip_yields_one_problem_with_its_line_and_remedy() {
-    for (from, to, line, words) in SLIPS {
+fn every_mistake_yields_one_problem_with_its_line_and_remedy() {
+    for (from, to, line, words) in MISTAKES {
         assert!(GOOD.contains(from), "{from}");
         let bad = GOOD.replacen(from, to, 1);
         let found = problems(&bad);
@@ -151,12 +151,13 @@ fn every_slip_yields_one_problem_with_its_line_and_remedy() {
 }
 
 #[test]
-fn slips_in_one_file_do_not_hide_each_other() {
-    let slips = ["name: testpkg1", "nodes = [n1, \"n2\"", "", "[[resource", "kind = \"ip\"", "address = 10.0.0.100/24"];
+fn mistakes_in_one_file_do_not_hide_each_other() {
+    let mistakes =
+        ["name: testpkg1", "nodes = [n1, \"n2\"", "", "[[resource", "kind = \"ip\"", "address = 10.0.0.100/24"];
     let more =
         ["device = \"eth0:1\"", "[[resource]]", "kind = \"program\"", "command = [", "\"/bin/x\"", "user = \"a b\""];
     let end = ["environment = { A = \"1\"", "stop_signal = \"STOP\"", "[[resource]]", "kind = \"unit\""];
-    let bad = [&slips[..], &more[..], &end[..]].concat().join("\n");
+    let bad = [&mistakes[..], &more[..], &end[..]].concat().join("\n");
     assert_eq!(lines(&bad), [1, 2, 4, 6, 7, 10, 12, 13, 14, 15, 16], "{}", problems(&bad));
 }
 
@@ -169,7 +170,7 @@ fn a_kind_that_is_misspelt_hides_nothing_else_of_its_resource() {
 }
 
 #[test]
-fn what_reads_well_of_a_bad_file_can_be_asked_about_and_all_is_told_in_the_order_of_its_lines() {
+fn findings_for_the_valid_part_of_a_file_are_merged_in_line_order() {
     let text = "name = \"P!\"\nnodes = [\"n1\", \"n 2\", \"n1\",\n\"n9\"]\n[[resource]]\nkind = \"ip\"\naddress = \"x\"\ndevice = \"eth0\"\n\
                 [[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n[[resource]]\nkind = \"program\"\n";
     let [name, n1, n9] = ["p", "n1", "n9"].map(str::to_owned);
@@ -191,7 +192,7 @@ fn what_reads_well_of_a_bad_file_can_be_asked_about_and_all_is_told_in_the_order
 }
 
 #[test]
-fn what_a_node_found_stands_at_its_resource_beside_one_that_is_no_table() {
+fn a_finding_is_located_correctly_after_a_resource_that_is_not_a_table() {
     let text = "name = \"p\"\nnodes = [\"n1\"]\nresource = [\n\"x\",\n{ kind = \"program\", command = [\"/x\"] },\n]\n";
     let found = Finding {
         resource: ResourceName::new("program").unwrap(),
@@ -206,13 +207,13 @@ fn what_a_node_found_stands_at_its_resource_beside_one_that_is_no_table() {
 }
 
 #[test]
-fn a_key_that_the_kind_itself_calls_otherwise_is_not_another_kind_s() {
+fn a_synonym_takes_precedence_over_the_key_of_another_kind() {
     let text = "name = \"p\"\nnodes = [\"n1\"]\n[[resource]]\nkind = \"script\"\ncommand = \"/x\"\n";
     assert!(problems(text).to_string().contains("did you mean 'script'?"));
 }
 
 #[test]
-fn one_address_is_found_twice_even_where_its_resource_is_bad() {
+fn a_duplicate_address_is_found_even_in_an_invalid_resource() {
     let again = "\n[[resource]]\nkind = \"ip\"\naddress = \"10.0.0.100/16\"\ndevice = \"\"\n";
     assert_eq!(lines(&format!("{GOOD}{again}")), [15, 16]);
 }
@@ -247,13 +248,13 @@ fn a_definition_that_outgrows_its_limit_when_written_out_is_refused_with_its_fil
 }
 
 #[test]
-fn a_thousand_problems_are_counted_and_fifty_told() {
+fn a_thousand_problems_are_counted_and_fifty_listed() {
     let found = problems(&"x = 1\n".repeat(1000));
     assert_eq!(found.problems.len(), crate::package::problem::PROBLEMS_MAX);
     assert!(found.count() >= 999, "{found}");
 }
 
-const STORED: &str = r#"name = "db"
+const WITH_STORAGE: &str = r#"name = "db"
 nodes = ["n1", "n2"]
 
 [[resource]]
@@ -269,8 +270,8 @@ options = ["noatime"]
 "#;
 
 #[test]
-fn a_filesystem_on_a_lun_needs_no_more_than_its_place() {
-    let package = parse("db.toml", STORED).unwrap();
+fn a_filesystem_on_a_lun_is_fenced_by_default() {
+    let package = parse("db.toml", WITH_STORAGE).unwrap();
     let Kind::Filesystem(filesystem) = &package.resources[1].kind else { panic!("not a filesystem") };
     assert_eq!((filesystem.fsck, filesystem.unfenced, filesystem.options.len()), (false, false, 1));
     let Kind::Lun(lun) = &package.resources[0].kind else { panic!("not a lun") };
@@ -280,8 +281,8 @@ fn a_filesystem_on_a_lun_needs_no_more_than_its_place() {
 }
 
 #[test]
-fn a_filesystem_on_no_lun_must_say_that_nothing_fences_it() {
-    let bare = STORED.replace("[[resource]]\nkind = \"lun\"\ndevice = \"/dev/disk/by-id/wwn-0x5000\"\n", "");
+fn a_filesystem_without_a_lun_must_set_unfenced() {
+    let bare = WITH_STORAGE.replace("[[resource]]\nkind = \"lun\"\ndevice = \"/dev/disk/by-id/wwn-0x5000\"\n", "");
     let found = problems(&bare);
     assert_eq!((found.count(), found.problems[0].line), (1, 7), "{found}");
     assert!(found.to_string().contains("the old node could still write to"), "{found}");
@@ -292,12 +293,12 @@ fn a_filesystem_on_no_lun_must_say_that_nothing_fences_it() {
 #[test]
 fn a_filesystem_may_lie_on_a_volume_group_on_luns() {
     let group = "[[resource]]\nkind = \"volume_group\"\ngroup = \"vg1\"\n\n";
-    let second = STORED.replace("device = \"/dev/disk/by-id/wwn-0x5000-part1\"", "device = \"/dev/vg1/data\"");
+    let second = WITH_STORAGE.replace("device = \"/dev/disk/by-id/wwn-0x5000-part1\"", "device = \"/dev/vg1/data\"");
     let (lun, filesystem) = second.rsplit_once("[[resource]]").unwrap();
     let package = parse("p", &format!("{lun}{group}[[resource]]{filesystem}")).unwrap();
     assert!(package.resources.iter().all(|resource| package.guarantee(resource) == Guarantee::Storage));
 
-    let (head, _) = STORED.split_once("[[resource]]").unwrap();
+    let (head, _) = WITH_STORAGE.split_once("[[resource]]").unwrap();
     let bare = format!("{head}{group}[[resource]]{filesystem}");
     let found = problems(&bare);
     assert!(found.count() == 1 && found.to_string().contains("no lun or drbd resource precedes"), "{found}");
@@ -305,8 +306,8 @@ fn a_filesystem_may_lie_on_a_volume_group_on_luns() {
     assert!(package.resources.iter().all(|resource| package.guarantee(resource) == Guarantee::Nothing));
 }
 
-/// Like [`SLIPS`], for `STORED`.
-const STORED_SLIPS: &[(&str, &str, usize, &str)] = &[
+/// Like [`MISTAKES`], for `WITH_STORAGE`.
+const STORAGE_MISTAKES: &[(&str, &str, usize, &str)] = &[
     ("options = [\"noatime\"]\n", "unfenced = true\n", 13, "is on a lun, drbd or volume_group resource"),
     ("[\"noatime\"]", "\"noatime\"", 13, "must be a list"),
     ("[\"noatime\"]", "[\"noatime,nodev\"]", 13, "\"noatime\", \"nodev\""),
@@ -336,10 +337,10 @@ const STORED_SLIPS: &[(&str, &str, usize, &str)] = &[
 ];
 
 #[test]
-fn every_slip_about_storage_yields_one_problem_with_its_line_and_remedy() {
-    for (from, to, line, words) in STORED_SLIPS {
-        assert!(STORED.contains(from), "{from}");
-        let found = problems(&STORED.replacen(from, to, 1));
+fn every_storage_mistake_yields_one_problem_with_its_line_and_remedy() {
+    for (from, to, line, words) in STORAGE_MISTAKES {
+        assert!(WITH_STORAGE.contains(from), "{from}");
+        let found = problems(&WITH_STORAGE.replacen(from, to, 1));
         let text = found.to_string();
         assert_eq!((found.count(), found.problems[0].line), (1, *line), "{text}");
         assert!(text.contains(words), "'{words}' is not in\n{text}");
@@ -347,7 +348,7 @@ fn every_slip_about_storage_yields_one_problem_with_its_line_and_remedy() {
 }
 
 #[test]
-fn what_only_the_whole_file_shows_of_devices_is_told() {
+fn storage_conflicts_between_resources_are_reported() {
     let second = "[[resource]]\nkind = \"filesystem\"\nunfenced = true\ntype = \"xfs\"\n";
     for (more, words) in [
         (format!("{second}device = \"/dev/vg/x\"\nmount = \"/srv/db\"\n"), "mount point of an earlier resource"),
@@ -357,18 +358,18 @@ fn what_only_the_whole_file_shows_of_devices_is_told() {
             "of an earlier lun",
         ),
     ] {
-        let found = problems(&format!("{STORED}{more}"));
+        let found = problems(&format!("{WITH_STORAGE}{more}"));
         assert_eq!(found.count(), 1, "{found}");
         assert!(found.to_string().contains(words), "{found}");
     }
-    let (head, tail) = STORED.split_at(STORED.find("[[resource]]").unwrap());
+    let (head, tail) = WITH_STORAGE.split_at(WITH_STORAGE.find("[[resource]]").unwrap());
     let (lun, filesystem) = tail.split_at(tail.rfind("[[resource]]").unwrap());
     let found = problems(&format!("{head}{filesystem}{lun}"));
     assert!(found.count() == 1 && found.to_string().contains("put it above the filesystem"), "{found}");
 }
 
 #[test]
-fn what_runs_on_every_node_is_a_program_that_is_not_asked_at_the_address_of_one() {
+fn an_every_node_resource_needs_processes_and_must_not_check_the_floating_ip() {
     let everywhere = |more: &str| format!("{GOOD}on = \"every-node\"\n{more}");
     let package = parse("testpkg1.toml", &everywhere("check = { tcp = \"127.0.0.1:80\" }\n")).unwrap();
     assert_eq!(package.resources.iter().map(|r| r.on).collect::<Vec<_>>(), [On::Owner, On::EveryNode]);

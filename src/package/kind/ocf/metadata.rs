@@ -10,9 +10,9 @@ use crate::package::problem::quoted;
 use crate::package::secret::variables;
 
 /// Parameters that every agent accepts without declaring them.
-const EVERYWHERE: [&str; 3] = ["OCF_CHECK_LEVEL", "trace_dir", "trace_ra"];
+const IMPLICIT_PARAMETERS: [&str; 3] = ["OCF_CHECK_LEVEL", "trace_dir", "trace_ra"];
 /// The accepted spellings of booleans. Agents can silently treat any other word, such as `Yes`, as false.
-const TRUTHS: [&str; 18] = [
+const BOOLEANS: [&str; 18] = [
     "true", "True", "TRUE", "yes", "YES", "on", "ON", "1", "ja", "false", "False", "FALSE", "no", "NO", "off", "OFF",
     "0", "nein",
 ];
@@ -58,7 +58,7 @@ pub fn check(printed: &str, given: &BTreeMap<String, String>) -> Description {
         let actions = elements(&document, "action").filter(|node| node.attribute("name") == Some(action));
         // Deeper checks take longer, and run only on request.
         let plain = actions.filter(|node| node.attribute("depth").is_none_or(|depth| depth == "0"));
-        plain.filter_map(|node| length(node.attribute("timeout")?)).max()
+        plain.filter_map(|node| parse_timeout(node.attribute("timeout")?)).max()
     };
     Description {
         flaws: unknown.chain(missing).chain(mistyped).collect(),
@@ -80,13 +80,13 @@ fn elements<'d>(document: &'d Document<'_>, name: &'static str) -> impl Iterator
 }
 
 /// Parses a timeout such as `20s` or `2min`. A bare number is in seconds.
-fn length(text: &str) -> Option<Millis> {
+fn parse_timeout(text: &str) -> Option<Millis> {
     text.parse::<u64>().map(Millis::from_secs).or_else(|_| text.parse()).ok()
 }
 
 fn unknown(name: &str, parameters: &[Parameter<'_>]) -> Option<Flaw> {
     let known: Vec<&str> = parameters.iter().map(|parameter| parameter.name).collect();
-    if known.contains(&name) || EVERYWHERE.contains(&name) {
+    if known.contains(&name) || IMPLICIT_PARAMETERS.contains(&name) {
         return None;
     }
     let in_capitals = known.iter().copied().find(|known| known.eq_ignore_ascii_case(name));
@@ -133,8 +133,8 @@ impl<'d> Parameter<'d> {
 
     fn mistyped(&self, value: &str) -> Option<Flaw> {
         let (is_fit, wanted, example): (fn(&str) -> bool, _, _) = match self.kind {
-            "integer" => (is_whole, "a whole number", "10"),
-            "boolean" => (|value| TRUTHS.contains(&value), "true or false", "true"),
+            "integer" => (is_integer, "a whole number", "10"),
+            "boolean" => (|value| BOOLEANS.contains(&value), "true or false", "true"),
             _ => return None,
         };
         // Some agents declare the wrong type; do not enforce a type that the agent's own default violates.
@@ -147,7 +147,7 @@ impl<'d> Parameter<'d> {
     }
 }
 
-fn is_whole(text: &str) -> bool {
+fn is_integer(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
     !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())
 }
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flaw_is_told_at_once_with_what_to_write() {
+    fn all_flaws_are_reported_together_with_remedies() {
         let found = flaws(&[("directry", "/srv"), ("sid", "B1"), ("port", "http"), ("limit", ""), ("reuse", "Yes")]);
         let wanted = [
             ("no parameter 'directry'", "did you mean 'directory'?"),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_description_is_one_flaw_with_the_reason() {
+    fn invalid_metadata_gives_one_flaw_with_the_reason() {
         for (printed, why) in [
             ("", "root"),
             ("Usage: share {start|stop}", "unknown token"),

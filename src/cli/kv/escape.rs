@@ -3,7 +3,7 @@
 use crate::engine::output::is_display_control;
 
 /// Bytes of a value shown in a message.
-const CUT_BYTES: usize = 200;
+const QUOTED_MAX_BYTES: usize = 200;
 
 /// Whether the bytes are UTF-8 without control characters other than newline and tab.
 pub fn is_plain(bytes: &[u8]) -> bool {
@@ -33,9 +33,9 @@ pub fn line(bytes: &[u8]) -> String {
 }
 
 /// Escapes, quotes and truncates a value for a message.
-pub fn cut(bytes: &[u8]) -> String {
-    match bytes.get(..CUT_BYTES) {
-        Some(head) if bytes.len() > CUT_BYTES => format!("'{}…' ({} bytes)", line(head), bytes.len()),
+pub fn quoted(bytes: &[u8]) -> String {
+    match bytes.get(..QUOTED_MAX_BYTES) {
+        Some(head) if bytes.len() > QUOTED_MAX_BYTES => format!("'{}…' ({} bytes)", line(head), bytes.len()),
         Some(_) | None => format!("'{}'", line(bytes)),
     }
 }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_holds_no_line_break_and_nothing_a_terminal_obeys() {
+    fn line_breaks_and_control_characters_are_escaped() {
         assert_eq!(line(b"a\nb\t\\"), "a\\nb\\t\\\\");
         assert_eq!(line(b"\x1b[31m\xff\x7f"), "\\x1b[31m\\xff\\x7f");
         assert_eq!(line("é\u{85}".as_bytes()), "é\\u{85}");
@@ -54,14 +54,14 @@ mod tests {
     }
 
     #[test]
-    fn plain_text_is_shown_as_it_is_and_nothing_else() {
+    fn only_printable_utf8_is_plain() {
         assert!(is_plain("größe\n\tx".as_bytes()));
         assert!(!is_plain(b"\x1b]0;title\x07") && !is_plain(b"\xff") && !is_plain(b"a\rb"));
     }
 
     #[test]
     fn long_values_are_cut_in_messages() {
-        assert_eq!(cut(b"x"), "'x'");
-        assert!(cut(&[b'x'; 300]).ends_with("…' (300 bytes)"));
+        assert_eq!(quoted(b"x"), "'x'");
+        assert!(quoted(&[b'x'; 300]).ends_with("…' (300 bytes)"));
     }
 }
