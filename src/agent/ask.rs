@@ -19,9 +19,7 @@ use crate::raft::RaftStatus;
 #[serde(rename_all = "snake_case")]
 pub enum AgentRequest {
     /// Asks which of these keepers the node's keeper can reach, and which of them are ready to vote (rule 14).
-    Reach {
-        keepers: BTreeSet<NodeId>,
-    },
+    Reach { keepers: BTreeSet<NodeId> },
     /// Asks the leader why a cluster change is pending.
     Waits,
     /// Asks the leader for its Raft status. Only the leader knows the followers' progress.
@@ -44,10 +42,7 @@ pub enum AgentRequest {
         logs: bool,
     },
     /// Reads part of a package's log on the node.
-    Log {
-        package: PackageName,
-        window: LogWindow,
-    },
+    Log { package: PackageName, window: LogWindow },
     /// Reloads a resource on the node. Requires level 3.
     Reload {
         package: PackageName,
@@ -56,9 +51,7 @@ pub enum AgentRequest {
         signal: Option<i32>,
     },
     /// Measures the node's latencies for the given duration.
-    Measure {
-        over: Millis,
-    },
+    Measure { over: Millis },
     /// Runs a fence agent with an action that does not fence a node.
     Fence(FenceAsk),
     /// Fences a node, as part of an attempt that is already recorded in the log.

@@ -39,12 +39,12 @@ impl<P: Platform> Backend for Agent<P> {
         let committed = self.consensus.submit(entry, SUBMIT_WITHIN).await.map_err(explain)?;
         // Wait for the local apply, so that a client can read its own write on this node.
         let applied = self.consensus.applied(committed.index, SUBMIT_WITHIN).await;
-        applied.map_err(|e| BackendError::Unknown(unread(committed.index, &e)))?;
+        applied.map_err(|e| BackendError::Unknown(unreadable_result(committed.index, &e)))?;
         Ok((committed.index, committed.reply))
     }
 
     async fn fence_ask(&self, member: NodeId, ask: FenceAsk) -> FenceSaid {
-        self.fencer.ask_of(member, ask).await
+        self.fencer.answer_on(member, ask).await
     }
 
     async fn examine(&self, package: Package) -> Vec<Examined> {
@@ -147,7 +147,7 @@ impl<P: Platform> Backend for Agent<P> {
     }
 
     async fn step_down(&self, to: Option<NodeId>) -> Result<(), BackendError> {
-        self.have_handed_over(to).await
+        self.request_leader_transfer(to).await
     }
 
     async fn answers(&self, address: SocketAddr) -> bool {
@@ -218,7 +218,7 @@ fn explain(error: ProposeError) -> BackendError {
 }
 
 /// The error for a committed request whose result this node cannot read, for example because it was removed.
-fn unread(index: LogIndex, why: &ReadError) -> String {
+fn unreadable_result(index: LogIndex, why: &ReadError) -> String {
     format!(
         "the request was committed (log entry {index}), but this node cannot read its result: {why}. Retry on \
          another member with the same Idempotency-Key to get the result without applying the request twice. If the \
@@ -231,8 +231,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_that_this_node_cannot_answer_for_says_where_to_ask_again() {
-        let said = unread(LogIndex(7300), &ReadError::Fatal { why: "Raft has stopped".to_owned() });
+    fn unreadable_result_explains_how_to_retry() {
+        let said = unreadable_result(LogIndex(7300), &ReadError::Fatal { why: "Raft has stopped".to_owned() });
         for words in ["committed (log entry 7300)", "Raft has stopped", "another member", "Idempotency-Key"] {
             assert!(said.contains(words), "{said}");
         }

@@ -176,12 +176,12 @@ impl<P: Platform> EventLoop<P> {
         if !self.in_flight.begin(&key, self.platform.now()) {
             return;
         }
-        let (hands, back) = (self.hands.clone(), self.to_self.clone());
+        let (keeper_host, back) = (self.keeper_host.clone(), self.to_self.clone());
         spawn::<P>(async move {
-            if let Err(trouble) = hands.finish_ended(&package).await {
+            if let Err(trouble) = keeper_host.finish_ended(&package).await {
                 tracing::warn!(%package, "a service is still running after the end of its lease, retrying: {trouble}");
             }
-            let _ = back.send(AgentEvent::Finished { key, well: true }).await;
+            let _ = back.send(AgentEvent::Finished { key, succeeded: true }).await;
         });
     }
 

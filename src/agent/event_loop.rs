@@ -13,16 +13,16 @@ use super::containment::Schedule;
 use super::fencing::Fencer;
 use super::handovers::Handovers;
 use super::in_flight::InFlight;
-use super::isolation::{Apart, Isolation};
+use super::isolation::{Isolation, LinkOnlyPeers};
 use super::keep_running::Relay;
 use super::leading::Leading;
-use super::ops::Hands;
+use super::ops::KeeperHost;
 use super::parts::Part;
 use super::platform::Platform;
-use super::programs::Programs;
-use super::runner::{Runner, START_HOLDS_PLACE, STARTS_MAX};
+use super::runner::{Runner, START_SLOT_TIMEOUT, STARTS_MAX};
+use super::session_tracker::SessionTracker;
 use super::stalled_change::StalledChange;
-use super::tenures::Tenures;
+use super::versions::MemberVersions;
 use super::view::{LocalView, Published};
 use super::{spawn, units};
 use crate::api::local::Local;
@@ -41,7 +41,7 @@ use crate::raft::{Committed, Consensus, ProposeError, RaftStatus, Role};
 use crate::resource::inspector::Inspection;
 
 /// The loop wakes at least this often, to send the keeper a heartbeat and to step the state machines.
-const BEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A node counts as leaderless after this long without contact with the leader or, on the leader, with a majority.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(2);
 /// A keeper that stays disconnected for this long is treated as down.
@@ -88,7 +88,10 @@ pub(super) enum AgentEvent {
         finding: Finding,
     },
     /// A containment inspection has ended.
-    Inspected { result: Result<Inspection, String>, as_of: Option<LogIndex> },
+    Inspected {
+        result: Result<Inspection, String>,
+        as_of: Option<LogIndex>,
+    },
     /// A round of pings has ended, with whether each address has answered.
     Pinged(Vec<(std::net::IpAddr, bool)>),
     /// A package's report was delivered or abandoned.
@@ -98,10 +101,12 @@ pub(super) enum AgentEvent {
         /// Its key in [`InFlight`].
         key: String,
         /// If false, the next operation with this key is briefly delayed.
-        well: bool,
+        succeeded: bool,
     },
     /// Whether this node's latest proposal was committed.
-    Log { answers: bool },
+    Log {
+        answers: bool,
+    },
     /// A host reported which keepers it can reach.
     Reached {
         host: NodeId,
@@ -131,7 +136,7 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) platform: P,
     pub(super) peers: P::Peers,
     pub(super) consensus: Consensus<P::Rt, P::Peers>,
-    pub(super) hands: Hands<P>,
+    pub(super) keeper_host: KeeperHost<P>,
     pub(super) to_self: async_channel::Sender<AgentEvent>,
     pub(super) events: async_channel::Receiver<AgentEvent>,
     pub(super) view: LocalView,
@@ -140,14 +145,14 @@ pub(super) struct EventLoop<P: Platform> {
     /// The systemd units of this node's packages, as last bound in systemd.
     pub(super) units: Option<BTreeSet<String>>,
     /// The log index at which `units` was last found to be up to date.
-    pub(super) units_of: Option<LogIndex>,
+    pub(super) units_checked_at: Option<LogIndex>,
     /// When to check the units again even if the state has not changed.
     pub(super) units_due: Option<VoterTime>,
     /// The log index at which all every-node conditions were found in the log. Cleared when a condition may have
     /// changed.
-    pub(super) conditions_of: Option<LogIndex>,
+    pub(super) conditions_checked_at: Option<LogIndex>,
     /// The log index and session for which the supervisors' duties are current. Cleared when a duty may have changed.
-    pub(super) duties_of: Option<(LogIndex, Option<SessionId>)>,
+    pub(super) duties_computed_for: Option<(LogIndex, Option<SessionId>)>,
     /// Why the keeper does not accept connections yet.
     keeper_waits: Option<String>,
     pub(super) configured: Option<Configuration>,
@@ -165,11 +170,11 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) starts: Lane<Part, VoterTime>,
     pub(super) leading: Option<Leading>,
     pub(super) rules: Rules,
-    pub(super) programs: Programs,
+    pub(super) programs: MemberVersions,
     /// Sessions that this node's keeper considers unresponsive, with the time of their last heartbeat.
     pub(super) silent: BTreeMap<SessionId, VoterTime>,
     /// When each session was first seen here, and whether this node's keeper has had a lease.
-    pub(super) tenures: Tenures,
+    pub(super) session_tracker: SessionTracker,
     /// The planner's latest reasons why packages that should run are not running.
     pub(super) notes: Vec<Note>,
     /// The planner's latest reason why a cluster change is pending.
@@ -182,21 +187,21 @@ pub(super) struct EventLoop<P: Platform> {
     /// The keeper is shutting down, so all packages are being stopped and released.
     pub(super) leaving: bool,
     /// When the shutdown was last reported in the log, by this node's clock.
-    ending_said: Option<VoterTime>,
+    shutdown_reported_at: Option<VoterTime>,
     /// The keeper has been notified that all packages are stopped.
     pub(super) left: bool,
     /// When the keeper last sent a message. Initially the agent's start time.
-    pub(super) keeper_heard: VoterTime,
+    pub(super) last_keeper_message: VoterTime,
     /// When this agent last transferred leadership because its keeper was partitioned.
-    pub(super) deaf_at: Option<VoterTime>,
-    last_beat: Option<VoterTime>,
+    pub(super) stepped_down_at: Option<VoterTime>,
+    last_heartbeat: Option<VoterTime>,
     /// The keeper has been notified, on the current connection, that the Raft store has failed.
     retired: bool,
     /// This node's latest proposal was not committed.
-    is_unheard: bool,
+    last_proposal_failed: bool,
     isolation: Isolation,
     /// Nodes that are reachable only over `links`.
-    pub(super) apart: Apart,
+    pub(super) apart: LinkOnlyPeers,
     /// When the connection to the keeper was lost.
     detached: Option<VoterTime>,
 }
@@ -204,30 +209,30 @@ pub(super) struct EventLoop<P: Platform> {
 impl<P: Platform> EventLoop<P> {
     pub(super) fn new(
         parts: super::Parts<P>,
-        hands: Hands<P>,
+        keeper_host: KeeperHost<P>,
         fencer: Fencer<P>,
         view: LocalView,
-        programs: Programs,
+        programs: MemberVersions,
     ) -> Self {
         let (to_self, events) = async_channel::unbounded();
-        let keeper_heard = parts.platform.now();
+        let last_keeper_message = parts.platform.now();
         Self {
-            keeper_heard,
+            last_keeper_message,
             me: parts.me,
             http: parts.http,
             platform: parts.platform,
             peers: parts.peers,
             consensus: parts.consensus,
-            hands,
+            keeper_host,
             to_self,
             events,
             view,
             keeper: None,
             units: None,
-            units_of: None,
+            units_checked_at: None,
             units_due: None,
-            conditions_of: None,
-            duties_of: None,
+            conditions_checked_at: None,
+            duties_computed_for: None,
             keeper_waits: None,
             configured: None,
             wants_voter_up: false,
@@ -238,12 +243,12 @@ impl<P: Platform> EventLoop<P> {
             inspections: Schedule::default(),
             readiness_due: None,
             pings: super::ping::Pings::default(),
-            starts: Lane::new(STARTS_MAX, START_HOLDS_PLACE),
+            starts: Lane::new(STARTS_MAX, START_SLOT_TIMEOUT),
             leading: None,
             rules: parts.rules,
             programs,
             silent: BTreeMap::new(),
-            tenures: Tenures::default(),
+            session_tracker: SessionTracker::default(),
             notes: Vec::new(),
             stalled_change: StalledChange::default(),
             in_flight: InFlight::default(),
@@ -251,14 +256,14 @@ impl<P: Platform> EventLoop<P> {
             fence_probes: Default::default(),
             fencing: BTreeSet::new(),
             leaving: false,
-            ending_said: None,
+            shutdown_reported_at: None,
             left: false,
-            deaf_at: None,
-            last_beat: None,
+            stepped_down_at: None,
+            last_heartbeat: None,
             retired: false,
-            is_unheard: false,
+            last_proposal_failed: false,
             isolation: Isolation::default(),
-            apart: Apart::default(),
+            apart: LinkOnlyPeers::default(),
             detached: None,
         }
     }
@@ -285,46 +290,46 @@ impl<P: Platform> EventLoop<P> {
         let wakes =
             self.runners.values().filter_map(Runner::wake).chain(self.in_flight.wake(now)).chain(self.starts.wake());
         let links = self.leading.as_ref().and_then(|leading| leading.links.wake()).filter(|at| *at > now);
-        let wakes = wakes.chain(self.tenures.wake(now)).chain(links).chain(self.inspections.wake());
-        let next = wakes.map(|at| at.since(now)).min().unwrap_or(BEAT);
-        next.clamp(Duration::from_millis(1), BEAT)
+        let wakes = wakes.chain(self.session_tracker.wake(now)).chain(links).chain(self.inspections.wake());
+        let next = wakes.map(|at| at.since(now)).min().unwrap_or(HEARTBEAT_INTERVAL);
+        next.clamp(Duration::from_millis(1), HEARTBEAT_INTERVAL)
     }
 
     fn take(&mut self, event: AgentEvent) {
         if !is_routine(&event) {
-            self.duties_of = None;
+            self.duties_computed_for = None;
         }
         match event {
             AgentEvent::Keeper(KeeperEvent::Attached(welcome)) => self.attached(*welcome),
             AgentEvent::Keeper(KeeperEvent::Detached) => {
                 self.detached = self.detached.or(Some(self.platform.now()));
-                self.hands.ops.all_lost();
+                self.keeper_host.ops.fail_pending();
             }
             AgentEvent::Keeper(KeeperEvent::Waits(what)) => self.keeper_waits = what,
-            AgentEvent::Keeper(KeeperEvent::Said(frame)) => self.said(*frame),
-            AgentEvent::Changed(step) => self.tell_keeper(ToKeeper::Learn(step)),
+            AgentEvent::Keeper(KeeperEvent::Said(frame)) => self.handle_keeper_message(*frame),
+            AgentEvent::Changed(step) => self.send_to_keeper(ToKeeper::Learn(step)),
             AgentEvent::Raft => {}
             AgentEvent::Settled { part, action, settled } => self.settled(&part, action, settled),
             AgentEvent::Waits { part, resource, token, why } => self.waits(&part, resource, token, why),
             AgentEvent::Opened { part, resource, token, settled } => self.opened(&part, resource, token, settled),
             AgentEvent::Checked { part, resource, token, finding } => self.checked(&part, resource, token, finding),
             AgentEvent::Inspected { result, as_of } => self.inspected(result, as_of),
-            AgentEvent::Log { answers } => self.is_unheard = !answers,
+            AgentEvent::Log { answers } => self.last_proposal_failed = !answers,
             AgentEvent::Reported(part) => {
-                self.is_unheard = false;
+                self.last_proposal_failed = false;
                 self.reported(&part);
             }
             AgentEvent::Pinged(results) => self.pings.record(&results),
-            AgentEvent::Finished { key, well } => {
-                if key == units::KEY && !well {
-                    (self.units, self.units_of) = (None, None);
+            AgentEvent::Finished { key, succeeded } => {
+                if key == units::KEY && !succeeded {
+                    (self.units, self.units_checked_at) = (None, None);
                 }
-                self.in_flight.finish(&key, well, self.platform.now());
+                self.in_flight.finish(&key, succeeded, self.platform.now());
             }
             AgentEvent::Reached { host, keepers, asked } => self.reached(host, keepers, asked),
             AgentEvent::Sets(sets) => self.sets_known(&sets),
-            AgentEvent::Responded(session) => self.tenures.responded(session),
-            AgentEvent::Program { node, program } => self.programs.hear(node, program),
+            AgentEvent::Responded(session) => self.session_tracker.responded(session),
+            AgentEvent::Program { node, program } => self.programs.record(node, program),
             AgentEvent::FenceEnded(node) => drop(self.fencing.remove(&node)),
         }
     }
@@ -335,11 +340,11 @@ impl<P: Platform> EventLoop<P> {
             self.current = true;
             self.adopt_running();
         }
-        self.beat(now);
-        self.look_at_sessions(now);
+        self.send_heartbeats(now);
+        self.update_sessions(now);
         self.configure();
         self.ping();
-        self.live();
+        self.report_node_state();
         self.relay_keep_running();
         if self.current {
             self.bind_units();
@@ -353,42 +358,42 @@ impl<P: Platform> EventLoop<P> {
     }
 
     /// Updates the known sessions and their readiness to start packages.
-    fn look_at_sessions(&mut self, now: VoterTime) {
-        let (me, tenures, silent) = (self.me, &mut self.tenures, &mut self.silent);
+    fn update_sessions(&mut self, now: VoterTime) {
+        let (me, session_tracker, silent) = (self.me, &mut self.session_tracker, &mut self.silent);
         let lease = self.keeper.as_ref().map(|keeper| &keeper.lease);
         self.consensus.read(|state| {
-            tenures.look(state, me, lease, now);
+            session_tracker.update(state, me, lease, now);
             // A session newer than the applied index has not expired. This node has yet to apply its registration.
             silent.retain(|id, _| state.sessions.contains_key(id) || id.0 > state.applied.0);
         });
     }
 
     /// Sends heartbeats to systemd and the keeper. The keeper renews its lease only while the agent is healthy.
-    fn beat(&mut self, now: VoterTime) {
-        let due = self.last_beat.is_none_or(|last| now.since(last) >= BEAT);
+    fn send_heartbeats(&mut self, now: VoterTime) {
+        let due = self.last_heartbeat.is_none_or(|last| now.since(last) >= HEARTBEAT_INTERVAL);
         if due {
-            self.tell_systemd();
+            self.notify_systemd();
         }
         if due && self.consensus.fit().is_ok() {
-            self.last_beat = Some(now);
-            self.tell_keeper(ToKeeper::Alive);
+            self.last_heartbeat = Some(now);
+            self.send_to_keeper(ToKeeper::Alive);
         }
         if let Some(why) = self.consensus.status().fatal.filter(|_| !self.retired) {
             self.retired = true;
-            self.tell_keeper(ToKeeper::Retire { why });
+            self.send_to_keeper(ToKeeper::Retire { why });
         }
-        self.give_up_if_cut_off(now);
+        self.retire_if_isolated(now);
     }
 
-    fn give_up_if_cut_off(&mut self, now: VoterTime) {
+    fn retire_if_isolated(&mut self, now: VoterTime) {
         let status = self.consensus.status();
         let is_cut_off = self.apart.is_own(&status.voters);
         // The timeout follows the lease TTL if the keeper already knows that `listen` is cut off from a majority.
         let within = if is_cut_off { self.ttl() / 2 } else { MAJORITY_WITHIN };
-        let is_heard = hears_log(&status, within) && !self.is_unheard;
+        let is_heard = has_leader_contact(&status, within) && !self.last_proposal_failed;
         let is_sought = self.keeper.as_ref().is_some_and(|keeper| keeper.lease.is_sought);
         // Giving up would only cause an outage while no other node can take over.
-        if self.isolation.look(is_heard, is_sought && !self.keeps_running(), is_cut_off, now) {
+        if self.isolation.update(is_heard, is_sought && !self.keeps_running(), is_cut_off, now) {
             let why = match is_cut_off {
                 true => {
                     "this node's `listen` network is down and it reaches the other nodes only over `links`. They \
@@ -399,7 +404,7 @@ impl<P: Platform> EventLoop<P> {
                      firewall is blocking the TCP port or the network is dropping full-size packets (MTU)"
                 }
             };
-            self.tell_keeper(ToKeeper::Retire { why: why.to_owned() });
+            self.send_to_keeper(ToKeeper::Retire { why: why.to_owned() });
         }
     }
 
@@ -409,16 +414,16 @@ impl<P: Platform> EventLoop<P> {
     }
 
     /// Sends systemd a status line and a watchdog keep-alive. Called per heartbeat, since the loop runs far more often.
-    fn tell_systemd(&self) {
+    fn notify_systemd(&self) {
         let (leader, lease) =
             (self.consensus.status().leader.map(|(id, _)| id), self.present_keeper().map(|k| &k.lease));
         let sentence = self.consensus.read(|state| super::self_report::sentence(state, self.me, leader, lease));
         self.platform.turned(&sentence);
     }
 
-    pub(super) fn tell_keeper(&self, frame: ToKeeper) {
+    pub(super) fn send_to_keeper(&self, frame: ToKeeper) {
         // The channel is unbounded. Frames are dropped while the keeper is detached, but attaching resends all state.
-        let _ = self.hands.keeper.try_send(frame);
+        let _ = self.keeper_host.keeper.try_send(frame);
     }
 
     /// The keeper, unless it has been disconnected for longer than an upgrade or a reconnection takes.
@@ -430,48 +435,48 @@ impl<P: Platform> EventLoop<P> {
 
     fn attached(&mut self, welcome: Welcome) {
         self.detached = None;
-        self.keeper_heard = self.platform.now();
+        self.last_keeper_message = self.platform.now();
         self.keeper_waits = None;
         // Requests from before this connection either never reached a keeper or lost their response.
-        self.hands.ops.all_lost();
-        self.ask_who_is_silent();
-        let reborn = self.keeper.as_ref().is_some_and(|old| old.nonce != welcome.nonce);
-        if reborn {
+        self.keeper_host.ops.fail_pending();
+        self.reset_failure_detection();
+        let keeper_restarted = self.keeper.as_ref().is_some_and(|old| old.nonce != welcome.nonce);
+        if keeper_restarted {
             let lost = self.keeper.take().and_then(|old| old.lease.session);
             lost.into_iter().chain([SessionId::NONE]).for_each(|session| self.session_over(session));
         }
-        self.apart = Apart::new(&welcome.lease.apart, self.platform.now());
+        self.apart = LinkOnlyPeers::new(&welcome.lease.apart, self.platform.now());
         let first = self.keeper.is_none();
-        self.hands.ops.adopt_pids(&welcome.running);
+        self.keeper_host.ops.adopt_pids(&welcome.running);
         if welcome.version >= UPGRADES && welcome.program != crate::engine::level::program_version() {
-            self.tell_keeper(ToKeeper::Upgrade);
+            self.send_to_keeper(ToKeeper::Upgrade);
         }
         self.keeper = Some(welcome);
         self.configured = None;
         self.keep_running = Relay::default();
         self.configure();
         let whole = self.consensus.read(Knowledge::of);
-        self.tell_keeper(ToKeeper::Learn(Learn::Whole(whole)));
-        self.last_beat = None;
+        self.send_to_keeper(ToKeeper::Learn(Learn::Whole(whole)));
+        self.last_heartbeat = None;
         self.retired = false;
         self.leaving = false;
         self.left = false;
         if first && self.current {
             self.adopt_running();
-        } else if !reborn {
-            self.hear_of_ends();
+        } else if !keeper_restarted {
+            self.report_missed_exits();
         }
     }
 
-    fn said(&mut self, frame: FromKeeper) {
-        self.keeper_heard = self.platform.now();
+    fn handle_keeper_message(&mut self, frame: FromKeeper) {
+        self.last_keeper_message = self.platform.now();
         match frame {
             FromKeeper::Welcome(welcome) => self.attached(welcome),
             FromKeeper::Lease(lease) => self.lease(lease),
             // The keeper enforces the deadline itself, and kills whatever still runs then.
             FromKeeper::Leaving { within: _ } => self.leaving = true,
-            FromKeeper::Silent { session, since } => self.heard_silence(session, since),
-            FromKeeper::Heard { session } => self.heard_again(session),
+            FromKeeper::Silent { session, since } => self.session_unresponsive(session, since),
+            FromKeeper::Heard { session } => self.session_recovered(session),
             // `after` is only for the keeper's log. The leader's collector measures with the leader's clock.
             FromKeeper::Agreed { session, voter, incarnation, after: _ } => self.agreed(session, voter, incarnation),
             FromKeeper::WantsVoterUp => self.wants_voter_up = true,
@@ -484,14 +489,14 @@ impl<P: Platform> EventLoop<P> {
                 self.ended(&place, None);
                 self.lapsed(&place, &why);
             }
-            FromKeeper::Done { id, outcome } => self.hands.ops.done(id, outcome),
+            FromKeeper::Done { id, outcome } => self.keeper_host.ops.done(id, outcome),
             FromKeeper::Note { package, text } => self.note(package.as_ref(), &text),
         }
     }
 
     fn lease(&mut self, lease: LeaseView) {
         let over = lease.session.filter(|_| lease.over);
-        self.apart = Apart::new(&lease.apart, self.platform.now());
+        self.apart = LinkOnlyPeers::new(&lease.apart, self.platform.now());
         if let Some(keeper) = self.keeper.as_mut() {
             keeper.lease = lease;
         }
@@ -501,7 +506,7 @@ impl<P: Platform> EventLoop<P> {
     /// Notifies the supervisors that a session's resources are down. `SessionId::NONE` selects the every-node
     /// resources, which stop when the keeper exits.
     fn session_over(&mut self, session: SessionId) {
-        self.duties_of = None;
+        self.duties_computed_for = None;
         let now = self.platform.now();
         self.inspections.soon(now);
         let under = |part: &Part| (part.on == On::EveryNode) == (session == SessionId::NONE);
@@ -512,7 +517,7 @@ impl<P: Platform> EventLoop<P> {
     fn note(&self, package: Option<&PackageName>, text: &str) {
         tracing::info!(package = package.map(PackageName::as_str), "keeper: {text}");
         if let Some(package) = package {
-            self.hands.ops.note(package, text);
+            self.keeper_host.ops.note(package, text);
             self.platform.log_line(package, text);
         }
     }
@@ -529,12 +534,12 @@ impl<P: Platform> EventLoop<P> {
         }
         if self.configured.as_ref() != Some(&wanted) {
             self.configured = Some(wanted.clone());
-            self.tell_keeper(ToKeeper::Configure(wanted));
+            self.send_to_keeper(ToKeeper::Configure(wanted));
         }
     }
 
     /// Reports the keeper's state in the log, including its `VoterUp` and its session (rules 4, 5, 9 and 11).
-    fn live(&mut self) {
+    fn report_node_state(&mut self) {
         let http = self.consensus.read(|state| super::self_report::http(state, self.me, self.http));
         http.into_iter().for_each(|command| self.propose("http".to_owned(), command));
         // A session registered for an absent keeper would never get a lease.
@@ -556,17 +561,20 @@ impl<P: Platform> EventLoop<P> {
         interfaces.into_iter().for_each(|command| self.propose("interfaces".to_owned(), command));
         if self.leaving {
             let (session, now) = (self.session(), self.platform.now());
-            let was_long_ago = self.ending_said.is_none_or(|at| now.since(at) >= super::self_report::SAYS_ENDING_EVERY);
-            if let Some(command) = self.consensus.read(|state| super::self_report::ending(state, session, was_long_ago))
+            let is_renewal_due = self
+                .shutdown_reported_at
+                .is_none_or(|at| now.since(at) >= super::self_report::SHUTDOWN_REPORT_INTERVAL);
+            if let Some(command) =
+                self.consensus.read(|state| super::self_report::ending(state, session, is_renewal_due))
             {
-                self.ending_said = Some(now);
+                self.shutdown_reported_at = Some(now);
                 self.propose("ending".to_owned(), command);
             }
         }
         let keys = self.consensus.read(|state| super::self_report::have_keys(state, self.me, nonce, &lease));
         keys.into_iter().for_each(|command| self.propose("have-keys".to_owned(), command));
         self.report_owed_stops();
-        if clean && self.tenures.may_register(self.platform.now()) {
+        if clean && self.session_tracker.may_register(self.platform.now()) {
             let register = self.consensus.read(|state| super::self_report::register(state, self.me, nonce, &lease));
             let register = register.filter(|_| !self.has_unstopped_services());
             register.into_iter().for_each(|command| self.propose("register".to_owned(), command));
@@ -577,7 +585,9 @@ impl<P: Platform> EventLoop<P> {
         let keeper = self.present_keeper();
         let mut lease = keeper.map(|k| k.lease.clone()).unwrap_or_default();
         // A frozen keeper cannot report that its lease has expired.
-        if self.platform.now().since(self.keeper_heard) > lease.left.duration() + super::leading::KEEPER_SILENCE_MAX {
+        if self.platform.now().since(self.last_keeper_message)
+            > lease.left.duration() + super::leading::KEEPER_SILENCE_MAX
+        {
             lease.left = Millis(0);
         }
         let local = Local {
@@ -588,9 +598,9 @@ impl<P: Platform> EventLoop<P> {
             scheduling: keeper.map(|k| k.scheduling.clone()),
             lease,
             silent: self.silent.keys().copied().collect(),
-            arriving: self.tenures.arriving(self.platform.now()),
-            unleased: self.tenures.unleased(self.platform.now()),
-            newest: self.tenures.newest(),
+            arriving: self.session_tracker.arriving(self.platform.now()),
+            unleased: self.session_tracker.unleased(self.platform.now()),
+            newest: self.session_tracker.newest(),
         };
         self.view.set(Published { local, notes: self.notes.clone(), waits: self.stalled_change.shown() });
     }
@@ -615,13 +625,13 @@ impl<P: Platform> EventLoop<P> {
         let (consensus, back) = (self.consensus.clone(), self.to_self.clone());
         spawn::<P>(async move {
             let result = consensus.submit(entry, PROPOSAL_WITHIN).await;
-            let well = landed_well(&key, &result);
+            let succeeded = was_accepted(&key, &result);
             let _ = back.send(AgentEvent::Log { answers: result.is_ok() }).await;
             // Until this node has applied the entry, the command still appears due, and a lagging node would flood the log.
             if let Ok(committed) = result {
                 let _ = consensus.applied(committed.index, PROPOSAL_WITHIN).await;
             }
-            let _ = back.send(AgentEvent::Finished { key, well }).await;
+            let _ = back.send(AgentEvent::Finished { key, succeeded }).await;
         });
     }
 
@@ -641,7 +651,7 @@ fn is_routine(event: &AgentEvent) -> bool {
 }
 
 /// Whether this node has had contact with a leader within that time. A leader needs contact with a majority.
-fn hears_log(status: &RaftStatus, within: Duration) -> bool {
+fn has_leader_contact(status: &RaftStatus, within: Duration) -> bool {
     let heard = if status.role == Role::Leader { status.majority_heard } else { status.leader_heard };
     heard.is_some_and(|ago| ago.duration() < within)
 }
@@ -651,7 +661,7 @@ fn caught_up(status: &RaftStatus) -> bool {
     status.leader.is_some() && status.committed.is_some() && status.applied >= status.committed
 }
 
-fn landed_well(key: &str, result: &Result<Committed, ProposeError>) -> bool {
+fn was_accepted(key: &str, result: &Result<Committed, ProposeError>) -> bool {
     match result {
         Ok(committed) => {
             tracing::debug!(key, ?committed, "proposal committed");

@@ -23,17 +23,17 @@ impl<P: Platform> EventLoop<P> {
             tracing::info!(package = %part.package, "{line}");
             self.platform.log_line(&part.package, &line);
             runner.condition = Some(local(report, wall).keeping_the_cause(runner.condition.as_ref()));
-            runner.unsaid.extend(runner.course.take());
-            runner.unsaid.drain(..runner.unsaid.len().saturating_sub(RESOURCES_MAX));
-            self.conditions_of = None;
+            runner.unreported.extend(runner.course.take());
+            runner.unreported.drain(..runner.unreported.len().saturating_sub(RESOURCES_MAX));
+            self.conditions_checked_at = None;
         }
     }
 
     /// Proposes the conditions that are not yet in the log.
-    pub(super) fn say_conditions(&mut self) {
+    pub(super) fn report_conditions(&mut self) {
         // The running resources are unknown until the keeper has attached.
         let applied = self.consensus.read(|state| state.applied);
-        if self.keeper.is_none() || self.conditions_of == Some(applied) {
+        if self.keeper.is_none() || self.conditions_checked_at == Some(applied) {
             return;
         }
         let here = self.runners.iter().filter(|(part, _)| part.on == On::EveryNode).map(|(part, runner)| {
@@ -42,17 +42,17 @@ impl<P: Platform> EventLoop<P> {
             (&part.package, runner.condition.as_ref().filter(|_| stays))
         });
         let here = here.collect();
-        let unsaid = self.consensus.read(|state| unsaid(state, self.me, &here));
-        self.conditions_of = unsaid.is_empty().then_some(applied);
+        let unreported = self.consensus.read(|state| unreported(state, self.me, &here));
+        self.conditions_checked_at = unreported.is_empty().then_some(applied);
         for (part, runner) in self.runners.iter_mut().filter(|(part, _)| part.on == On::EveryNode) {
-            if !unsaid.iter().any(|(package, _)| *package == part.package) {
-                runner.unsaid.clear();
+            if !unreported.iter().any(|(package, _)| *package == part.package) {
+                runner.unreported.clear();
             }
         }
-        for (package, report) in unsaid {
+        for (package, report) in unreported {
             let runner = self.runners.get(&Part { package: package.clone(), on: On::EveryNode });
             let now = self.platform.now();
-            let steps = runner.iter().flat_map(|runner| &runner.unsaid).map(|turn| turn.told(now)).collect();
+            let steps = runner.iter().flat_map(|runner| &runner.unreported).map(|turn| turn.told(now)).collect();
             let command = Command::SayCondition { package: package.clone(), node: self.me, report, steps };
             self.propose(format!("condition {package}"), command);
         }
@@ -71,7 +71,7 @@ fn local(report: Report, since: WallMillis) -> LocalReport {
 /// The packages with an every-node supervisor on this node, each with its latest report.
 type Here<'a> = BTreeMap<&'a PackageName, Option<&'a LocalReport>>;
 
-fn unsaid(state: &State, me: NodeId, here: &Here<'_>) -> Vec<(PackageName, Option<LocalReport>)> {
+fn unreported(state: &State, me: NodeId, here: &Here<'_>) -> Vec<(PackageName, Option<LocalReport>)> {
     if !state.nodes.contains_key(&me) {
         return Vec::new();
     }
@@ -94,7 +94,7 @@ mod tests {
     use crate::engine::FOUNDER;
 
     #[test]
-    fn what_a_failed_start_said_stays_the_reason_when_its_stop_fails_too() {
+    fn start_error_remains_the_cause_when_the_stop_also_fails() {
         let said = |phase, note: &str| {
             local(
                 Report { token: crate::engine::Token::NONE, phase, resources: vec![], note: note.into() },
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_says_what_is_not_in_the_log_yet_and_takes_back_what_is_not_there_any_more() {
+    fn conditions_are_reported_once_and_withdrawn_when_obsolete() {
         let mut state = founded();
         let text = "name = \"p\"\nnodes = [\"n1\"]\n[[resource]]\nkind = \"program\"\non = \"every-node\"\ncommand = [\"/bin/true\"]\n";
         let definition = crate::package::parse("p.toml", text).unwrap();
@@ -124,8 +124,8 @@ mod tests {
         };
         let mut settle = |said: Option<Option<&LocalReport>>| {
             let here = said.map(|said| (&name, said)).into_iter().collect();
-            let unsaid = unsaid(&state, FOUNDER, &here);
-            for (package, report) in &unsaid {
+            let unreported = unreported(&state, FOUNDER, &here);
+            for (package, report) in &unreported {
                 say(
                     &mut state,
                     Command::SayCondition {
@@ -136,7 +136,7 @@ mod tests {
                     },
                 );
             }
-            unsaid.len()
+            unreported.len()
         };
         let (well, ill) = (report(Phase::Running, "running"), report(Phase::Starting, "it ended"));
         let said = [

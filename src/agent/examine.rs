@@ -30,23 +30,29 @@ impl<P: Platform> Agent<P> {
                 let id = state.node_named(node)?;
                 Some((id, state.session_of(id).is_some()))
             });
-            let said = match member {
+            let examination = match member {
                 None => Err("the node is not a member of this cluster".to_owned()),
-                Some((id, is_up)) => self.have_examined(id, is_up, &package).await,
+                Some((id, is_up)) => self.examine_on(id, is_up, &package).await,
             };
-            let (unasked, said) = match said {
-                Ok(said) => (None, said),
+            let (unasked, examination) = match examination {
+                Ok(examination) => (None, examination),
                 Err(why) => (Some(why), Examination::default()),
             };
             let stranger = member.is_none();
-            Examined { node: node.clone(), unasked, stranger, findings: said.findings, advice: said.advice }
+            Examined {
+                node: node.clone(),
+                unasked,
+                stranger,
+                findings: examination.findings,
+                advice: examination.advice,
+            }
         });
         // Without a leader, fall back to the local state.
         let current = self.consensus.catch_up(CURRENT_WITHIN);
         let (mut nodes, _) = futures::future::join(futures::future::join_all(asked), current).await;
         compare_images(&mut nodes);
-        let taken = self.consensus.read(|state| taken(state, &package));
-        nodes.iter_mut().for_each(|node| node.findings.extend(taken.iter().cloned()));
+        let cluster_conflicts = self.consensus.read(|state| cluster_conflicts(state, &package));
+        nodes.iter_mut().for_each(|node| node.findings.extend(cluster_conflicts.iter().cloned()));
         nodes
     }
 
@@ -64,8 +70,8 @@ impl<P: Platform> Agent<P> {
             matches!(package.replicated(), Some((_, Replicated::Postgresql(it))) if it.followers.contains(&self.name));
         let probes = self.consensus.read(|state| state.probes(&package, self.me));
         let outcomes = futures::future::join_all(probes.iter().map(|probe| self.platform.run_probe(probe, false)));
-        let (mut said, outcomes) = futures::future::join(self.platform.examine(package), outcomes).await;
-        said.findings.retain(|finding| match finding.key.as_str() {
+        let (mut examination, outcomes) = futures::future::join(self.platform.examine(package), outcomes).await;
+        examination.findings.retain(|finding| match finding.key.as_str() {
             "address" => !held.contains(&finding.resource),
             "device" | "mount" | "port" => !mounted.contains(&finding.resource),
             DELAY_KEY => !is_follower,
@@ -73,11 +79,11 @@ impl<P: Platform> Agent<P> {
         });
         for finding in probes.iter().zip(outcomes).filter_map(|(probe, outcome)| probe.finding(outcome)) {
             // A missing file also fails the probes that use it.
-            if !said.findings.iter().any(|known| known.prevents_start && known.resource == finding.resource) {
-                said.findings.push(finding);
+            if !examination.findings.iter().any(|known| known.prevents_start && known.resource == finding.resource) {
+                examination.findings.push(finding);
             }
         }
-        said
+        examination
     }
 
     /// Whether one of this node's packages uses the mount or port, according to its last report.
@@ -86,8 +92,8 @@ impl<P: Platform> Agent<P> {
         self.consensus.read(|state| {
             let mut owned = state.packages.values().filter(|p| p.owner.as_ref().is_some_and(|o| o.node == self.me));
             owned.any(|entry| {
-                let said = entry.report.iter().flat_map(|report| &report.resources);
-                let up: Vec<_> = said.filter(|one| one.state == ResourceState::Up).map(|one| &one.name).collect();
+                let reports = entry.report.iter().flat_map(|report| &report.resources);
+                let up: Vec<_> = reports.filter(|one| one.state == ResourceState::Up).map(|one| &one.name).collect();
                 needs(&entry.definition).iter().any(|need| need.thing == *thing && up.contains(&&need.resource))
             })
         })
@@ -101,7 +107,7 @@ impl<P: Platform> Agent<P> {
         })
     }
 
-    async fn have_examined(&self, node: NodeId, is_up: bool, package: &Package) -> Result<Examination, String> {
+    async fn examine_on(&self, node: NodeId, is_up: bool, package: &Package) -> Result<Examination, String> {
         if node == self.me {
             return Ok(self.examine_here(package.clone()).await);
         }
@@ -110,7 +116,7 @@ impl<P: Platform> Agent<P> {
             return Err("the node is down".to_owned());
         }
         match self.fencer.ask(node, &AgentRequest::Examine(Box::new(package.clone())), ANSWER_WITHIN).await? {
-            AgentResponse::Examined(said) => Ok(said),
+            AgentResponse::Examined(examination) => Ok(examination),
             // The node could not decode the request.
             AgentResponse::No { .. } => {
                 Err("the node runs an older pkgctl that does not support this check".to_owned())
@@ -119,12 +125,12 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Waits(_)
             | AgentResponse::Raft(_)
             | AgentResponse::Diagnosed(_)
-            | AgentResponse::Program(_) => Err(other()),
+            | AgentResponse::Program(_) => Err(unexpected_response()),
             AgentResponse::HandedOver
             | AgentResponse::Fence(_)
             | AgentResponse::Log(_)
             | AgentResponse::Reloaded(_)
-            | AgentResponse::Measured(_) => Err(other()),
+            | AgentResponse::Measured(_) => Err(unexpected_response()),
         }
     }
 }
@@ -144,7 +150,7 @@ fn compare_images(nodes: &mut [Examined]) {
 }
 
 /// Conflicts with members and other packages, for which the cluster would reject the package on any node.
-fn taken(state: &State, package: &Package) -> Vec<Finding> {
+fn cluster_conflicts(state: &State, package: &Package) -> Vec<Finding> {
     let own = addresses(package).filter_map(|(resource, address)| {
         let node = state.node_at(address)?;
         Some(Finding {
@@ -161,6 +167,6 @@ fn taken(state: &State, package: &Package) -> Vec<Finding> {
     own.chain(routes).chain(conflicts(package, others).iter().map(Conflict::finding)).collect()
 }
 
-fn other() -> String {
+fn unexpected_response() -> String {
     "unexpected response from the node".to_owned()
 }

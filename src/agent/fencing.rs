@@ -19,7 +19,7 @@ use crate::raft::Consensus;
 use crate::raft::peers::{PeerCall, Peers};
 
 /// Timeout for a fence agent's read-only actions.
-const LOOK_MAX: Millis = Millis::from_secs(20);
+const QUERY_TIMEOUT: Millis = Millis::from_secs(20);
 /// Timeout for powering a node on, for which an operator waits at a terminal.
 const ON_MAX: Millis = Millis::from_secs(90);
 /// Added to the fence agent's timeout when it runs on another member.
@@ -27,7 +27,7 @@ const ANSWER_MARGIN: Duration = Duration::from_secs(5);
 /// How long an executor waits for the entry that began the attempt.
 const BEGUN_WITHIN: Duration = Duration::from_secs(5);
 /// Attempts to commit an outcome. If all fail, a leader later treats the fencing attempt as lost.
-const SAY_ATTEMPTS: usize = 5;
+const COMMIT_ATTEMPTS: usize = 5;
 /// The exit code of a successful action.
 const CODE_FENCED: i32 = 0;
 
@@ -47,7 +47,7 @@ impl<P: Platform> Clone for Fencer<P> {
 }
 
 /// The result of fencing from one member.
-enum Tried {
+enum ExecutorOutcome {
     Fenced,
     Absent,
     Failed(String),
@@ -83,10 +83,10 @@ impl<P: Platform> EventLoop<P> {
                         tracing::warn!(why, "cannot fence node {name}; run `pkgctl fence test {name}`")
                     }
                 }
-                fencer.say(Command::EndFence { node, begun, outcome }, &by).await;
+                fencer.commit_outcome(Command::EndFence { node, begun, outcome }, &by).await;
             }
             let _ = back.send(AgentEvent::FenceEnded(node)).await;
-            let _ = back.send(AgentEvent::Finished { key, well: false }).await;
+            let _ = back.send(AgentEvent::Finished { key, succeeded: false }).await;
         });
     }
 }
@@ -114,10 +114,10 @@ impl<P: Platform> Fencer<P> {
         let mut failures = Vec::new();
         for executor in executors {
             let name = self.name(executor);
-            match self.end_from(executor, node, action, begun).await {
-                Tried::Fenced => return FenceOutcome::Fenced { action, by: executor },
-                Tried::Absent => failures.push(format!("the fence agent is not installed on {name}")),
-                Tried::Failed(why) => {
+            match self.fence_from(executor, node, action, begun).await {
+                ExecutorOutcome::Fenced => return FenceOutcome::Fenced { action, by: executor },
+                ExecutorOutcome::Absent => failures.push(format!("the fence agent is not installed on {name}")),
+                ExecutorOutcome::Failed(why) => {
                     failures.push(format!("{name}: {why}"));
                     break;
                 }
@@ -126,12 +126,18 @@ impl<P: Platform> Fencer<P> {
         FenceOutcome::Failed { why: failures.join("; ") }
     }
 
-    async fn end_from(&self, executor: NodeId, node: NodeId, action: FenceAction, begun: LogIndex) -> Tried {
+    async fn fence_from(
+        &self,
+        executor: NodeId,
+        node: NodeId,
+        action: FenceAction,
+        begun: LogIndex,
+    ) -> ExecutorOutcome {
         let answer = if executor == self.me {
-            self.end_here(node, action, begun).await
+            self.fence_from_here(node, action, begun).await
         } else {
             let Some((_, devices)) = self.devices(node) else {
-                return Tried::Failed("the node has no fence device".to_owned());
+                return ExecutorOutcome::Failed("the node has no fence device".to_owned());
             };
             let within = attempt_limit(&devices).duration() + ANSWER_MARGIN + BEGUN_WITHIN;
             match self.ask(executor, &AgentRequest::EndNode { node, action, begun }, within).await {
@@ -141,17 +147,17 @@ impl<P: Platform> Fencer<P> {
             }
         };
         match answer {
-            FenceSaid::Ran { code: CODE_FENCED, .. } => Tried::Fenced,
-            FenceSaid::Absent => Tried::Absent,
+            FenceSaid::Ran { code: CODE_FENCED, .. } => ExecutorOutcome::Fenced,
+            FenceSaid::Absent => ExecutorOutcome::Absent,
             other @ (FenceSaid::Ran { .. } | FenceSaid::Failed { .. }) => {
-                Tried::Failed(other.expect(action.word(), CODE_FENCED).err().unwrap_or_default())
+                ExecutorOutcome::Failed(other.expect(action.word(), CODE_FENCED).err().unwrap_or_default())
             }
         }
     }
 
     /// Fences a node from this one, and confirms an `off` action with `status`. Refuses unless the log shows the
     /// attempt in progress, and never fences this node itself.
-    pub(super) async fn end_here(&self, node: NodeId, action: FenceAction, begun: LogIndex) -> FenceSaid {
+    pub(super) async fn fence_from_here(&self, node: NodeId, action: FenceAction, begun: LogIndex) -> FenceSaid {
         if node == self.me {
             return FenceSaid::Failed { why: "a node never fences itself".to_owned() };
         }
@@ -173,7 +179,7 @@ impl<P: Platform> Fencer<P> {
             if !self.consensus.read(current) {
                 return FenceSaid::Failed { why: "the fencing attempt is no longer active".to_owned() };
             }
-            let (index, said) = self.end_through(level, &name, action).await;
+            let (index, said) = self.fence_with_level(level, &name, action).await;
             let called = if level.len() > 1 { FenceAction::Off } else { action };
             match said.expect(called.word(), CODE_FENCED) {
                 Err(why) if devices.len() > 1 => {
@@ -189,7 +195,12 @@ impl<P: Platform> Fencer<P> {
 
     /// Fences through the devices of one level. Rebooting outlets in turn would never cut the power, so all go off first.
     /// A failure comes with the index of its device.
-    async fn end_through(&self, level: &[LeveledDevice], name: &NodeName, action: FenceAction) -> (usize, FenceSaid) {
+    async fn fence_with_level(
+        &self,
+        level: &[LeveledDevice],
+        name: &NodeName,
+        action: FenceAction,
+    ) -> (usize, FenceSaid) {
         if let Some(why) = unusable(level, level[0].level) {
             return (0, FenceSaid::Failed { why });
         }
@@ -227,7 +238,7 @@ impl<P: Platform> Fencer<P> {
         match ask {
             FenceAsk::Metadata { agent } => {
                 let input = "action=metadata\n".to_owned();
-                self.platform.run_fence_agent(agent, input, LOOK_MAX.duration(), true).await
+                self.platform.run_fence_agent(agent, input, QUERY_TIMEOUT.duration(), true).await
             }
             FenceAsk::Run { node, verb } => {
                 let Some((name, devices)) = self.devices(node) else {
@@ -235,7 +246,7 @@ impl<P: Platform> Fencer<P> {
                 };
                 let limit = match verb {
                     FenceVerb::On => ON_MAX,
-                    FenceVerb::Status | FenceVerb::Monitor => LOOK_MAX,
+                    FenceVerb::Status | FenceVerb::Monitor => QUERY_TIMEOUT,
                 };
                 let runs = devices.iter().map(|one| {
                     let refusal = unusable(&devices, one.level).filter(|_| verb != FenceVerb::On);
@@ -253,13 +264,15 @@ impl<P: Platform> Fencer<P> {
     }
 
     /// Runs [`Self::answer`] on the given member.
-    pub(super) async fn ask_of(&self, member: NodeId, ask: FenceAsk) -> FenceSaid {
+    pub(super) async fn answer_on(&self, member: NodeId, ask: FenceAsk) -> FenceSaid {
         if member == self.me {
             return self.answer(ask).await;
         }
         let at_most = match &ask {
             FenceAsk::Run { verb: FenceVerb::On, .. } => ON_MAX,
-            FenceAsk::Metadata { .. } | FenceAsk::Run { verb: FenceVerb::Status | FenceVerb::Monitor, .. } => LOOK_MAX,
+            FenceAsk::Metadata { .. } | FenceAsk::Run { verb: FenceVerb::Status | FenceVerb::Monitor, .. } => {
+                QUERY_TIMEOUT
+            }
         };
         let within = at_most.duration() + ANSWER_MARGIN;
         match self.ask(member, &AgentRequest::Fence(ask), within).await {
@@ -292,8 +305,8 @@ impl<P: Platform> Fencer<P> {
         codec::decode(&bytes).map_err(|_| "the node's version of pkgctl does not support this request".to_owned())
     }
 
-    async fn say(&self, command: Command, by: &str) {
-        for _ in 0..SAY_ATTEMPTS {
+    async fn commit_outcome(&self, command: Command, by: &str) {
+        for _ in 0..COMMIT_ATTEMPTS {
             let entry = Entry { wall: self.platform.wall(), by: by.to_owned(), command: command.clone() };
             match self.consensus.submit(entry, PROPOSAL_WITHIN).await {
                 Ok(_) => return,

@@ -16,7 +16,7 @@ const VACATED_FOR: Duration = Duration::from_secs(1);
 pub(super) struct Handovers {
     held: BTreeMap<PackageName, Held>,
     /// The log index of the last state processed.
-    of: LogIndex,
+    seen_index: LogIndex,
 }
 
 #[derive(Debug)]
@@ -25,27 +25,27 @@ struct Held {
     /// The owner's session. An ownership ends with a release or with its session.
     by: SessionId,
     /// When the release was first observed.
-    until: Option<VoterTime>,
+    released_at: Option<VoterTime>,
 }
 
 impl Handovers {
-    pub(super) fn look(&mut self, state: &State, me: NodeId, now: VoterTime) {
-        if self.of == state.applied {
+    pub(super) fn update(&mut self, state: &State, me: NodeId, now: VoterTime) {
+        if self.seen_index == state.applied {
             return;
         }
-        self.of = state.applied;
+        self.seen_index = state.applied;
         // An owner that failed before releasing a package may have left its addresses behind.
         self.held.retain(|name, held| state.packages.contains_key(name) && state.sessions.contains_key(&held.by));
         for (name, entry) in &state.packages {
             match entry.owner.as_ref().filter(|owner| owner.node != me) {
                 None => {
                     if let Some(held) = self.held.get_mut(name) {
-                        held.until.get_or_insert(now);
+                        held.released_at.get_or_insert(now);
                     }
                 }
                 Some(owner) if self.held.get(name).is_some_and(|held| held.token == owner.token) => {}
                 Some(owner) if is_up(entry, owner) => {
-                    self.held.insert(name.clone(), Held { token: owner.token, by: owner.session, until: None });
+                    self.held.insert(name.clone(), Held { token: owner.token, by: owner.session, released_at: None });
                 }
                 Some(_) => drop(self.held.remove(name)),
             }
@@ -55,7 +55,7 @@ impl Handovers {
     /// Whether another node has just released this package. Returns true at most once per release.
     pub(super) fn take(&mut self, package: &PackageName, now: VoterTime) -> bool {
         let held = self.held.remove(package);
-        held.is_some_and(|held| held.until.is_none_or(|at| now.since(at) < VACATED_FOR))
+        held.is_some_and(|held| held.released_at.is_none_or(|at| now.since(at) < VACATED_FOR))
     }
 }
 
@@ -94,56 +94,56 @@ mod tests {
         let resources = vec![ResourceReport { name, state: address, detail: String::new() }];
         let (phase, after, note) = (Phase::Stopping, Millis(1), String::new());
         log.say(Command::Report { package: p1(), token, phase, resources, after, note, steps: Vec::new() });
-        handovers.look(&log.state, to, at(0));
+        handovers.update(&log.state, to, at(0));
         (log, token, handovers)
     }
 
     #[test]
-    fn what_ran_until_it_was_moved_here_comes_with_its_addresses_free() {
+    fn switchover_skips_the_address_check_once() {
         let (mut log, token, mut handovers) = moving(ResourceState::Up);
         assert!(matches!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Token(_)));
-        handovers.look(&log.state, log.nodes[1], at(0));
+        handovers.update(&log.state, log.nodes[1], at(0));
         assert!(handovers.take(&p1(), at(999)));
         log.up(2);
-        handovers.look(&log.state, log.nodes[1], at(0));
+        handovers.update(&log.state, log.nodes[1], at(0));
         assert!(!handovers.take(&p1(), at(999)), "later starts here ask");
     }
 
     #[test]
-    fn what_was_stopped_elsewhere_is_free_for_a_moment() {
+    fn released_address_counts_as_free_for_one_second() {
         for (ms, is_free) in [(999, true), (1000, false)] {
             let (mut log, token, mut handovers) = moving(ResourceState::Up);
             log.stop(StopScope::Owner);
             log.release(0, token, ReleaseOutcome::Stopped);
-            handovers.look(&log.state, log.nodes[1], at(0));
+            handovers.update(&log.state, log.nodes[1], at(0));
             assert_eq!(handovers.take(&p1(), at(ms)), is_free, "{ms}");
         }
     }
 
     #[test]
-    fn what_a_node_was_given_again_and_never_had_up_has_to_be_asked_for() {
+    fn address_is_checked_after_a_reassignment_that_never_started() {
         let (mut log, token, mut handovers) = moving(ResourceState::Up);
         log.stop(StopScope::Everywhere);
         log.release(0, token, ReleaseOutcome::Stopped);
-        handovers.look(&log.state, log.nodes[1], at(0));
+        handovers.update(&log.state, log.nodes[1], at(0));
         log.run();
         if log.owner().is_none() {
             log.assign(0);
         }
         assert_eq!(log.owner().map(|(node, _)| node), Some(log.nodes[0]));
-        handovers.look(&log.state, log.nodes[1], at(1));
+        handovers.update(&log.state, log.nodes[1], at(1));
         assert!(!handovers.take(&p1(), at(2)));
     }
 
     #[test]
-    fn what_never_ran_or_was_left_by_a_node_that_died_has_to_be_asked_for() {
+    fn address_is_checked_after_a_failed_start_or_a_failover() {
         let (log, token, mut handovers) = moving(ResourceState::Failed);
         assert!(!handovers.take(&p1(), at(999)), "{token:?} {:?}", log.owner());
         let (mut log, token, mut handovers) = moving(ResourceState::Up);
         let dies = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
         log.say(dies);
         assert_eq!(log.owner().map(|(node, _)| node), Some(log.nodes[1]));
-        handovers.look(&log.state, log.nodes[1], at(0));
+        handovers.update(&log.state, log.nodes[1], at(0));
         assert!(!handovers.take(&p1(), at(999)));
     }
 }

@@ -16,20 +16,20 @@ use crate::package::Millis;
 use crate::raft::RaftStatus;
 
 /// Longer than an election, a restart or a disk stall.
-const LASTS: Duration = Duration::from_secs(10);
+const ISOLATED_AFTER: Duration = Duration::from_secs(10);
 
 /// Followers that are unresponsive or lagging, with their matched index and the time since which it has not changed.
 #[derive(Debug, Default)]
-pub(super) struct Unreached {
+pub(super) struct StalledFollowers {
     since: BTreeMap<NodeId, (Option<LogIndex>, VoterTime)>,
 }
 
-impl Unreached {
+impl StalledFollowers {
     /// Returns the followers that are cut off, unless they are at least half of the voters.
-    pub(super) fn look(&mut self, status: &RaftStatus, now: VoterTime) -> BTreeSet<NodeId> {
+    pub(super) fn update(&mut self, status: &RaftStatus, now: VoterTime) -> BTreeSet<NodeId> {
         let last = status.last_log.unwrap_or_default();
         let behind = status.peers.iter().filter(|(_, peer)| {
-            let is_silent = peer.heard.is_none_or(|ago| ago.duration() >= LASTS);
+            let is_silent = peer.heard.is_none_or(|ago| ago.duration() >= ISOLATED_AFTER);
             is_silent || peer.matched.unwrap_or_default() < last
         });
         let behind: BTreeMap<_, _> = behind.map(|(node, peer)| (*node, peer.matched)).collect();
@@ -37,19 +37,19 @@ impl Unreached {
         for (node, matched) in behind {
             self.since.entry(node).or_insert((matched, now));
         }
-        let cut_off = self.since.iter().filter(|(_, (_, since))| now.since(*since) >= LASTS);
+        let cut_off = self.since.iter().filter(|(_, (_, since))| now.since(*since) >= ISOLATED_AFTER);
         minority(cut_off.map(|(node, _)| *node).collect(), status)
     }
 }
 
 /// Nodes that this node's keeper reaches only over `links`, with the time when that began.
 #[derive(Debug, Default)]
-pub(super) struct Apart(BTreeMap<NodeId, VoterTime>);
+pub(super) struct LinkOnlyPeers(BTreeMap<NodeId, VoterTime>);
 
-impl Apart {
+impl LinkOnlyPeers {
     /// Converts the ages that the keeper reports into points in time.
-    pub(super) fn new(said: &BTreeMap<NodeId, Millis>, now: VoterTime) -> Self {
-        Self(said.iter().map(|(node, ago)| (*node, now.back(ago.duration()))).collect())
+    pub(super) fn new(ages: &BTreeMap<NodeId, Millis>, now: VoterTime) -> Self {
+        Self(ages.iter().map(|(node, ago)| (*node, now.back(ago.duration()))).collect())
     }
 
     pub(super) fn since(&self, node: NodeId) -> Option<VoterTime> {
@@ -64,8 +64,8 @@ impl Apart {
     /// The nodes whose agents do not respond to this leader either, unless they are at least half of the voters.
     pub(super) fn unanswered(&self, status: &RaftStatus, ttl: Duration) -> BTreeSet<NodeId> {
         let heard = |node: &NodeId| status.peers.get(node).and_then(|peer| peer.heard);
-        let is_mute = |node: &&NodeId| heard(node).is_none_or(|ago| ago.duration() >= ttl / 2);
-        minority(self.0.keys().filter(is_mute).copied().collect(), status)
+        let is_unresponsive = |node: &&NodeId| heard(node).is_none_or(|ago| ago.duration() >= ttl / 2);
+        minority(self.0.keys().filter(is_unresponsive).copied().collect(), status)
     }
 }
 
@@ -80,21 +80,21 @@ fn minority(cut_off: BTreeSet<NodeId>, status: &RaftStatus) -> BTreeSet<NodeId> 
 pub(super) struct Isolation {
     /// When this node became unable to commit to the log.
     since: Option<VoterTime>,
-    is_told: bool,
+    has_retired: bool,
 }
 
 impl Isolation {
     /// Returns true, once, when the node must release its packages. The flags specify whether it can reach a leader,
     /// whether a leader probes it over UDP, and whether its `listen` network is known to be down.
-    pub(super) fn look(&mut self, is_heard: bool, is_sought: bool, is_cut_off: bool, now: VoterTime) -> bool {
+    pub(super) fn update(&mut self, is_heard: bool, is_sought: bool, is_cut_off: bool, now: VoterTime) -> bool {
         if is_heard {
             *self = Self::default();
             return false;
         }
         let since = *self.since.get_or_insert(now);
-        let gives_up = is_sought && !self.is_told && (is_cut_off || now.since(since) >= LASTS);
-        self.is_told |= gives_up;
-        gives_up
+        let must_retire = is_sought && !self.has_retired && (is_cut_off || now.since(since) >= ISOLATED_AFTER);
+        self.has_retired |= must_retire;
+        must_retire
     }
 }
 
@@ -122,47 +122,50 @@ mod tests {
     }
 
     #[test]
-    fn who_hears_nothing_or_stays_where_it_is_is_cut_off_after_a_while() {
-        let mut unreached = Unreached::default();
-        assert!(unreached.look(&leader([(2, 9, 0), (3, 7, 0)]), at(0)).is_empty());
-        assert!(unreached.look(&leader([(2, 9, 0), (3, 8, 0)]), at(9)).is_empty(), "it moves");
-        assert!(unreached.look(&leader([(2, 9, 0), (3, 8, 0)]), at(18)).is_empty());
-        assert_eq!(unreached.look(&leader([(2, 9, 0), (3, 8, 0)]), at(19)), [NodeId(3)].into());
-        assert!(unreached.look(&leader([(2, 9, 0), (3, 9, 0)]), at(20)).is_empty());
+    fn follower_without_progress_is_cut_off_after_the_timeout() {
+        let mut stalled_followers = StalledFollowers::default();
+        assert!(stalled_followers.update(&leader([(2, 9, 0), (3, 7, 0)]), at(0)).is_empty());
+        assert!(stalled_followers.update(&leader([(2, 9, 0), (3, 8, 0)]), at(9)).is_empty(), "it moves");
+        assert!(stalled_followers.update(&leader([(2, 9, 0), (3, 8, 0)]), at(18)).is_empty());
+        assert_eq!(stalled_followers.update(&leader([(2, 9, 0), (3, 8, 0)]), at(19)), [NodeId(3)].into());
+        assert!(stalled_followers.update(&leader([(2, 9, 0), (3, 9, 0)]), at(20)).is_empty());
     }
 
     #[test]
-    fn a_leader_that_reaches_nobody_looks_for_nobody() {
-        let mut unreached = Unreached::default();
-        unreached.look(&leader([(2, 8, 30), (3, 8, 30)]), at(0));
-        assert!(unreached.look(&leader([(2, 8, 30), (3, 8, 30)]), at(30)).is_empty());
+    fn isolated_leader_probes_no_followers() {
+        let mut stalled_followers = StalledFollowers::default();
+        stalled_followers.update(&leader([(2, 8, 30), (3, 8, 30)]), at(0));
+        assert!(stalled_followers.update(&leader([(2, 8, 30), (3, 8, 30)]), at(30)).is_empty());
     }
 
     #[test]
-    fn a_node_gives_up_once_and_only_while_others_have_a_leader() {
+    fn isolated_node_retires_once_and_only_if_a_leader_exists() {
         let mut isolation = Isolation::default();
-        assert!(!isolation.look(false, false, false, at(0)));
-        assert!(!isolation.look(false, false, false, at(60)), "nobody could take anything over");
-        assert!(isolation.look(false, true, false, at(61)));
-        assert!(!isolation.look(false, true, false, at(62)), "it is said once");
-        assert!(!isolation.look(true, true, false, at(63)));
-        assert!(!isolation.look(false, true, false, at(64)), "it may only be an election");
+        assert!(!isolation.update(false, false, false, at(0)));
+        assert!(!isolation.update(false, false, false, at(60)), "nobody could take anything over");
+        assert!(isolation.update(false, true, false, at(61)));
+        assert!(!isolation.update(false, true, false, at(62)), "it is said once");
+        assert!(!isolation.update(true, true, false, at(63)));
+        assert!(!isolation.update(false, true, false, at(64)), "it may only be an election");
     }
 
     #[test]
-    fn a_node_that_is_known_to_be_cut_off_gives_up_as_soon_as_it_is_looked_for() {
+    fn node_known_to_be_cut_off_retires_at_the_first_probe() {
         let mut isolation = Isolation::default();
-        assert!(!isolation.look(true, true, true, at(0)), "its log is heard all the same");
-        assert!(!isolation.look(false, false, true, at(1)), "nobody could take anything over");
-        assert!(isolation.look(false, true, true, at(1)));
-        assert!(!isolation.look(false, true, true, at(2)), "it is said once");
+        assert!(!isolation.update(true, true, true, at(0)), "its log is heard all the same");
+        assert!(!isolation.update(false, false, true, at(1)), "nobody could take anything over");
+        assert!(isolation.update(false, true, true, at(1)));
+        assert!(!isolation.update(false, true, true, at(2)), "it is said once");
     }
 
     #[test]
-    fn whom_only_further_networks_reach_is_looked_for_unless_that_is_most() {
+    fn link_only_peers_are_probed_unless_they_are_a_majority() {
         let ttl = Duration::from_millis(1500);
         let apart = |nodes: &[u64]| {
-            Apart::new(&nodes.iter().map(|node| (NodeId(*node), Millis(1500))).collect(), VoterTime::from_millis(9000))
+            LinkOnlyPeers::new(
+                &nodes.iter().map(|node| (NodeId(*node), Millis(1500))).collect(),
+                VoterTime::from_millis(9000),
+            )
         };
         assert_eq!(apart(&[3]).unanswered(&leader([(2, 9, 0), (3, 9, 1)]), ttl), [NodeId(3)].into());
         assert!(apart(&[3]).unanswered(&leader([(2, 9, 0), (3, 9, 0)]), ttl).is_empty(), "its agent answers");

@@ -48,7 +48,7 @@ impl<P: Platform> EventLoop<P> {
         let (order, report) =
             self.consensus.read(|state| (relay.next_order(state, session), relay.next_report(state, session)));
         if let Some(order) = order {
-            self.tell_keeper(ToKeeper::KeepRunning(order));
+            self.send_to_keeper(ToKeeper::KeepRunning(order));
         }
         if let Some(report) = report {
             self.propose("keep-running".to_owned(), Command::ReportKeepRunning { report });

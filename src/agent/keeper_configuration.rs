@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keeper_that_cannot_be_told_which_key_seals_gets_none_that_is_coming_and_never_counts_as_having_it() {
+    fn older_keeper_neither_receives_nor_confirms_a_pending_key() {
         let mut state = founded();
         say(&mut state, Command::RotateKey);
         say(&mut state, Command::AddKey { id: 2, key: DatagramKey([2; 32]) });
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keeper_is_told_the_interfaces_that_packages_which_may_run_here_name() {
+    fn configuration_lists_the_interfaces_of_this_nodes_packages() {
         let mut state = founded();
         for (name, node, device) in [("a", "n1", "eth0"), ("b", "n1", "eth0"), ("c", "n1", "br1"), ("d", "n2", "eth7")]
         {

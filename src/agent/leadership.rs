@@ -19,7 +19,7 @@ const ASK_WITHIN: Duration = Duration::from_secs(2);
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
 /// How long a candidate waits to win the election.
 const ELECTED_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl<P: Platform> Agent<P> {
     /// The leader's Raft status, or `None` if no leader responds.
@@ -35,7 +35,7 @@ impl<P: Platform> Agent<P> {
     }
 
     /// Asks the current leader to transfer leadership.
-    pub(super) async fn have_handed_over(&self, to: Option<NodeId>) -> Result<(), BackendError> {
+    pub(super) async fn request_leader_transfer(&self, to: Option<NodeId>) -> Result<(), BackendError> {
         let answer = if self.consensus.status().is_leader() {
             self.hand_over(to).await
         } else {
@@ -66,7 +66,7 @@ impl<P: Platform> Agent<P> {
             return Ok(());
         }
         if status.leader.is_some() {
-            match self.have_handed_over(Some(self.me)).await {
+            match self.request_leader_transfer(Some(self.me)).await {
                 // The leader did not respond, so fall back to an election.
                 Err(BackendError::Unavailable(_) | BackendError::Unknown(_)) => {}
                 done => return done,
@@ -78,7 +78,7 @@ impl<P: Platform> Agent<P> {
             if self.consensus.status().is_leader() {
                 return Ok(());
             }
-            P::Rt::sleep(LOOK_EVERY).await;
+            P::Rt::sleep(POLL_INTERVAL).await;
         }
         Err(BackendError::Refused(format!(
             "this node did not win the election within {ELECTED_WITHIN:?}: a majority of voters either follows \

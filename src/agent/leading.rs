@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use super::ask::{AgentRequest, AgentResponse};
 use super::event_loop::{AgentEvent, EventLoop};
-use super::isolation::Unreached;
-use super::links::Links;
+use super::isolation::StalledFollowers;
+use super::link_debounce::LinkDebounce;
 use super::platform::Platform;
 use super::spawn;
 use super::stalled_change::StalledChange;
@@ -37,13 +37,13 @@ const RAFT_CHANGE: &str = "change Raft's members";
 pub(super) const KEEPER_SILENCE_MAX: std::time::Duration = std::time::Duration::from_millis(2500);
 
 /// A keeper without a lease for this long is not reaching a majority. Longer than a keeper restart takes.
-const MUTE_AFTER: std::time::Duration = std::time::Duration::from_secs(5);
+const LEASELESS_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Minimum interval between step-downs, so that leadership does not keep rotating if every keeper is partitioned.
-const DEAF_AGAIN: std::time::Duration = std::time::Duration::from_secs(30);
+const STEP_DOWN_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Interval between probes of members that are cut off from Raft.
-const SEEK_EVERY: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// State that exists only for one term of leadership.
 #[derive(Default)]
@@ -54,36 +54,38 @@ pub(super) struct Leading {
     collectors: BTreeMap<SessionId, Collector>,
     retirement: Option<Retirement>,
     reach: Reach,
-    pub(super) links: Links,
-    unreached: Unreached,
+    pub(super) links: LinkDebounce,
+    stalled_followers: StalledFollowers,
     /// The cut-off members that were last probed, and when.
-    sought: Option<(Vec<NodeId>, VoterTime)>,
+    last_probed: Option<(Vec<NodeId>, VoterTime)>,
     /// When each member was last asked for its version, and the versions sent with that request.
-    pub(super) programs_asked: BTreeMap<NodeId, (VoterTime, BTreeMap<NodeId, ProgramVersion>)>,
+    pub(super) versions_queried: BTreeMap<NodeId, (VoterTime, BTreeMap<NodeId, ProgramVersion>)>,
 }
 
 impl<P: Platform> EventLoop<P> {
-    pub(super) fn heard_silence(&mut self, session: SessionId, since: Millis) {
+    pub(super) fn session_unresponsive(&mut self, session: SessionId, since: Millis) {
         let last = self.platform.now().back(since.duration());
         self.silent.insert(session, last);
     }
 
     /// Clears the unresponsive sessions and expiry collections when the keeper attaches. Recoveries during the
     /// disconnection went unreported, so the keeper resends its list. It also drops earlier expiry requests.
-    pub(super) fn ask_who_is_silent(&mut self) {
+    pub(super) fn reset_failure_detection(&mut self) {
         let (now, before) = (self.platform.now(), std::mem::take(&mut self.silent));
-        self.consensus.read(|state| before.into_keys().for_each(|session| self.tenures.doubt(state, session, now)));
+        self.consensus.read(|state| {
+            before.into_keys().for_each(|session| self.session_tracker.mark_unconfirmed(state, session, now))
+        });
         if let Some(leading) = self.leading.as_mut() {
             leading.collectors.clear();
         }
     }
 
-    pub(super) fn heard_again(&mut self, session: SessionId) {
+    pub(super) fn session_recovered(&mut self, session: SessionId) {
         self.silent.remove(&session);
         if let Some(leading) = self.leading.as_mut()
             && leading.collectors.remove(&session).is_some()
         {
-            self.tell_keeper(ToKeeper::Abandon { session });
+            self.send_to_keeper(ToKeeper::Abandon { session });
         }
     }
 
@@ -120,12 +122,12 @@ impl<P: Platform> EventLoop<P> {
             self.resign();
             self.leading = Some(Leading { term: status.term, ..Leading::default() });
         }
-        self.hand_over_if_deaf(&status, now);
+        self.step_down_if_keeper_unreachable(&status, now);
         self.readmit_reverted(&status, now);
-        self.drop_settled();
+        self.drop_obsolete_collectors();
         self.probe_new_sessions(now);
-        self.ask_programs(now);
-        self.look_for_unreached(&status, now);
+        self.query_versions(now);
+        self.probe_isolated_members(&status, now);
         let seen = self.observe(&status, now);
         let plan = self.consensus.read(|state| planner::plan(state, &seen));
         self.notes = plan.notes;
@@ -145,10 +147,10 @@ impl<P: Platform> EventLoop<P> {
 
     /// Probes, over UDP, the members that renew their lease but take no part in Raft. The probe shows them that a
     /// leader exists and cannot reach them.
-    fn look_for_unreached(&mut self, status: &RaftStatus, now: VoterTime) {
+    fn probe_isolated_members(&mut self, status: &RaftStatus, now: VoterTime) {
         let (apart, is_followed) = (self.apart.unanswered(status, self.ttl()), self.is_followed(status));
         let Some(leading) = self.leading.as_mut() else { return };
-        let cut_off = leading.unreached.look(status, now);
+        let cut_off = leading.stalled_followers.update(status, now);
         // An isolated leader loses its followers one at a time, so they can briefly look like a cut-off minority.
         if !is_followed {
             return;
@@ -160,8 +162,8 @@ impl<P: Platform> EventLoop<P> {
             let renews = |node: &NodeId| state.session_of(*node).is_some_and(may_give_up);
             cut_off.into_iter().filter(renews).collect::<Vec<_>>()
         });
-        let before = leading.sought.take_if(|(_, at)| nodes.is_empty() || now.since(*at) >= SEEK_EVERY);
-        if nodes.is_empty() || leading.sought.is_some() {
+        let before = leading.last_probed.take_if(|(_, at)| nodes.is_empty() || now.since(*at) >= PROBE_INTERVAL);
+        if nodes.is_empty() || leading.last_probed.is_some() {
             return;
         }
         if before.is_none_or(|(before, _)| before != nodes) {
@@ -176,9 +178,9 @@ impl<P: Platform> EventLoop<P> {
             };
             tracing::warn!("{} can be reached {remedy}", names.join(", "));
         }
-        leading.sought = Some((nodes.clone(), now));
-        let hands = self.hands.clone();
-        spawn::<P>(async move { drop(hands.carry_out(Op::Reach { nodes }).await) });
+        leading.last_probed = Some((nodes.clone(), now));
+        let keeper_host = self.keeper_host.clone();
+        spawn::<P>(async move { drop(keeper_host.execute(Op::Reach { nodes }).await) });
     }
 
     /// Whether a majority follows this leader. Without one it must not probe keepers: a node reachable only over UDP
@@ -189,16 +191,16 @@ impl<P: Platform> EventLoop<P> {
 
     /// Steps down if this node's keeper is dead, frozen or partitioned. Such a leader can neither detect failures nor
     /// collect agreements, so nothing would fail over (I4).
-    fn hand_over_if_deaf(&mut self, status: &RaftStatus, now: VoterTime) {
-        let deaf = now.since(self.keeper_heard) > KEEPER_SILENCE_MAX && status.voters.len() > 1;
+    fn step_down_if_keeper_unreachable(&mut self, status: &RaftStatus, now: VoterTime) {
+        let deaf = now.since(self.last_keeper_message) > KEEPER_SILENCE_MAX && status.voters.len() > 1;
         let is_settled = self.has_settled(status, now);
         if deaf {
             self.hand_over("this node's keeper is unresponsive", now);
         } else if is_settled
             && self.is_cut_off(status, now)
-            && self.deaf_at.is_none_or(|at| now.since(at) >= DEAF_AGAIN)
+            && self.stepped_down_at.is_none_or(|at| now.since(at) >= STEP_DOWN_INTERVAL)
         {
-            self.deaf_at = Some(now);
+            self.stepped_down_at = Some(now);
             self.hand_over(
                 "this node's keeper cannot reach a majority of voters over UDP, although they respond over TCP",
                 now,
@@ -218,7 +220,7 @@ impl<P: Platform> EventLoop<P> {
     /// Whether this node's keeper is cut off from a majority whose agents still respond, for example by a firewall that
     /// drops UDP in either direction. Such a leader cannot expire leases, and may see all nodes as unresponsive.
     fn is_cut_off(&self, status: &RaftStatus, now: VoterTime) -> bool {
-        let is_mute = self.tenures.without_lease(now) > MUTE_AFTER;
+        let lacks_lease = self.session_tracker.without_lease(now) > LEASELESS_MAX;
         self.consensus.read(|state| {
             let (answering, voters) = (answering(state, status), &state.raft_voters);
             // A voter without a session is ignored, because its keeper is not up.
@@ -226,9 +228,10 @@ impl<P: Platform> EventLoop<P> {
             let heard = voters.iter().filter(|id| **id == self.me || is_silent(id) == Some(false)).count();
             let missed = voters.iter().filter(|id| **id != self.me && is_silent(id) == Some(true));
             let missed = missed.filter(|id| answering.contains(id)).count();
-            let is_deaf = missed > 0 && heard < majority(voters.len()) && heard + missed >= majority(voters.len());
+            let misses_heartbeats =
+                missed > 0 && heard < majority(voters.len()) && heard + missed >= majority(voters.len());
             let others = voters.iter().filter(|id| **id != self.me && answering.contains(id)).count();
-            is_deaf || is_mute && voters.len() > 1 && others + 1 >= majority(voters.len())
+            misses_heartbeats || lacks_lease && voters.len() > 1 && others + 1 >= majority(voters.len())
         })
     }
 
@@ -240,8 +243,8 @@ impl<P: Platform> EventLoop<P> {
         tracing::warn!("{why}: transferring leadership");
         let (consensus, back) = (self.consensus.clone(), self.to_self.clone());
         spawn::<P>(async move {
-            let well = consensus.step_down().await.is_ok();
-            let _ = back.send(AgentEvent::Finished { key: key.to_owned(), well }).await;
+            let succeeded = consensus.step_down().await.is_ok();
+            let _ = back.send(AgentEvent::Finished { key: key.to_owned(), succeeded }).await;
         });
     }
 
@@ -249,18 +252,18 @@ impl<P: Platform> EventLoop<P> {
         let Some(leading) = self.leading.take() else { return };
         self.notes.clear();
         self.stalled_change = StalledChange::default();
-        leading.collectors.into_keys().for_each(|session| self.tell_keeper(ToKeeper::Abandon { session }));
+        leading.collectors.into_keys().for_each(|session| self.send_to_keeper(ToKeeper::Abandon { session }));
     }
 
     /// Abandons expiry collections for sessions that have ended or must not expire.
-    fn drop_settled(&mut self) {
+    fn drop_obsolete_collectors(&mut self) {
         let live: BTreeSet<SessionId> =
             self.consensus.read(|s| s.sessions.keys().copied().filter(|id| !s.keeps_running(*id)).collect());
         let Some(leading) = self.leading.as_mut() else { return };
         let over: Vec<_> = leading.collectors.keys().filter(|id| !live.contains(id)).copied().collect();
         for session in over {
             leading.collectors.remove(&session);
-            let _ = self.hands.keeper.try_send(ToKeeper::Abandon { session });
+            let _ = self.keeper_host.keeper.try_send(ToKeeper::Abandon { session });
         }
     }
 
@@ -268,18 +271,18 @@ impl<P: Platform> EventLoop<P> {
         let wall = self.platform.wall();
         let silent = self.silent.keys().copied().collect();
         let me = self.me;
-        let at_it = self.in_flight.is_under_way(RAFT_CHANGE);
+        let is_change_in_flight = self.in_flight.is_in_progress(RAFT_CHANGE);
         let Some(leading) = self.leading.as_mut() else { return Observations::default() };
         leading.reach.forget_old(now);
         let last = status.last_log.unwrap_or_default().0;
         let matched = |id: &NodeId| status.peers.get(id).and_then(|peer| peer.matched);
         let near = |id: &&NodeId| matched(id).is_some_and(|at| at.0 + PROMOTE_LAG >= last);
-        let (arriving, unleased) = (self.tenures.arriving(now), self.tenures.unleased(now));
+        let (arriving, unleased) = (self.session_tracker.arriving(now), self.session_tracker.unleased(now));
         self.consensus.read(|state| Observations {
             wall,
             silent,
             arriving,
-            newest: self.tenures.newest(),
+            newest: self.session_tracker.newest(),
             unleased,
             links_settle: leading.links.settle(&state.interfaces, now),
             deaf: !state.lease_sets.values().any(|set| set.contains(&me)),
@@ -287,7 +290,7 @@ impl<P: Platform> EventLoop<P> {
             learners: status.learners.clone(),
             caught_up: status.learners.iter().filter(near).copied().collect(),
             raft_changing: status.changing,
-            raft_half_changed: status.changing && !at_it,
+            raft_half_changed: status.changing && !is_change_in_flight,
             ready: leading.reach.ready(),
             reach: leading.reach.reached(),
             answering: answering(state, status),
@@ -333,7 +336,7 @@ impl<P: Platform> EventLoop<P> {
         // The outage began when `listen` failed, even if the lease was still renewed over `links`.
         let last_heard = self.apart.since(node).map_or(last_heard, |cut| cut.min(last_heard));
         leading.collectors.insert(session, Collector::new(session, last_heard, now).under(self.rules));
-        self.tell_keeper(ToKeeper::Collect { session, ttl, voters });
+        self.send_to_keeper(ToKeeper::Collect { session, ttl, voters });
     }
 
     fn change_raft(&mut self, what: String, why: &str, change: RaftChange) {
@@ -352,7 +355,7 @@ impl<P: Platform> EventLoop<P> {
             if let Err(error) = &result {
                 tracing::warn!(what, %error, "membership change did not complete; retrying");
             }
-            let _ = back.send(AgentEvent::Finished { key: RAFT_CHANGE.to_owned(), well: result.is_ok() }).await;
+            let _ = back.send(AgentEvent::Finished { key: RAFT_CHANGE.to_owned(), succeeded: result.is_ok() }).await;
         });
     }
 
@@ -371,11 +374,11 @@ impl<P: Platform> EventLoop<P> {
     fn ask_one(&self, key: String, host: NodeId, keepers: BTreeSet<NodeId>) {
         let address = self.consensus.read(|s| s.nodes.get(&host).map(|n| n.address));
         let asked = self.platform.now();
-        let (hands, peers, back, mine) =
-            (self.hands.clone(), self.peers.clone(), self.to_self.clone(), host == self.me);
+        let (keeper_host, peers, back, mine) =
+            (self.keeper_host.clone(), self.peers.clone(), self.to_self.clone(), host == self.me);
         spawn::<P>(async move {
             let reached = match address {
-                _ if mine => match hands.carry_out(Op::Reach { nodes: keepers.into_iter().collect() }).await {
+                _ if mine => match keeper_host.execute(Op::Reach { nodes: keepers.into_iter().collect() }).await {
                     OperationOutcome::Reached(reached) => Some(reached),
                     OperationOutcome::Ok
                     | OperationOutcome::Started { .. }
@@ -391,7 +394,7 @@ impl<P: Platform> EventLoop<P> {
                 let _ = back.send(AgentEvent::Reached { host, keepers, asked }).await;
             }
             // Apply the retry delay even after a success, so that the response is acted on before the next request.
-            let _ = back.send(AgentEvent::Finished { key, well: false }).await;
+            let _ = back.send(AgentEvent::Finished { key, succeeded: false }).await;
         });
     }
 
@@ -404,13 +407,13 @@ impl<P: Platform> EventLoop<P> {
         if !self.in_flight.begin(&key, now) {
             return;
         }
-        let (hands, back) = (self.hands.clone(), self.to_self.clone());
+        let (keeper_host, back) = (self.keeper_host.clone(), self.to_self.clone());
         spawn::<P>(async move {
             let asked = Op::AskSets { nodes: keepers.into_iter().collect() };
-            if let OperationOutcome::Sets(sets) = hands.carry_out(asked).await {
+            if let OperationOutcome::Sets(sets) = keeper_host.execute(asked).await {
                 let _ = back.send(AgentEvent::Sets(sets)).await;
             }
-            let _ = back.send(AgentEvent::Finished { key, well: false }).await;
+            let _ = back.send(AgentEvent::Finished { key, succeeded: false }).await;
         });
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
-use super::ops::Hands;
+use super::ops::KeeperHost;
 use super::platform::Platform;
 use super::secrets::Secrets;
 use crate::engine::event::FORCED;
@@ -21,7 +21,7 @@ use crate::resource::{self, Host, Place, Target, Trouble, reload, verbs};
 const STANDBY_POLLS: u32 = 50;
 const STANDBY_POLL_EVERY: Duration = Duration::from_millis(50);
 
-impl<P: Platform> Hands<P> {
+impl<P: Platform> KeeperHost<P> {
     /// Starts a resource, unless it must be contained and its service already runs elsewhere.
     pub(super) async fn start(
         &self,

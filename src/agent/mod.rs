@@ -10,8 +10,8 @@
 //! - `keeper_configuration`: the cluster configuration sent to the keeper. `ops`: keeper requests and their responses.
 //! - `in_flight`: limits operations in progress to one per key.
 //! - `leadership`: step-downs and elections requested by an operator. `stalled_change`: why a cluster change is pending.
-//! - `programs`: each member's pkgctl version. `tenures`: which nodes are ready to start packages. `links`: debounces network
-//!   interface status.
+//! - `versions`: each member's pkgctl version. `session_tracker`: which nodes are ready to start packages.
+//! - `link_debounce`: debounces network interface status.
 //! - `check`: health checks. `examine`: checks a package's prerequisites on its nodes. `tuning`: latency measurements.
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
 //! - `replica`: starts and stops replicated resources. `replication`: keeps their in-sync sets current.
@@ -44,7 +44,7 @@ mod keeper_configuration;
 mod leadership;
 mod leading;
 mod lifecycle;
-mod links;
+mod link_debounce;
 mod log;
 mod ops;
 mod owed_stops;
@@ -52,7 +52,6 @@ mod parts;
 mod ping;
 mod probes;
 mod processes;
-mod programs;
 mod readiness;
 mod replica;
 mod replication;
@@ -61,11 +60,12 @@ mod rollout;
 mod runner;
 mod secrets;
 mod self_report;
+mod session_tracker;
 mod stalled_change;
 mod steering;
-mod tenures;
 mod tuning;
 mod units;
+mod versions;
 mod view;
 
 use std::net::SocketAddr;
@@ -76,9 +76,9 @@ use openraft::{AsyncRuntime, Instant};
 use self::ask::{AgentRequest, AgentResponse};
 use self::event_loop::{AgentEvent, EventLoop};
 use self::fencing::Fencer;
-use self::ops::{Hands, Ops};
+use self::ops::{KeeperHost, Ops};
 use self::platform::Platform;
-use self::programs::Programs;
+use self::versions::MemberVersions;
 use self::view::LocalView;
 use crate::engine::lease::Rules;
 use crate::engine::level::ProgramVersion;
@@ -90,7 +90,7 @@ use crate::raft::{Consensus, Failure};
 
 /// How long to wait for a retiring keeper to stop its resources. After that, the kernel timers stop them.
 const RETIRED_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The components from which an agent is started.
 pub struct Parts<P: Platform> {
@@ -118,10 +118,10 @@ pub struct Agent<P: Platform> {
     pub consensus: Consensus<P::Rt, P::Peers>,
     pub platform: P,
     view: LocalView,
-    hands: Hands<P>,
+    keeper_host: KeeperHost<P>,
     fencer: Fencer<P>,
     peers: P::Peers,
-    programs: Programs,
+    programs: MemberVersions,
 }
 
 impl<P: Platform> Clone for Agent<P> {
@@ -133,7 +133,7 @@ impl<P: Platform> Clone for Agent<P> {
             consensus: self.consensus.clone(),
             platform: self.platform.clone(),
             view: self.view.clone(),
-            hands: self.hands.clone(),
+            keeper_host: self.keeper_host.clone(),
             fencer: self.fencer.clone(),
             peers: self.peers.clone(),
             programs: self.programs.clone(),
@@ -145,7 +145,8 @@ impl<P: Platform> Agent<P> {
     /// Starts the event loop and returns a handle to it.
     pub fn start(parts: Parts<P>) -> Self {
         let view = LocalView::default();
-        let hands = Hands { platform: parts.platform.clone(), ops: Ops::default(), keeper: parts.keeper.to.clone() };
+        let keeper_host =
+            KeeperHost { platform: parts.platform.clone(), ops: Ops::default(), keeper: parts.keeper.to.clone() };
         let agent = Self {
             me: parts.me,
             name: parts.name.clone(),
@@ -153,7 +154,7 @@ impl<P: Platform> Agent<P> {
             consensus: parts.consensus.clone(),
             platform: parts.platform.clone(),
             view: view.clone(),
-            hands: hands.clone(),
+            keeper_host: keeper_host.clone(),
             fencer: Fencer {
                 me: parts.me,
                 platform: parts.platform.clone(),
@@ -161,12 +162,12 @@ impl<P: Platform> Agent<P> {
                 consensus: parts.consensus.clone(),
             },
             peers: parts.peers.clone(),
-            programs: Programs::default(),
+            programs: MemberVersions::default(),
         };
         let from_keeper = parts.keeper.from.clone();
         let mut changes = parts.consensus.changes();
         let mut progress = parts.consensus.leadership();
-        let event_loop = EventLoop::new(parts, hands, agent.fencer.clone(), view, agent.programs.clone());
+        let event_loop = EventLoop::new(parts, keeper_host, agent.fencer.clone(), view, agent.programs.clone());
         let to_loop = event_loop.to_self.clone();
         pump::<P, _>(from_keeper, to_loop.clone(), AgentEvent::Keeper);
         let to_follow = to_loop.clone();
@@ -201,7 +202,7 @@ impl<P: Platform> Agent<P> {
             Ok(AgentRequest::Raft) => AgentResponse::Raft(Box::new(self.consensus.status())),
             Ok(AgentRequest::HandOver { to }) => self.hand_over(to).await,
             Ok(AgentRequest::Program { known }) => {
-                self.programs.hear_all(known);
+                self.programs.replace_all(known);
                 AgentResponse::Program(ProgramVersion::this())
             }
             Ok(AgentRequest::Examine(package)) => AgentResponse::Examined(self.examine_here(*package).await),
@@ -219,7 +220,7 @@ impl<P: Platform> Agent<P> {
             }
             Ok(AgentRequest::Fence(ask)) => AgentResponse::Fence(self.fencer.answer(ask).await),
             Ok(AgentRequest::EndNode { node, action, begun }) => {
-                AgentResponse::Fence(self.fencer.end_here(node, action, begun).await)
+                AgentResponse::Fence(self.fencer.fence_from_here(node, action, begun).await)
             }
             Err(error) => AgentResponse::No { why: error.to_string() },
         };
@@ -244,10 +245,10 @@ impl<P: Platform> Agent<P> {
     /// lease.
     pub async fn retired(&self) -> Failure {
         let failure = self.consensus.failed().await;
-        let _ = self.hands.keeper.send(ToKeeper::Retire { why: failure.why.clone() }).await;
+        let _ = self.keeper_host.keeper.send(ToKeeper::Retire { why: failure.why.clone() }).await;
         let deadline = <P::Rt as AsyncRuntime>::Instant::now() + RETIRED_WITHIN;
         while self.has_lease() && <P::Rt as AsyncRuntime>::Instant::now() < deadline {
-            P::Rt::sleep(LOOK_AGAIN).await;
+            P::Rt::sleep(POLL_INTERVAL).await;
         }
         failure
     }
@@ -258,7 +259,7 @@ impl<P: Platform> Agent<P> {
     }
 
     async fn reach(&self, nodes: Vec<NodeId>) -> AgentResponse {
-        match self.hands.carry_out(Op::Reach { nodes }).await {
+        match self.keeper_host.execute(Op::Reach { nodes }).await {
             OperationOutcome::Reached(reached) => AgentResponse::Reached(reached),
             OperationOutcome::Failed { why } | OperationOutcome::Refused { why } => AgentResponse::No { why },
             OperationOutcome::Ok

@@ -18,11 +18,11 @@ use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Troub
 /// Tracks pending keeper operations by ID, and the open leashes.
 #[derive(Clone, Default)]
 pub(super) struct Ops {
-    inner: Arc<Mutex<Waiting>>,
+    inner: Arc<Mutex<OpsState>>,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct OpsState {
     last_id: u64,
     answers: BTreeMap<u64, oneshot::Sender<OperationOutcome>>,
     /// Resources whose stop has timed out, until its outcome arrives.
@@ -34,13 +34,13 @@ struct Waiting {
 }
 
 impl Ops {
-    fn with<T>(&self, act: impl FnOnce(&mut Waiting) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut OpsState) -> T) -> T {
         act(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Sends an operation and waits for its outcome. Returns `Refused` if the connection breaks: the outcome is then
     /// unknown, but starts and stops are safe to retry.
-    pub(super) async fn carry_out(&self, to: &async_channel::Sender<ToKeeper>, op: Op) -> OperationOutcome {
+    pub(super) async fn execute(&self, to: &async_channel::Sender<ToKeeper>, op: Op) -> OperationOutcome {
         let (answer, answered) = oneshot::channel();
         let id = self.with(|w| {
             w.last_id += 1;
@@ -107,26 +107,26 @@ impl Ops {
     }
 
     /// Fails all pending operations after the connection was lost.
-    pub(super) fn all_lost(&self) {
+    pub(super) fn fail_pending(&self) {
         self.with(|w| w.answers.clear());
     }
 }
 
 /// Implements `Host` by sending operations to the keeper.
 #[derive(Clone)]
-pub(super) struct Hands<P> {
+pub(super) struct KeeperHost<P> {
     pub(super) platform: P,
     pub(super) ops: Ops,
     pub(super) keeper: async_channel::Sender<ToKeeper>,
 }
 
-impl<P: Platform> Hands<P> {
-    pub(super) async fn carry_out(&self, op: Op) -> OperationOutcome {
-        self.ops.carry_out(&self.keeper, op).await
+impl<P: Platform> KeeperHost<P> {
+    pub(super) async fn execute(&self, op: Op) -> OperationOutcome {
+        self.ops.execute(&self.keeper, op).await
     }
 
-    async fn settle(&self, op: Op) -> Result<Option<i32>, Trouble> {
-        match self.carry_out(op).await {
+    async fn execute_checked(&self, op: Op) -> Result<Option<i32>, Trouble> {
+        match self.execute(op).await {
             OperationOutcome::Ok => Ok(None),
             OperationOutcome::Started { pid } => Ok(Some(pid)),
             OperationOutcome::Failed { why } => Err(Trouble::Failed(why)),
@@ -152,17 +152,17 @@ impl<P: Platform> Hands<P> {
         token: crate::engine::Token,
     ) -> Result<(), Trouble> {
         self.finish_ended(&package).await?;
-        self.settle(Op::Release { package, token }).await.map(|_| ())
+        self.execute_checked(Op::Release { package, token }).await.map(|_| ())
     }
 }
 
-impl<P: Platform> Host for Hands<P> {
+impl<P: Platform> Host for KeeperHost<P> {
     async fn ip_set(&self, place: Place, ip: IpResource, vacated: bool) -> Result<(), Trouble> {
-        self.settle(Op::SetIp { place, ip, vacated }).await.map(|_| ())
+        self.execute_checked(Op::SetIp { place, ip, vacated }).await.map(|_| ())
     }
 
     async fn ip_up(&self, place: Place, ip: IpResource) -> Result<(), Trouble> {
-        self.settle(Op::StartIp { place, ip }).await.map(|_| ())
+        self.execute_checked(Op::StartIp { place, ip }).await.map(|_| ())
     }
 
     async fn ip_take(
@@ -172,17 +172,17 @@ impl<P: Platform> Host for Hands<P> {
         options: IpOptions,
         step: AddressStep,
     ) -> Result<(), Trouble> {
-        self.settle(Op::TakeIp { place, ip, options, step }).await.map(|_| ())
+        self.execute_checked(Op::TakeIp { place, ip, options, step }).await.map(|_| ())
     }
 
     async fn ip_down(&self, place: Place) -> Result<(), Trouble> {
-        self.settle(Op::StopIp { place }).await.map(|_| ())
+        self.execute_checked(Op::StopIp { place }).await.map(|_| ())
     }
 
     async fn program_up(&self, place: Place, program: ProgramSpec) -> Result<i32, Trouble> {
         let mut program = self.with_instance_variables(&place, program);
         Secrets::resolve(&self.platform, &mut program, false).await?;
-        let pid = self.settle(Op::StartProgram { place: place.clone(), program }).await?;
+        let pid = self.execute_checked(Op::StartProgram { place: place.clone(), program }).await?;
         self.ops.set_pid(&place, pid);
         if let Some(inspector) = self.platform.inspector() {
             inspector.instances().update(&place, |instance| instance.leash = pid);
@@ -192,7 +192,7 @@ impl<P: Platform> Host for Hands<P> {
 
     async fn program_down(&self, place: Place, signal: i32, grace: Millis) -> Result<(), Trouble> {
         self.ops.set_pid(&place, None);
-        self.settle(Op::StopProgram { place, signal, grace }).await.map(|_| ())
+        self.execute_checked(Op::StopProgram { place, signal, grace }).await.map(|_| ())
     }
 
     async fn stop_gracefully(&self, place: Place, signal: i32, grace: Millis) -> Result<bool, Trouble> {
@@ -209,7 +209,7 @@ impl<P: Platform> Host for Hands<P> {
     async fn run(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {
         let mut command = self.with_instance_variables(&place, command);
         let secrets = Secrets::resolve(&self.platform, &mut command, true).await?;
-        match self.carry_out(Op::Run { place, command, within }).await {
+        match self.execute(Op::Run { place, command, within }).await {
             OperationOutcome::Ran { exit, said } => {
                 Ok(Ran { code: exit.code(), how: exit.to_string(), said: quoted(&secrets.mask(&said)) })
             }
@@ -251,11 +251,11 @@ impl<P: Platform> Host for Hands<P> {
     }
 
     async fn storage_up(&self, place: Place, storage: Storage) -> Result<(), Trouble> {
-        self.settle(Op::StartStorage { place, storage }).await.map(|_| ())
+        self.execute_checked(Op::StartStorage { place, storage }).await.map(|_| ())
     }
 
     async fn storage_down(&self, place: Place, within: Millis) -> Result<(), Trouble> {
-        self.settle(Op::StopStorage { place, within }).await.map(|_| ())
+        self.execute_checked(Op::StopStorage { place, within }).await.map(|_| ())
     }
 
     async fn resolve_user(&self, user: &str, within: Millis) -> Result<(), Trouble> {

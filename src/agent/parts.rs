@@ -16,7 +16,7 @@ use crate::resource::{Host, Place};
 
 /// A program that is no longer configured gets this signal, and is killed after the grace period.
 const SIGTERM: i32 = 15;
-const LEFT_GRACE: Millis = Millis(10_000);
+const UNCONFIGURED_GRACE: Millis = Millis(10_000);
 
 /// Identifies either the owner's resources or the every-node resources of a package.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +80,7 @@ impl<P: Platform> EventLoop<P> {
             On::EveryNode if self.keeper.is_none() => return None,
             On::EveryNode => Grounds::everywhere(state, self.me, entry)?,
         };
-        Some(grounds.or_yields(self.why_it_ends(&entry.definition.name, on, grounds.token).is_some()))
+        Some(grounds.or_yields(self.release_reason(&entry.definition.name, on, grounds.token).is_some()))
     }
 
     /// The duty from the log, changed to a release in two cases: the keeper is shutting down, or it has recorded the
@@ -91,7 +91,7 @@ impl<P: Platform> EventLoop<P> {
             On::EveryNode => duty_everywhere(state, self.me, entry),
         };
         let Duty::Own { token, session, definition, hands_off } = duty else { return duty };
-        match self.why_it_ends(&definition.name, on, token) {
+        match self.release_reason(&definition.name, on, token) {
             Some(why) => Duty::Yield { token, session, definition, why: why.to_owned() },
             None => Duty::Own { token, session, definition, hands_off },
         }
@@ -107,22 +107,22 @@ impl<P: Platform> EventLoop<P> {
         duty
     }
 
-    fn why_it_ends(&self, package: &PackageName, on: On, token: Token) -> Option<&'static str> {
-        let is_to_end = self.leaving.then_some("this node's keeper is shutting down");
+    fn release_reason(&self, package: &PackageName, on: On, token: Token) -> Option<&'static str> {
+        let shutdown_reason = self.leaving.then_some("this node's keeper is shutting down");
         match on {
-            On::Owner => is_to_end.or_else(|| {
+            On::Owner => shutdown_reason.or_else(|| {
                 let released = self.keeper.as_ref()?.released.get(package)?;
                 (token <= *released).then_some("the node had already begun to release the package")
             }),
             // Every-node resources stop last, because clients of the owned resources rely on them.
-            On::EveryNode => is_to_end.filter(|_| !self.runners.keys().any(|part| part.on == On::Owner)),
+            On::EveryNode => shutdown_reason.filter(|_| !self.runners.keys().any(|part| part.on == On::Owner)),
         }
     }
 
     /// Adopts the resources that a previous agent started under this keeper, instead of restarting them.
     pub(super) fn adopt_running(&mut self) {
         self.adopt_instances();
-        self.duties_of = None;
+        self.duties_computed_for = None;
         let (now, session) = (self.platform.now(), self.session());
         let running = self.keeper.as_ref().map(|k| k.running.clone()).unwrap_or_default();
         let duties: Vec<(Part, Duty)> = self.consensus.read(|state| {
@@ -146,8 +146,8 @@ impl<P: Platform> EventLoop<P> {
             }
             // A start requested by the previous agent may still be in progress. Owned resources need no such care,
             // because they are stopped before their release.
-            let may_come = part.on == On::EveryNode && matches!(duty, Duty::Yield { .. });
-            if up.is_empty() && !may_come {
+            let may_be_starting = part.on == On::EveryNode && matches!(duty, Duty::Yield { .. });
+            if up.is_empty() && !may_be_starting {
                 continue;
             }
             // Every-node resources are always reported again, because their report is dropped with the session.
@@ -162,15 +162,15 @@ impl<P: Platform> EventLoop<P> {
             let ended: Vec<_> = mine.filter_map(|r| ended(&r.what).map(|exit| (r.place.clone(), exit))).collect();
             ended.into_iter().for_each(|(place, exit)| self.exited(&place, exit, false));
         }
-        unknown.into_iter().for_each(|place| self.end_unknown(place));
+        unknown.into_iter().for_each(|place| self.stop_unconfigured(place));
     }
 
     /// Stops a resource whose package was deleted or redefined while no agent was running.
-    fn end_unknown(&self, place: Place) {
-        let hands = self.hands.clone();
+    fn stop_unconfigured(&self, place: Place) {
+        let keeper_host = self.keeper_host.clone();
         tracing::info!(package = %place.package, resource = %place.resource, "stopping a resource that is no longer configured");
         spawn::<P>(async move {
-            if let Err(trouble) = hands.program_down(place.clone(), SIGTERM, LEFT_GRACE).await {
+            if let Err(trouble) = keeper_host.program_down(place.clone(), SIGTERM, UNCONFIGURED_GRACE).await {
                 tracing::warn!(package = %place.package, resource = %place.resource, "cannot stop the resource: {trouble}");
             }
         });

@@ -24,12 +24,12 @@ const REPORTED_MAX: usize = 32;
 pub(super) struct Pings {
     /// Replies in a row, or timeouts in a row if negative.
     streaks: BTreeMap<IpAddr, i8>,
-    is_under_way: bool,
+    is_in_progress: bool,
 }
 
 impl Pings {
     pub(super) fn record(&mut self, results: &[(IpAddr, bool)]) {
-        self.is_under_way = false;
+        self.is_in_progress = false;
         for (address, is_answered) in results {
             let streak = self.streaks.entry(*address).or_default();
             *streak =
@@ -49,7 +49,7 @@ impl Pings {
 impl<P: Platform> EventLoop<P> {
     /// Begins the next round when the previous one has ended.
     pub(super) fn ping(&mut self) {
-        if self.pings.is_under_way {
+        if self.pings.is_in_progress {
             return;
         }
         let streak = |address: &IpAddr| (*address, self.pings.streaks.get(address).copied().unwrap_or_default());
@@ -60,7 +60,7 @@ impl<P: Platform> EventLoop<P> {
         if self.pings.streaks.is_empty() {
             return;
         }
-        self.pings.is_under_way = true;
+        self.pings.is_in_progress = true;
         let targets: Vec<IpAddr> = self.pings.streaks.keys().copied().collect();
         let (platform, back) = (self.platform.clone(), self.to_self.clone());
         spawn::<P>(async move {

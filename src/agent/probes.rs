@@ -10,7 +10,7 @@ use crate::keeper_protocol::{Op, OperationOutcome};
 impl<P: Platform> EventLoop<P> {
     /// Probes each new session's keeper while a package needs an owner.
     pub(super) fn probe_new_sessions(&mut self, now: VoterTime) {
-        let sessions = self.tenures.to_probe(now);
+        let sessions = self.session_tracker.to_probe(now);
         if sessions.is_empty() || !self.consensus.read(needs_owner) {
             return;
         }
@@ -22,14 +22,14 @@ impl<P: Platform> EventLoop<P> {
             if !self.in_flight.begin(&key, now) {
                 continue;
             }
-            let (hands, back) = (self.hands.clone(), self.to_self.clone());
+            let (keeper_host, back) = (self.keeper_host.clone(), self.to_self.clone());
             spawn::<P>(async move {
                 // Unlike `Op::Reach`, this does not tell the node that the leader considers it isolated.
-                let outcome = hands.carry_out(Op::AskSets { nodes: vec![node] }).await;
+                let outcome = keeper_host.execute(Op::AskSets { nodes: vec![node] }).await;
                 if matches!(outcome, OperationOutcome::Sets(sets) if sets.contains_key(&node)) {
                     let _ = back.send(AgentEvent::Responded(session)).await;
                 }
-                let _ = back.send(AgentEvent::Finished { key, well: false }).await;
+                let _ = back.send(AgentEvent::Finished { key, succeeded: false }).await;
             });
         }
     }

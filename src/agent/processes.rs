@@ -75,7 +75,7 @@ impl<P: Platform> Agent<P> {
                     Replicated::Script(..) | Replicated::Agent(_) => done,
                 }
             }
-            _ => reload::run(&self.hands, target, signal).await?,
+            _ => reload::run(&self.keeper_host, target, signal).await?,
         };
         match self.verify_reload(target, pid).await {
             Ok(()) => Ok(done),
@@ -103,12 +103,12 @@ impl<P: Platform> Agent<P> {
         loop {
             let health = match &target.resource.check {
                 Some(check) if check.question == Question::Own && target.resource.is_replicated() => {
-                    self.hands.check_replica(target).await
+                    self.keeper_host.check_replica(target).await
                 }
-                Some(check) => check::ask(&self.hands, target, check).await.map_err(|unwell| unwell.why),
+                Some(check) => check::ask(&self.keeper_host, target, check).await.map_err(|unwell| unwell.why),
                 None => Ok(()),
             };
-            if self.hands.ops.pid(&target.place()) != Some(pid) {
+            if self.keeper_host.ops.pid(&target.place()) != Some(pid) {
                 return Err("the service then stopped".to_owned());
             }
             if health.is_ok() || self.platform.now() + CHECK_AGAIN >= deadline {
@@ -137,7 +137,8 @@ impl<P: Platform> Agent<P> {
         resource: &ResourceName,
     ) -> Result<Option<Namespace>, String> {
         let Some((target, pid)) = self.running(package, resource) else { return Ok(None) };
-        let mut spec = self.hands.with_instance_variables(&target.place(), reload::context(&self.hands, &target));
+        let mut spec =
+            self.keeper_host.with_instance_variables(&target.place(), reload::context(&self.keeper_host, &target));
         spec.environment.remove(CHECK_VARIABLE);
         Secrets::resolve(&self.platform, &mut spec, true).await.map_err(|trouble| trouble.to_string())?;
         let pid = target.resource.kind.hold().unit().is_none().then_some(pid);
@@ -156,7 +157,7 @@ impl<P: Platform> Agent<P> {
                 let resource = resources.find(|resource| resource.name == *name && !is_anchor(resource))?.clone();
                 let (package, node) = (package.clone(), self.name.clone());
                 let target = Target { package, resource, token, session, node, vacated: false };
-                self.hands.ops.pid(&target.place()).map(|pid| (target, pid))
+                self.keeper_host.ops.pid(&target.place()).map(|pid| (target, pid))
             })
         })
     }

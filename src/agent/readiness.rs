@@ -79,7 +79,7 @@ impl<P: Platform> EventLoop<P> {
                     break;
                 }
             }
-            let _ = back.send(AgentEvent::Finished { key: KEY.to_owned(), well: true }).await;
+            let _ = back.send(AgentEvent::Finished { key: KEY.to_owned(), succeeded: true }).await;
         });
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
-use super::ops::Hands;
+use super::ops::KeeperHost;
 use super::platform::Platform;
 use super::replication::copy_place;
 use crate::engine::command::Entry;
@@ -23,14 +23,14 @@ const WITHDRAW_WITHIN: Duration = Duration::from_secs(1);
 /// How long the kernel may take to kill a copy after its anchor.
 const KILLED_WITHIN: Duration = Duration::from_secs(5);
 
-impl<P: Platform> Hands<P> {
+impl<P: Platform> KeeperHost<P> {
     /// Starts the controller, or binds the copy to the lease and waits until the monitor has had it promoted.
     pub(super) async fn start_replica(
         &self,
         consensus: &Consensus<P::Rt, P::Peers>,
         target: &Target,
         service: Replicated<'_>,
-        say: impl Fn(String),
+        report_wait: impl Fn(String),
     ) -> Result<String, Trouble> {
         let (paths, place, me) = (self.platform.replica_paths(&target.package), target.place(), consensus.node());
         let deadline = self.platform.now() + target.resource.start_timeout.duration();
@@ -67,7 +67,7 @@ impl<P: Platform> Hands<P> {
             let wait = seen.problem.clone().or(seen.activity.clone());
             if let Some(why) = wait.filter(|why| said.as_ref() != Some(why)) {
                 said = Some(why.clone());
-                say(why);
+                report_wait(why);
             }
             known = Some(seen);
         }

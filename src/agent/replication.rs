@@ -8,7 +8,7 @@ use futures::future::{Either, select};
 use openraft::AsyncRuntime;
 
 use super::event_loop::{AgentEvent, EventLoop, PROPOSAL_WITHIN};
-use super::ops::Hands;
+use super::ops::KeeperHost;
 use super::platform::Platform;
 use super::spawn;
 use crate::engine::command::Entry;
@@ -34,7 +34,7 @@ pub(super) fn copy_place(package: &PackageName, resource: &ResourceName) -> Plac
 impl<P: Platform> EventLoop<P> {
     /// Starts the task of each copy that has none.
     pub(super) fn monitor_replicas(&mut self) {
-        let unleased = self.hands.ops.unleased_places();
+        let unleased = self.keeper_host.ops.unleased_places();
         let is_replicated = |state: &State, place: &Place| {
             let replicated = state.packages.get(&place.package).and_then(|entry| entry.definition.replicated());
             replicated.is_some_and(|(resource, _)| resource.name == place.resource)
@@ -46,21 +46,22 @@ impl<P: Platform> EventLoop<P> {
             {
                 continue;
             }
-            let (hands, consensus, back) = (self.hands.clone(), self.consensus.clone(), self.to_self.clone());
+            let (keeper_host, consensus, back) =
+                (self.keeper_host.clone(), self.consensus.clone(), self.to_self.clone());
             spawn::<P>(async move {
-                monitor(&hands, &consensus, &place).await;
-                let _ = back.send(AgentEvent::Finished { key, well: false }).await;
+                monitor(&keeper_host, &consensus, &place).await;
+                let _ = back.send(AgentEvent::Finished { key, succeeded: false }).await;
             });
         }
     }
 }
 
 /// Runs until the controller has exited.
-async fn monitor<P: Platform>(hands: &Hands<P>, consensus: &Consensus<P::Rt, P::Peers>, place: &Place) {
-    let (platform, package, me) = (&hands.platform, &place.package, consensus.node());
+async fn monitor<P: Platform>(keeper_host: &KeeperHost<P>, consensus: &Consensus<P::Rt, P::Peers>, place: &Place) {
+    let (platform, package, me) = (&keeper_host.platform, &place.package, consensus.node());
     let (mut monitor, mut known) = (Monitor::default(), None::<Observation>);
     let current = || consensus.read(|state| controller_orders(state, package, me));
-    while let (Some(pid), Some(orders)) = (hands.ops.pid(place), current()) {
+    while let (Some(pid), Some(orders)) = (keeper_host.ops.pid(place), current()) {
         let details = match consensus.read(|state| Group::of(state, state.packages.get(package)?)?.guidance(me)) {
             Some(guidance) => platform.describe_replica(package, pid, guidance).await,
             None => None,
@@ -99,7 +100,7 @@ async fn monitor<P: Platform>(hands: &Hands<P>, consensus: &Consensus<P::Rt, P::
             }
         }
         if seen.is_in_use {
-            stop_distribution_unit(hands, consensus, package, &orders).await;
+            stop_distribution_unit(keeper_host, consensus, package, &orders).await;
         }
     }
 }
@@ -116,7 +117,7 @@ fn description(state: &State, package: &PackageName, node: NodeId, details: Deta
 
 /// Adoption: an operator has seeded or rebuilt this node, and the distribution's unit still runs the server.
 async fn stop_distribution_unit<P: Platform>(
-    hands: &Hands<P>,
+    keeper_host: &KeeperHost<P>,
     consensus: &Consensus<P::Rt, P::Peers>,
     package: &PackageName,
     orders: &Orders,
@@ -135,11 +136,11 @@ async fn stop_distribution_unit<P: Platform>(
         ends_whole: false,
     };
     let succeeds = async |verb| {
-        let ran = hands.platform.run_on_host(&systemctl(verb), UNIT_STOPS_WITHIN).await;
+        let ran = keeper_host.platform.run_on_host(&systemctl(verb), UNIT_STOPS_WITHIN).await;
         ran.is_some_and(|ran| ran.is_ok_and(|ran| ran.code == Some(0)))
     };
     if succeeds("is-active").await && succeeds("stop").await {
-        hands.platform.log_line(package, &format!("stopped {unit} to take over its database"));
+        keeper_host.platform.log_line(package, &format!("stopped {unit} to take over its database"));
     } else {
         P::Rt::sleep(UNIT_RETRY).await;
     }

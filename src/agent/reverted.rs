@@ -26,11 +26,11 @@ impl<P: Platform> EventLoop<P> {
             let is_certain = status.voters.len() <= 2;
             let (consensus, back) = (self.consensus.clone(), self.to_self.clone());
             spawn::<P>(async move {
-                let well = is_certain || consensus.linearize(PROPOSAL_WITHIN).await.is_ok();
-                if well {
+                let succeeded = is_certain || consensus.linearize(PROPOSAL_WITHIN).await.is_ok();
+                if succeeded {
                     consensus.readmit(node, term);
                 }
-                let _ = back.send(AgentEvent::Finished { key, well }).await;
+                let _ = back.send(AgentEvent::Finished { key, succeeded }).await;
             });
         }
     }

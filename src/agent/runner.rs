@@ -29,7 +29,7 @@ const REPORT_AGAIN: Duration = Duration::from_millis(100);
 /// never idle.
 pub(super) const STARTS_MAX: usize = 16;
 /// A start that takes longer than this no longer counts towards [`STARTS_MAX`].
-pub(super) const START_HOLDS_PLACE: Duration = Duration::from_secs(1);
+pub(super) const START_SLOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Reports kept while one is being delivered; the oldest is dropped first.
 const REPORTS_MAX: usize = 32;
 /// How long an address that was released for this node is assumed to remain unused.
@@ -42,7 +42,7 @@ pub(super) struct Runner {
     /// The inputs from which the current duty was derived.
     pub(super) grounds: Option<Grounds>,
     /// The supervisor received input since it was last polled.
-    stirred: bool,
+    needs_poll: bool,
     /// Number of the newest action; outcomes of older ones are stale.
     action: u64,
     /// The token of the latest ownership, and when this node learned of it.
@@ -54,7 +54,7 @@ pub(super) struct Runner {
     /// The last definite result of [`Supervisor::is_service_down`].
     is_service_down: bool,
     /// State changes of the every-node resources that are not yet in the log.
-    pub(super) unsaid: Vec<Turn>,
+    pub(super) unreported: Vec<Turn>,
     /// State changes of the resources that are not yet part of a report.
     pub(super) course: Course,
     reports: VecDeque<PendingReport>,
@@ -80,13 +80,13 @@ impl Runner {
     }
 
     pub(super) fn handle(&mut self, input: Input, now: VoterTime) {
-        self.stirred = true;
+        self.needs_poll = true;
         self.supervisor.handle(input, now);
     }
 
     /// Fails a start that has escaped the lease. Returns false if the resource keeps running.
     pub(super) fn reject_start(&mut self, place: &Place, why: String) -> bool {
-        self.stirred = true;
+        self.needs_poll = true;
         self.supervisor.reject_start(&place.resource, place.token, why)
     }
 
@@ -96,7 +96,7 @@ impl Runner {
 
     /// Whether its supervisor may have something to do now.
     fn is_due(&self, now: VoterTime, may_start: bool) -> bool {
-        self.stirred || self.wake().is_some_and(|at| at <= now) || (may_start && self.supervisor.is_held_back())
+        self.needs_poll || self.wake().is_some_and(|at| at <= now) || (may_start && self.supervisor.is_held_back())
     }
 
     pub(super) fn session_over(&mut self, session: SessionId, now: VoterTime) {
@@ -144,12 +144,12 @@ impl<P: Platform> EventLoop<P> {
     /// Gives supervisors their changed duties, and executes the actions that are due.
     pub(super) fn run_packages(&mut self, now: VoterTime) {
         let (handovers, me) = (&mut self.handovers, self.me);
-        self.consensus.read(|state| handovers.look(state, me, now));
+        self.consensus.read(|state| handovers.update(state, me, now));
         let of = (self.consensus.read(|state| state.applied), self.session());
         // During a keeper shutdown, duties also depend on which other parts have already stopped.
-        let is_same = !self.leaving && self.duties_of == Some(of);
+        let is_same = !self.leaving && self.duties_computed_for == Some(of);
         let new = if is_same { Vec::new() } else { self.new_duties() };
-        self.duties_of = Some(of);
+        self.duties_computed_for = Some(of);
         for (part, grounds, duty) in new {
             let was_handed_over = matches!(duty, Duty::Own { .. }) && self.handovers.take(&part.package, now);
             let runner = self.runners.entry(part).or_default();
@@ -158,7 +158,7 @@ impl<P: Platform> EventLoop<P> {
             runner.supervisor.set_stage(grounds.map(Grounds::stage).unwrap_or_default());
             runner.supervisor.set_can_return(grounds.is_some_and(|grounds| grounds.can_return));
             runner.handle(Input::Duty(duty), now);
-            self.conditions_of = None;
+            self.conditions_checked_at = None;
         }
         let may_start = self.starts.has_room(now);
         let due = self.runners.iter().filter(|(_, runner)| runner.is_due(now, may_start));
@@ -172,13 +172,15 @@ impl<P: Platform> EventLoop<P> {
         let before = self.runners.len();
         self.runners.retain(|_, r| !(r.supervisor.is_idle() && r.reports.is_empty() && !r.reporting));
         if self.runners.len() != before {
-            (self.conditions_of, self.duties_of) = (None, None);
+            (self.conditions_checked_at, self.duties_computed_for) = (None, None);
         }
-        self.say_conditions();
+        self.report_conditions();
         self.advance_rollouts();
         if self.leaving && !self.left && self.runners.is_empty() {
             self.left = true;
-            self.tell_keeper(ToKeeper::Retire { why: "all packages on this node are stopped and released".to_owned() });
+            self.send_to_keeper(ToKeeper::Retire {
+                why: "all packages on this node are stopped and released".to_owned(),
+            });
         }
     }
 
@@ -191,13 +193,13 @@ impl<P: Platform> EventLoop<P> {
             runner.is_service_down
         });
         let Some(owner) = self.runners.get_mut(&part(On::Owner)) else { return false };
-        owner.stirred |= owner.supervisor.set_local_service_down(is_down);
-        owner.stirred
+        owner.needs_poll |= owner.supervisor.set_local_service_down(is_down);
+        owner.needs_poll
     }
 
     fn step(&mut self, part: &Part, now: VoterTime) {
         let Some(runner) = self.runners.get_mut(part) else { return };
-        runner.stirred = false;
+        runner.needs_poll = false;
         let vacated = runner.is_vacated(now);
         let mut due = Vec::new();
         while let Some(action) = runner.supervisor.next_within(now, self.starts.has_room(now)) {
@@ -223,16 +225,16 @@ impl<P: Platform> EventLoop<P> {
             On::EveryNode => self.take_condition(part),
         }
         for (number, action) in due {
-            self.carry_out(part.clone(), number, action, vacated);
+            self.execute(part.clone(), number, action, vacated);
         }
         self.deliver_report(part);
     }
 
-    fn carry_out(&self, part: Part, number: u64, action: Action, vacated: bool) {
+    fn execute(&self, part: Part, number: u64, action: Action, vacated: bool) {
         let package = part.package.clone();
         let node = self.consensus.read(|s| s.nodes.get(&self.me).map(|n| n.name.clone()));
         let Some(node) = node else { return };
-        let (hands, back, consensus) = (self.hands.clone(), self.to_self.clone(), self.consensus.clone());
+        let (keeper_host, back, consensus) = (self.keeper_host.clone(), self.to_self.clone(), self.consensus.clone());
         let release = |outcome: &ReleaseOutcome, token, session| {
             let (outcome, now) = (outcome.clone(), self.platform.now());
             let turns = self.runners.get(&part).map_or(&[][..], |runner| runner.course.turns());
@@ -260,29 +262,29 @@ impl<P: Platform> EventLoop<P> {
             let result = match action {
                 Action::Start { .. } if too_old.is_some() => Err(Trouble::Failed(too_old.unwrap_or_default())),
                 Action::Start { resource, token, session } => {
-                    let say = |why| {
+                    let report_wait = |why| {
                         let resource = resource.name.clone();
                         let _ = back.try_send(AgentEvent::Waits { part: part.clone(), resource, token, why });
                     };
                     let target = target(resource.clone(), token, session);
                     match resource.kind.hold().replicated() {
-                        Some(service) => hands.start_replica(&consensus, &target, service, say).await,
-                        None => match devices::locate(&hands, &resource, search, say).await {
-                            Ok(resource) => hands.start(&consensus, &Target { resource, ..target }).await,
+                        Some(service) => keeper_host.start_replica(&consensus, &target, service, report_wait).await,
+                        None => match devices::locate(&keeper_host, &resource, search, report_wait).await {
+                            Ok(resource) => keeper_host.start(&consensus, &Target { resource, ..target }).await,
                             Err(trouble) => Err(trouble),
                         },
                     }
                 }
                 Action::Open { resource, token, session } => {
-                    resource::open(&hands, &target(resource, token, session)).await
+                    resource::open(&keeper_host, &target(resource, token, session)).await
                 }
                 // Handled above.
                 Action::Check { .. } => Ok(String::new()),
                 Action::Stop { resource, token, session } if resource.is_replicated() => {
-                    hands.stop_replica(&consensus, &target(resource, token, session)).await
+                    keeper_host.stop_replica(&consensus, &target(resource, token, session)).await
                 }
-                Action::Stop { resource, token, session } => hands.stop(&target(resource, token, session)).await,
-                Action::Release { token, .. } => match hands.record_release(package.clone(), token).await {
+                Action::Stop { resource, token, session } => keeper_host.stop(&target(resource, token, session)).await,
+                Action::Release { token, .. } => match keeper_host.record_release(package.clone(), token).await {
                     Err(trouble) => Err(trouble),
                     Ok(()) => commit_release(&consensus, entry).await,
                 },
@@ -328,16 +330,16 @@ impl<P: Platform> EventLoop<P> {
 
     /// Spawns a health check, which runs concurrently with other actions.
     fn check(&self, part: Part, target: Target) {
-        let (hands, back) = (self.hands.clone(), self.to_self.clone());
+        let (keeper_host, back) = (self.keeper_host.clone(), self.to_self.clone());
         let knows_commands = self.keeper.as_ref().is_some_and(|keeper| keeper.version >= RUNS_COMMANDS);
         let consensus = self.consensus.clone();
         let is_awaited = self.runners.get(&part).is_some_and(|one| one.supervisor.awaits_check(&target.resource.name));
         spawn::<P>(async move {
             let steering = target.resource.kind.spec().steering();
             let finding = match steering {
-                Some(Steering::Provider(cloud)) => hands.steer(&consensus, &target, cloud).await,
-                None if !is_awaited => check::routine_finding(&hands, &target, knows_commands).await,
-                Some(Steering::Advertisement) | None => check::finding(&hands, &target, knows_commands).await,
+                Some(Steering::Provider(cloud)) => keeper_host.steer(&consensus, &target, cloud).await,
+                None if !is_awaited => check::routine_finding(&keeper_host, &target, knows_commands).await,
+                Some(Steering::Advertisement) | None => check::finding(&keeper_host, &target, knows_commands).await,
             };
             let Target { resource, token, .. } = target;
             let _ = back.send(AgentEvent::Checked { part, resource: resource.name, token, finding }).await;
@@ -347,37 +349,37 @@ impl<P: Platform> EventLoop<P> {
     /// Passes a check result to the supervisor. A failure is logged regardless of the supervisor's reaction.
     pub(super) fn checked(&mut self, part: &Part, resource: ResourceName, token: Token, finding: Finding) {
         if let Finding::Ill { why } | Finding::Gone { why } = &finding {
-            self.note_once(part, &format!("{resource}: health check failed: {why}"));
+            self.log_once(part, &format!("{resource}: health check failed: {why}"));
         }
-        self.tell(part, Input::Checked { resource, token, finding });
+        self.send_input(part, Input::Checked { resource, token, finding });
     }
 
     pub(super) fn settled(&mut self, part: &Part, action: u64, settled: Settled) {
         self.inspections.soon(self.platform.now());
         if self.runners.get(part).is_some_and(|r| r.action == action) {
             self.starts.leave(part);
-            self.note_trouble(part, &settled);
-            self.tell(part, Input::Settled(settled));
+            self.log_failure(part, &settled);
+            self.send_input(part, Input::Settled(settled));
         }
     }
 
     pub(super) fn waits(&mut self, part: &Part, resource: ResourceName, token: Token, why: String) {
-        self.tell(part, Input::Waits { resource, token, why });
+        self.send_input(part, Input::Waits { resource, token, why });
     }
 
     pub(super) fn opened(&mut self, part: &Part, resource: ResourceName, token: Token, settled: Settled) {
-        self.note_trouble(part, &settled);
-        self.tell(part, Input::Opened { resource, token, settled });
+        self.log_failure(part, &settled);
+        self.send_input(part, Input::Opened { resource, token, settled });
     }
 
-    fn note_trouble(&mut self, part: &Part, settled: &Settled) {
+    fn log_failure(&mut self, part: &Part, settled: &Settled) {
         if let Settled::Failed { why } | Settled::Refused { why } = settled {
-            self.note_once(part, why);
+            self.log_once(part, why);
         }
     }
 
     /// Logs a failure unless it repeats the previous one, since retries can fail the same way for a long time.
-    fn note_once(&mut self, part: &Part, why: &str) {
+    fn log_once(&mut self, part: &Part, why: &str) {
         let news = |runner: &&mut Runner| runner.trouble.as_deref() != Some(why);
         let Some(runner) = self.runners.get_mut(part).filter(news) else { return };
         runner.trouble = Some(why.to_owned());
@@ -423,7 +425,7 @@ impl<P: Platform> EventLoop<P> {
             runner.reports_force &= !runner.reports.is_empty();
             let release = runner.deferred_release.take_if(|_| !runner.reports_force);
             if let Some((number, release)) = release.filter(|(number, _)| *number == runner.action) {
-                self.carry_out(part.clone(), number, release, false);
+                self.execute(part.clone(), number, release, false);
             }
         }
         self.deliver_report(part);
@@ -432,7 +434,7 @@ impl<P: Platform> EventLoop<P> {
     pub(super) fn exited(&mut self, place: &Place, exit: Exit, left_others: bool) {
         let ended = Ended { how: exit.to_string(), is_well: exit == Exit::Code(0), left_others };
         let input = Input::Exited { resource: place.resource.clone(), token: place.token, ended };
-        self.tell(&Part::of(place), input);
+        self.send_input(&Part::of(place), input);
     }
 
     pub(super) fn lapsed(&mut self, place: &Place, why: &str) {
@@ -440,10 +442,10 @@ impl<P: Platform> EventLoop<P> {
         tracing::warn!(package = %place.package, "{line}");
         self.platform.log_line(&place.package, &line);
         let (resource, token, why) = (place.resource.clone(), place.token, why.to_owned());
-        self.tell(&Part::of(place), Input::Lapsed { resource, token, why });
+        self.send_input(&Part::of(place), Input::Lapsed { resource, token, why });
     }
 
-    fn tell(&mut self, part: &Part, input: Input) {
+    fn send_input(&mut self, part: &Part, input: Input) {
         let now = self.platform.now();
         if let Some(runner) = self.runners.get_mut(part) {
             runner.handle(input, now);
@@ -454,7 +456,7 @@ impl<P: Platform> EventLoop<P> {
     /// inventory later, so it must stay current.
     pub(super) fn ended(&mut self, place: &Place, exit: Option<Exit>) {
         self.inspections.soon(self.platform.now());
-        self.hands.ops.set_pid(place, None);
+        self.keeper_host.ops.set_pid(place, None);
         let Some(keeper) = self.keeper.as_mut() else { return };
         match exit {
             None => keeper.running.retain(|running| running.place != *place),
@@ -469,7 +471,7 @@ impl<P: Platform> EventLoop<P> {
     }
 
     /// Notifies the supervisors of resources that went down while the connection to the keeper was broken.
-    pub(super) fn hear_of_ends(&mut self) {
+    pub(super) fn report_missed_exits(&mut self) {
         let running = self.keeper.as_ref().map(|k| k.running.clone()).unwrap_or_default();
         let believed = |(part, runner): (&Part, &Runner)| {
             let up = runner.supervisor.up();
@@ -485,7 +487,7 @@ impl<P: Platform> EventLoop<P> {
                 Some((place, Some(exit))) => self.exited(&place, exit, false),
                 None => {
                     let why = "the resource stopped while the keeper was unreachable".to_owned();
-                    self.tell(&part, Input::Lapsed { resource, token, why });
+                    self.send_input(&part, Input::Lapsed { resource, token, why });
                 }
             }
         }

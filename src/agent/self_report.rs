@@ -91,15 +91,15 @@ pub(super) fn interfaces(state: &State, me: NodeId, lease: &LeaseView, pings: &P
 }
 
 /// Interval at which a shutdown announcement is renewed. Without renewal, it expires after two minutes.
-pub(super) const SAYS_ENDING_EVERY: Duration = Duration::from_secs(60);
+pub(super) const SHUTDOWN_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Announces, or announces again, that the keeper is shutting down. The node then receives no packages, and its own
 /// move to other nodes.
-pub(super) fn ending(state: &State, session: Option<SessionId>, was_long_ago: bool) -> Option<Command> {
+pub(super) fn ending(state: &State, session: Option<SessionId>, is_renewal_due: bool) -> Option<Command> {
     let session = session.filter(|_| state.level >= Level::SECOND)?;
     let said = state.ending.get(&session);
     let stops = said.is_some_and(|ending| ending.stops);
-    (said.is_none() || was_long_ago).then_some(Command::SayEnding { session, ends: true, stops })
+    (said.is_none() || is_renewal_due).then_some(Command::SayEnding { session, ends: true, stops })
 }
 
 /// Reports this node's plain HTTP address if it differs from the log.
@@ -163,7 +163,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_log_is_told_of_a_watchdog_once_however_long_the_sentence() {
+    fn watchdog_status_is_reported_once_even_if_truncated() {
         let mut state = founded();
         let armed = Some(Watchdog::Armed { timeout: Millis(10_000) });
         assert_eq!(settle(&mut state, None), None);
@@ -174,7 +174,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_keeper_that_ends_is_told_of_once_and_after_a_while_again() {
+    fn shutdown_is_reported_once_and_renewed_periodically() {
         let (mut state, session) = (founded(), SessionId(9));
         assert_eq!(ending(&state, Some(session), false), None, "not every member can read it");
         state.level = Level::SECOND;

@@ -6,9 +6,9 @@ use crate::engine::VoterTime;
 use crate::engine::planner::{ChangeStep, Waits};
 
 /// How long a change must wait in one step before it is reported.
-const TOLD_AFTER: Duration = Duration::from_secs(2);
+const REPORT_AFTER: Duration = Duration::from_secs(2);
 /// Interval between log messages about the same wait.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The current wait, if any.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct StalledChange {
 struct Wait {
     step: ChangeStep,
     since: VoterTime,
-    told: Option<VoterTime>,
+    logged_at: Option<VoterTime>,
     why: String,
 }
 
@@ -31,19 +31,20 @@ impl StalledChange {
             self.wait = None;
             return None;
         };
-        let since = self.wait.take().filter(|wait| wait.step == step).map(|wait| (wait.since, wait.told));
-        let (since, told) = since.unwrap_or((now, None));
-        let wait = self.wait.insert(Wait { step, since, told, why });
-        let due = now.since(since) >= TOLD_AFTER && told.is_none_or(|told| now.since(told) >= TOLD_EVERY);
+        let since = self.wait.take().filter(|wait| wait.step == step).map(|wait| (wait.since, wait.logged_at));
+        let (since, logged_at) = since.unwrap_or((now, None));
+        let wait = self.wait.insert(Wait { step, since, logged_at, why });
+        let due = now.since(since) >= REPORT_AFTER
+            && logged_at.is_none_or(|logged_at| now.since(logged_at) >= REPORT_INTERVAL);
         due.then(|| {
-            wait.told = Some(now);
+            wait.logged_at = Some(now);
             wait.why.as_str()
         })
     }
 
     /// The reason to show in the status.
     pub(super) fn shown(&self) -> Option<String> {
-        self.wait.as_ref().filter(|wait| wait.told.is_some()).map(|wait| wait.why.clone())
+        self.wait.as_ref().filter(|wait| wait.logged_at.is_some()).map(|wait| wait.why.clone())
     }
 }
 
@@ -56,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_is_told_once_it_has_lasted_and_then_once_a_minute() {
+    fn wait_is_logged_after_a_delay_and_then_once_a_minute() {
         let (mut stalled, at) = (StalledChange::default(), VoterTime::from_millis);
         assert_eq!(stalled.take(waits(ChangeStep::Add, "n3"), at(1000)), None);
         assert_eq!(stalled.take(waits(ChangeStep::Add, "n3, n4"), at(2999)), None);
@@ -68,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn another_step_is_another_wait() {
+    fn new_step_restarts_the_delay() {
         let (mut stalled, at) = (StalledChange::default(), VoterTime::from_millis);
         stalled.take(waits(ChangeStep::Add, "n3"), at(0));
         assert!(stalled.take(waits(ChangeStep::Add, "n3"), at(2000)).is_some());

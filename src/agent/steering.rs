@@ -1,6 +1,6 @@
 //! Calls a provider's API for a `cloud_ip` resource. The calls run in the resource's leash, and so end with the lease.
 
-use super::ops::Hands;
+use super::ops::KeeperHost;
 use super::platform::Platform;
 use crate::engine::steering::Destination;
 use crate::engine::supervisor::Finding;
@@ -11,7 +11,7 @@ use crate::resource::{Host, ProgramSpec, Target, program};
 /// The exit code with which `where` reports another destination.
 const ELSEWHERE: i32 = 3;
 
-impl<P: Platform> Hands<P> {
+impl<P: Platform> KeeperHost<P> {
     /// Makes the calls that are due, and returns the latest result.
     pub(super) async fn steer(
         &self,

@@ -16,7 +16,7 @@ use crate::engine::tuning::{NodeMeasurement, all_but_the_slowest};
 use crate::package::Millis;
 
 /// Added to the duration of the measurement to give the response timeout.
-const LATE: Duration = Duration::from_secs(10);
+const RESPONSE_MARGIN: Duration = Duration::from_secs(10);
 /// Interval between latency probes.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 /// Timeout of a latency probe.
@@ -28,18 +28,18 @@ impl<P: Platform> Agent<P> {
         let members = self
             .consensus
             .read(|state| state.nodes.iter().map(|(id, node)| (*id, node.name.clone())).collect::<Vec<_>>());
-        join_all(members.into_iter().map(async |(id, node)| match self.have_measured(id, over).await {
+        join_all(members.into_iter().map(async |(id, node)| match self.measure_on(id, over).await {
             Ok(measured) => MeasuredNode { node, measured: Some(measured), failed: None },
             Err(why) => MeasuredNode { node, measured: None, failed: Some(why) },
         }))
         .await
     }
 
-    async fn have_measured(&self, node: NodeId, over: Millis) -> Result<NodeMeasurement, String> {
+    async fn measure_on(&self, node: NodeId, over: Millis) -> Result<NodeMeasurement, String> {
         if node == self.me {
             return self.measure_here(over).await;
         }
-        match self.fencer.ask(node, &AgentRequest::Measure { over }, over.duration() + LATE).await? {
+        match self.fencer.ask(node, &AgentRequest::Measure { over }, over.duration() + RESPONSE_MARGIN).await? {
             AgentResponse::Measured(measured) => Ok(measured),
             AgentResponse::No { why } => Err(why),
             _ => Err("unexpected response from the node".to_owned()),
@@ -53,7 +53,7 @@ impl<P: Platform> Agent<P> {
     }
 
     async fn measured(&self, over: Millis) -> Result<NodeMeasurement, String> {
-        let (machine, answer) = join(self.platform.measure(over.duration()), self.answers(over)).await;
+        let (machine, answer) = join(self.platform.measure(over.duration()), self.round_trip_time(over)).await;
         let (stall, sync) = machine?;
         let fifo = self.view.get().local.scheduling.as_deref() == Some("fifo");
         Ok(NodeMeasurement { over, stall, fifo, answer, sync })
@@ -71,7 +71,7 @@ impl<P: Platform> Agent<P> {
 
     /// The 99th percentile of the round-trip time to other members. A member that never responds is excluded, since it
     /// is reported separately. For the others, a lost probe counts as the full timeout.
-    async fn answers(&self, over: Millis) -> Millis {
+    async fn round_trip_time(&self, over: Millis) -> Millis {
         let others = self.others();
         let until = <P::Rt as AsyncRuntime>::Instant::now() + over.duration();
         let mut times: BTreeMap<NodeId, Vec<Option<Duration>>> = BTreeMap::new();
@@ -84,7 +84,7 @@ impl<P: Platform> Agent<P> {
             join_all(asked).await.into_iter().for_each(|(other, took)| times.entry(other).or_default().push(took));
             P::Rt::sleep(ASK_EVERY).await;
         }
-        let there = times.into_values().filter(|times| times.iter().any(Option::is_some));
-        Millis::from(all_but_the_slowest(there.flatten().map(|took| took.unwrap_or(ANSWER_WITHIN)).collect()))
+        let responsive = times.into_values().filter(|times| times.iter().any(Option::is_some));
+        Millis::from(all_but_the_slowest(responsive.flatten().map(|took| took.unwrap_or(ANSWER_WITHIN)).collect()))
     }
 }

@@ -14,50 +14,50 @@ use crate::resource::inspector::Inspector;
 
 pub(super) const KEY: &str = "units";
 /// Interval for verifying the bindings, which `systemctl revert` or configuration management can remove.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Retry delay if a unit was running outside pkgctl.
-const AGAIN: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// Retry delay after a systemd error. It is long because each failure is logged.
-const AGAIN_AFTER_FAILURE: Duration = Duration::from_secs(60);
+const ERROR_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 impl<P: Platform> EventLoop<P> {
     /// Binds the units if the set has changed, or if a retry or periodic check is due.
     pub(super) fn bind_units(&mut self) {
         let now = self.platform.now();
         if self.units_due.is_some_and(|due| due <= now) {
-            (self.units, self.units_of, self.units_due) = (None, None, None);
+            (self.units, self.units_checked_at, self.units_due) = (None, None, None);
         }
-        let of = self.units_of;
+        let of = self.units_checked_at;
         let wanted = self.consensus.read(|state| {
             (Some(state.applied) != of).then(|| (state.applied, units(state, self.me, self.platform.inspector())))
         });
         let Some((applied, wanted)) = wanted else { return };
         if self.units.as_ref() == Some(&wanted) {
-            self.units_of = Some(applied);
+            self.units_checked_at = Some(applied);
             return;
         }
         if !self.in_flight.begin(KEY, now) {
             return;
         }
-        self.units_due = (!wanted.is_empty()).then(|| now + LOOK_EVERY);
+        self.units_due = (!wanted.is_empty()).then(|| now + POLL_INTERVAL);
         self.units = Some(wanted.clone());
         let (platform, back) = (self.platform.clone(), self.to_self.clone());
         spawn::<P>(async move {
-            let well = match platform.bind_units(wanted).await {
+            let succeeded = match platform.bind_units(wanted).await {
                 Ok(true) => true,
                 Ok(false) => {
-                    P::Rt::sleep(AGAIN).await;
+                    P::Rt::sleep(RETRY_DELAY).await;
                     false
                 }
                 Err(why) => {
                     tracing::warn!(
                         "cannot bind systemd services to their packages yet: {why}; check `systemctl status dbus`"
                     );
-                    P::Rt::sleep(AGAIN_AFTER_FAILURE).await;
+                    P::Rt::sleep(ERROR_RETRY_DELAY).await;
                     false
                 }
             };
-            let _ = back.send(AgentEvent::Finished { key: KEY.to_owned(), well }).await;
+            let _ = back.send(AgentEvent::Finished { key: KEY.to_owned(), succeeded }).await;
         });
     }
 }

@@ -40,7 +40,7 @@ const NOT_YET: &str =
 const INTRODUCED_VALID_S: u64 = 300;
 
 /// Limits the tokens issued for the shared secret, so that operators can still create their own.
-fn room(state: &State, now: WallMillis) -> Result<(), String> {
+fn check_token_capacity(state: &State, now: WallMillis) -> Result<(), String> {
     if state.tokens_unexpired(now) < INTRODUCED_TOKENS_MAX {
         return Ok(());
     }
@@ -101,7 +101,7 @@ impl<P: Platform> Tokens for Admission<P> {
     }
 
     async fn token(&self, there: SocketAddr) -> Result<String, String> {
-        self.agent.read(|state| room(state, wall_now()))?;
+        self.agent.read(|state| check_token_capacity(state, wall_now()))?;
         let offer = self.agent.new_token(INTRODUCED_VALID_S).map_err(|e| e.to_string())?;
         let command = Command::IssueToken { digest: offer.digest, expires: offer.expires };
         let by = format!("shared-secret join from {}", there.ip());
@@ -176,13 +176,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_by_the_secret_leave_places_to_operators() {
+    fn shared_secret_joins_leave_token_capacity_for_operators() {
         let mut state = State::default();
         let tokens = |count: usize| (0..count).map(|of| (format!("{of:064x}"), WallMillis(1000))).collect();
         state.join_tokens = tokens(INTRODUCED_TOKENS_MAX - 1);
-        assert_eq!(room(&state, WallMillis(1000)), Ok(()));
+        assert_eq!(check_token_capacity(&state, WallMillis(1000)), Ok(()));
         state.join_tokens = tokens(INTRODUCED_TOKENS_MAX);
-        assert!(room(&state, WallMillis(1000)).unwrap_err().contains("pkgctl cluster token"));
-        assert_eq!(room(&state, WallMillis(1001)), Ok(()), "what has expired takes no place");
+        assert!(check_token_capacity(&state, WallMillis(1000)).unwrap_err().contains("pkgctl cluster token"));
+        assert_eq!(check_token_capacity(&state, WallMillis(1001)), Ok(()), "what has expired takes no place");
     }
 }

@@ -26,7 +26,7 @@ const FILE_MAX_BYTES: u64 = 2 << 20;
 /// The longest line that is read. Real events are far shorter.
 const LINE_MAX_BYTES: u64 = 1 << 20;
 /// Events within this window are written as one batch.
-const GATHER: Duration = Duration::from_millis(200);
+const BATCH_WINDOW: Duration = Duration::from_millis(200);
 
 /// Limits on the age and total size of the history.
 #[derive(Clone, Copy, Debug)]
@@ -42,11 +42,11 @@ where
     P: Peers,
 {
     let mut changes: Changes = consensus.changes();
-    let mut last = match aside(directory.clone(), newest).await {
+    let mut last = match run_blocking(directory.clone(), newest).await {
         Ok(last) => last,
-        Err(error) => return lost(&directory, &error),
+        Err(error) => return warn_not_recorded(&directory, &error),
     };
-    let mut told = false;
+    let mut has_warned = false;
     let mut incidents = Incidents::default();
     // Replay archived events to learn the previous owners, but discard their incidents, which an earlier agent counted.
     consensus
@@ -54,7 +54,7 @@ where
     incidents.take_over();
     let mut counted = last;
     while changes.next().await.is_some() {
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(BATCH_WINDOW).await;
         while changes.take().is_some() {}
         let events = consensus.read(|state| after(state, last));
         let Some(newest) = events.last().map(|event| event.index) else { continue };
@@ -63,11 +63,11 @@ where
             incidents.take_over().iter().for_each(|incident| figures.count(incident));
             counted = newest;
         }
-        match aside(directory.clone(), move |directory| write(directory, &events, keep)).await {
-            Ok(()) => (last, told) = (newest, false),
-            Err(error) if !told => {
-                lost(&directory, &error);
-                told = true;
+        match run_blocking(directory.clone(), move |directory| write(directory, &events, keep)).await {
+            Ok(()) => (last, has_warned) = (newest, false),
+            Err(error) if !has_warned => {
+                warn_not_recorded(&directory, &error);
+                has_warned = true;
             }
             // Already logged. The events are retried with the next batch.
             Err(_) => {}
@@ -75,11 +75,11 @@ where
     }
 }
 
-fn lost(directory: &Path, error: &io::Error) {
+fn warn_not_recorded(directory: &Path, error: &io::Error) {
     tracing::warn!(path = %directory.display(), "cannot record events, so `pkgctl history` on this node will be incomplete: {error}");
 }
 
-async fn aside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     directory: PathBuf,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -123,7 +123,7 @@ fn write(directory: &Path, events: &[Event], keep: Retention) -> io::Result<()> 
     let open = files.last_key_value().filter(|(_, path)| length(path) < FILE_MAX_BYTES);
     let path = open.map_or_else(|| directory.join(format!("{:020}.jsonl", first.index.0)), |(_, path)| path.clone());
     let mut lines = Vec::new();
-    if !ends_with_a_line(&path) {
+    if !ends_with_newline(&path) {
         lines.push(b'\n');
     }
     for event in events {
@@ -131,15 +131,15 @@ fn write(directory: &Path, events: &[Event], keep: Retention) -> io::Result<()> 
         lines.push(b'\n');
     }
     own_files::append(&path)?.write_all(&lines)?;
-    forget(files, keep)
+    prune(files, keep)
 }
 
 fn length(path: &Path) -> u64 {
-    fs::metadata(path).map_or(0, |about| about.len())
+    fs::metadata(path).map_or(0, |metadata| metadata.len())
 }
 
 /// A power failure may have truncated the last line.
-fn ends_with_a_line(path: &Path) -> bool {
+fn ends_with_newline(path: &Path) -> bool {
     let Ok(mut file) = fs::File::open(path) else { return true };
     let mut last = [b'\n'];
     let _ = file.seek(SeekFrom::End(-1)).and_then(|_| file.read(&mut last));
@@ -148,12 +148,12 @@ fn ends_with_a_line(path: &Path) -> bool {
 
 fn is_older(path: &Path, than: Duration) -> bool {
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(wall_now().0);
-    let written = fs::metadata(path).and_then(|about| about.modified());
+    let written = fs::metadata(path).and_then(|metadata| metadata.modified());
     written.is_ok_and(|at| now.duration_since(at).is_ok_and(|age| age > than))
 }
 
 /// Deletes files, oldest first, until the retention limits are met.
-fn forget(files: BTreeMap<u64, PathBuf>, keep: Retention) -> io::Result<()> {
+fn prune(files: BTreeMap<u64, PathBuf>, keep: Retention) -> io::Result<()> {
     let mut bytes: u64 = files.values().map(|path| length(path)).sum();
     for path in files.into_values() {
         if bytes <= keep.bytes && !is_older(&path, keep.age) {
@@ -171,7 +171,7 @@ fn read(directory: &Path, since: WallMillis) -> io::Result<Vec<Event>> {
     let since = SystemTime::UNIX_EPOCH + Duration::from_millis(since.0);
     for path in files(directory)?.into_values() {
         // A file's modification time is the time of its last event.
-        if fs::metadata(&path).and_then(|about| about.modified()).is_ok_and(|at| at >= since) {
+        if fs::metadata(&path).and_then(|metadata| metadata.modified()).is_ok_and(|at| at >= since) {
             events.extend(read_file(&path)?);
         }
     }
@@ -192,7 +192,7 @@ fn read_file(path: &Path) -> io::Result<Vec<Event>> {
 
 /// Reads the history on a blocking thread. On failure, logs the error and returns no events.
 pub(super) async fn since(directory: PathBuf, since: WallMillis) -> Vec<Event> {
-    aside(directory, move |directory| read(directory, since)).await.unwrap_or_else(|error| {
+    run_blocking(directory, move |directory| read(directory, since)).await.unwrap_or_else(|error| {
         tracing::warn!("the history cannot be read: {error}");
         Vec::new()
     })
@@ -213,7 +213,7 @@ mod tests {
     const KEEP: Retention = Retention { age: Duration::from_secs(3600), bytes: 5 << 20 };
 
     #[test]
-    fn events_are_read_back_in_order_and_the_oldest_files_go() {
+    fn events_are_read_in_order_and_the_oldest_files_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let directory = dir.path().join("history");
         assert_eq!(newest(&directory).unwrap(), LogIndex(0));
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_a_loss_of_power_has_cut_costs_itself_alone() {
+    fn truncated_line_does_not_affect_other_events() {
         let dir = tempfile::tempdir().unwrap();
         let directory = dir.path().join("history");
         newest(&directory).unwrap();

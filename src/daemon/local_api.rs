@@ -15,7 +15,7 @@ use crate::api::failure::ApiError;
 use crate::net::http::{ApiSocket, serve_unix};
 
 pub(super) struct LocalApi {
-    behind: Arc<RwLock<Router>>,
+    active_router: Arc<RwLock<Router>>,
     serving: tokio::task::JoinHandle<()>,
 }
 
@@ -23,15 +23,15 @@ impl LocalApi {
     /// Opens the socket. Requests fail with 503 until a router is set.
     pub(super) fn open(path: PathBuf) -> Result<Self> {
         let socket = ApiSocket::bind(path)?;
-        let behind = Arc::new(RwLock::new(Router::new().fallback(starting)));
-        let current = behind.clone();
-        let router = Router::new().fallback(move |request: Request| pass(current.clone(), request));
-        Ok(Self { behind, serving: tokio::spawn(serve_unix(socket, router)) })
+        let active_router = Arc::new(RwLock::new(Router::new().fallback(starting)));
+        let current = active_router.clone();
+        let router = Router::new().fallback(move |request: Request| dispatch(current.clone(), request));
+        Ok(Self { active_router, serving: tokio::spawn(serve_unix(socket, router)) })
     }
 
     /// Replaces the router. Requests in progress finish on the old one.
     pub(super) fn set_router(&self, router: Router) {
-        *self.behind.write().unwrap_or_else(PoisonError::into_inner) = router;
+        *self.active_router.write().unwrap_or_else(PoisonError::into_inner) = router;
     }
 }
 
@@ -46,8 +46,8 @@ async fn starting() -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
 }
 
-async fn pass(behind: Arc<RwLock<Router>>, request: Request) -> Response {
-    let router = behind.read().unwrap_or_else(PoisonError::into_inner).clone();
+async fn dispatch(active_router: Arc<RwLock<Router>>, request: Request) -> Response {
+    let router = active_router.read().unwrap_or_else(PoisonError::into_inner).clone();
     match TowerToHyperService::new(router).call(request).await {
         Ok(response) => response,
         Err(never) => never.into_response(),

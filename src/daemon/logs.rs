@@ -20,7 +20,7 @@ const SIZE_MAX_BYTES: u64 = 16 << 20;
 const KEPT: u32 = 3;
 /// A rotation copies at most this multiple of the size limit.
 const GROWTH_MAX: u64 = 2;
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lines that may wait for the disk.
 const QUEUED_LINES_MAX: usize = 8192;
@@ -56,7 +56,7 @@ impl PackageLogs {
 /// Rotates the logs in these directories. Never returns.
 pub(super) async fn rotate(directories: Vec<PathBuf>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let directories = directories.clone();
         // Copying can block on the disk, so it runs off the async workers.
         let looked = tokio::task::spawn_blocking(move || directories.iter().for_each(|d| rotate_in(d, SIZE_MAX_BYTES)));
@@ -69,7 +69,8 @@ pub(super) async fn rotate(directories: Vec<PathBuf>) {
 fn rotate_in(directory: &Path, size_max: u64) {
     let Ok(found) = fs::read_dir(directory) else { return };
     // Check the size before opening, since there may be hundreds of logs.
-    let is_long = |entry: &DirEntry| entry.metadata().is_ok_and(|about| about.is_file() && about.len() > size_max);
+    let is_long =
+        |entry: &DirEntry| entry.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > size_max);
     let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
     for path in found.filter_map(Result::ok).filter(is_long).map(|entry| entry.path()).filter(is_log) {
         if let Err(error) = rotate_one(&path, size_max) {
@@ -80,11 +81,11 @@ fn rotate_in(directory: &Path, size_max: u64) {
 
 fn rotate_one(path: &Path, size_max: u64) -> io::Result<()> {
     let mut log = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
-    let about = log.metadata()?;
-    if !about.is_file() || about.len() <= size_max {
+    let metadata = log.metadata()?;
+    if !metadata.is_file() || metadata.len() <= size_max {
         return Ok(());
     }
-    log.seek(SeekFrom::Start(about.len().saturating_sub(GROWTH_MAX * size_max)))?;
+    log.seek(SeekFrom::Start(metadata.len().saturating_sub(GROWTH_MAX * size_max)))?;
     let numbered = |number: u32| PathBuf::from(format!("{}.{number}", path.display()));
     let fresh = numbered(0);
     if let Err(error) = copy(&mut log, &fresh) {
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_log_is_moved_on_under_the_program_that_holds_it_open_and_three_are_kept() {
+    fn open_log_is_rotated_and_three_copies_are_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("p.log");
         let mut program = OpenOptions::new().append(true).create(true).open(&path).unwrap();
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_log_that_is_flooded_the_newest_part_is_kept() {
+    fn rotation_keeps_the_end_of_a_flooded_log() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("p.log"), format!("{}the end", "x".repeat(1000))).unwrap();
         rotate_in(dir.path(), 100);

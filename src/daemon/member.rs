@@ -12,12 +12,12 @@ use tokio::time::timeout;
 
 use super::admission::Admission;
 use super::calls::Calls;
-use super::figures::TimedDisk;
 use super::history::{self, HISTORY_DIR, Retention};
 use super::local_api::LocalApi;
+use super::metrics::TimedDisk;
 use super::platform::HostPlatform;
 use super::shared_port;
-use super::standalone::{self, Local, Order};
+use super::standalone::{self, Local, RestartReason};
 use super::timing::Timing;
 use super::{DiskFailed, Ended, Start, logs, notify, plain, removal, timing, witness};
 use crate::agent::{Agent, Parts};
@@ -51,7 +51,7 @@ const WATCHES_END_WITHIN: Duration = Duration::from_millis(500);
 pub(super) const KEEPER_ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Runs as a member until SIGTERM, SIGINT, a change of membership or timing, or a fatal error.
-pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api: LocalApi) -> Result<Ended> {
+pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: LocalApi) -> Result<Ended> {
     let Subject::Node(me) = credentials.bearer().subject.clone() else {
         bail!(
             "the certificate in {} is a client certificate, not a node certificate",
@@ -83,7 +83,7 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
     };
     let consensus = Consensus::start(options, peers.clone()).await?;
     let member = consensus.read(|state| state.nodes.get(&me).cloned());
-    if let Some(text) = member.and_then(|member| unheeded(&member, &start.config, start.listen)) {
+    if let Some(text) = member.and_then(|member| ignored_settings_warning(&member, &start.config, start.listen)) {
         tracing::warn!("{text}");
     }
     let link = keeper_link::open(KeeperStart {
@@ -100,14 +100,14 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
     let parts = Parts { me, name, address, http, platform, peers, consensus, keeper: link, rules };
     let agent = Agent::start(parts);
     let router = routes(agent.clone());
-    let (orders, mut ordered) = mpsc::channel(1);
+    let (restart_requests, mut ordered) = mpsc::channel(1);
     let local = Local {
         agent: agent.clone(),
         peers: peers_too.clone(),
         state_dir: state_dir.clone(),
         address: start.listen,
         links: start.config.links.clone(),
-        orders,
+        restart_requests,
         given: Arc::default(),
     };
     local_api.set_router(router.clone().merge(local_routes(local)));
@@ -129,27 +129,27 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
     let log_dir = start.places.log_dir();
     let rotating = tokio::spawn(logs::rotate(vec![log_dir.join("packages"), log_dir]));
     let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
-    let remembering =
+    let history_task =
         tokio::spawn(history::follow(agent.consensus.clone(), state_dir.join(HISTORY_DIR), keep, figures));
     let notifier = notify::follow(agent.clone(), targets, state_dir.clone());
-    let telling = tokio::spawn(futures::future::join(notifier, super::service::watch(agent.clone())).map(drop));
+    let notify_task = tokio::spawn(futures::future::join(notifier, super::service::watch(agent.clone())).map(drop));
     start.systemd.ready();
     tracing::info!(node = %start.name, id = %me, listen = %start.listen, "started as a member of the cluster");
     let outcome = tokio::select! {
-        told = until_told(&agent) => told.map(|()| None),
-        record = removal::learned(&agent, &peers_too, &state_dir) => Ok(Some(Order::Leave(record))),
-        other = timing::changed(&agent, timing) => Ok(Some(Order::Timing(other))),
+        result = wait_for_shutdown(&agent) => result.map(|()| None),
+        record = removal::wait_until_removed(&agent, &peers_too, &state_dir) => Ok(Some(RestartReason::Leave(record))),
+        other = timing::changed(&agent, timing) => Ok(Some(RestartReason::Timing(other))),
         // The local API holds the sender.
         Some(order) = ordered.recv() => Ok(Some(order)),
     };
     match &outcome {
-        Ok(Some(Order::Leave(record))) => {
+        Ok(Some(RestartReason::Leave(record))) => {
             record.keep(&state_dir)?;
-            witness::forget(&start.places)?;
+            witness::unmark(&start.places)?;
             tracing::warn!("{}", record.sentence());
         }
-        Ok(Some(Order::Alone(_))) => {}
-        Ok(Some(Order::Timing(timing))) => {
+        Ok(Some(RestartReason::Alone(_))) => {}
+        Ok(Some(RestartReason::Timing(timing))) => {
             timing.write(&state_dir)?;
             tracing::info!("the cluster timing changed to {timing}: restarting the agent to apply it");
             hand_over(&agent).await;
@@ -163,23 +163,23 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
     serving.abort();
     drop(plain);
     rotating.abort();
-    remembering.abort();
-    telling.abort();
+    history_task.abort();
+    notify_task.abort();
     agent.consensus.shutdown().await;
     let end_keeper = async |why: String| {
         link_too.close();
         keeper_link::end_keeper(&start.places.keeper_socket(), why, KEEPER_ENDS_WITHIN).await;
     };
     match outcome? {
-        None => return Ok(Ended::Told),
-        Some(Order::Timing(_)) => {}
-        Some(Order::Leave(record)) => end_keeper(record.sentence()).await,
-        Some(Order::Alone(going)) if agent.consensus.log_end()?.is_where(&going.end) => {
+        None => return Ok(Ended::Stopped),
+        Some(RestartReason::Timing(_)) => {}
+        Some(RestartReason::Leave(record)) => end_keeper(record.sentence()).await,
+        Some(RestartReason::Alone(staged)) if agent.consensus.log_end()?.is_where(&staged.end) => {
             end_keeper("this node is becoming a standalone cluster".to_owned()).await;
-            going.commit(&state_dir)?;
+            staged.commit(&state_dir)?;
             standalone::finish(&state_dir)?;
         }
-        Some(Order::Alone(_)) => {
+        Some(RestartReason::Alone(_)) => {
             tracing::warn!(
                 "cancelled the switch to standalone: a leader contacted this node in the meantime. This node stays in \
                  its original cluster"
@@ -187,11 +187,11 @@ pub(super) async fn live(start: Start, credentials: Arc<Credentials>, local_api:
             standalone::discard(&state_dir)?;
         }
     }
-    Ok(Ended::Changed)
+    Ok(Ended::MustRestart)
 }
 
 /// A warning if settings that apply only at join time differ from the member's registered values.
-fn unheeded(member: &Node, config: &Config, listen: SocketAddr) -> Option<String> {
+fn ignored_settings_warning(member: &Node, config: &Config, listen: SocketAddr) -> Option<String> {
     let others = [
         ("name", config.name.as_ref().is_some_and(|name| *name != member.name)),
         ("listen", listen != member.address),
@@ -242,7 +242,7 @@ fn admits(agent: &Agent<HostPlatform>) -> crate::net::listener::Admits {
     })
 }
 
-async fn until_told(agent: &Agent<HostPlatform>) -> Result<()> {
+async fn wait_for_shutdown(agent: &Agent<HostPlatform>) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     tokio::select! {
@@ -262,14 +262,18 @@ mod tests {
     use crate::package::NodeName;
 
     #[test]
-    fn what_a_member_s_file_says_to_no_avail_is_named() {
+    fn warning_names_the_settings_changed_since_the_join() {
         let [listen, other]: [SocketAddr; 2] = ["10.0.0.1:7420", "10.0.0.9:7420"].map(|text| text.parse().unwrap());
         let [n1, n9] = ["n1", "n9"].map(|name| NodeName::new(name).unwrap());
         let member = Node { name: n1.clone(), address: listen, links: Vec::new(), request: Nonce(1), witness: false };
         let config = |name: Option<&NodeName>, links| Config { name: name.cloned(), links, ..Config::default() };
-        assert_eq!(unheeded(&member, &config(None, Vec::new()), listen), None, "the host's name is none of the file's");
-        assert_eq!(unheeded(&member, &config(Some(&n1), Vec::new()), listen), None);
-        let said = unheeded(&member, &config(Some(&n9), vec![other]), other).unwrap();
+        assert_eq!(
+            ignored_settings_warning(&member, &config(None, Vec::new()), listen),
+            None,
+            "the host's name is none of the file's"
+        );
+        assert_eq!(ignored_settings_warning(&member, &config(Some(&n1), Vec::new()), listen), None);
+        let said = ignored_settings_warning(&member, &config(Some(&n9), vec![other]), other).unwrap();
         assert!(said.contains("name and listen and links") && said.contains("cluster remove n1"), "{said}");
     }
 }

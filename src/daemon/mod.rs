@@ -4,16 +4,16 @@
 //! - `admission`, `removal`, `standalone`, `witness`: membership changes. `timing`: changes of the lease profile.
 //! - `platform`, `users`: the agent's access to the host. `calls`: requests from other members.
 //! - `local_api`: the local API socket. `plain`: the plain HTTP listeners. `shared_port`: a port that several witnesses share.
-//! - `logs`, `history`, `figures`, `notify`: log rotation, stored events, metrics and notifications.
+//! - `logs`, `history`, `metrics`, `notify`: log rotation, stored events, metrics and notifications.
 
 mod admission;
 mod calls;
 mod diagnostics;
-mod figures;
 mod history;
 mod local_api;
 mod logs;
 mod member;
+mod metrics;
 mod notify;
 mod passive;
 mod plain;
@@ -111,7 +111,7 @@ pub(crate) fn run(options: &Options, host_setup: Option<fn()>) -> ExitCode {
         runtime.spawn_blocking(host_setup);
     }
     // Run on a worker thread, where most wakeups originate. Waking the main thread for each would dominate CPU usage.
-    let ended = runtime.block_on(runtime.spawn(live(start)));
+    let ended = runtime.block_on(runtime.spawn(run_node(start)));
     runtime.shutdown_timeout(EXIT_WAIT);
     let code = match ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic())) {
         Ok(()) => ExitCode::SUCCESS,
@@ -137,7 +137,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
 }
 
 /// Arranges for this process to get SIGTERM when its parent exits or is killed.
-fn end_with(parent: i32) -> Result<()> {
+fn exit_with_parent(parent: i32) -> Result<()> {
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGTERM).context("cannot set the parent-death signal")?;
     if nix::unistd::getppid().as_raw() != parent {
         bail!("the parent process {parent} has exited");
@@ -146,7 +146,7 @@ fn end_with(parent: i32) -> Result<()> {
 }
 
 fn prepare(options: &Options) -> Result<Start> {
-    options.with_parent.map_or(Ok(()), end_with)?;
+    options.with_parent.map_or(Ok(()), exit_with_parent)?;
     let places = Places::under(options.root.as_deref());
     let config_file = options.config.clone().unwrap_or_else(|| places.config_file());
     let (config, http) = configuration(config_file.clone(), options.config.is_some())?;
@@ -219,10 +219,10 @@ pub(crate) fn host_name() -> Result<NodeName> {
 
 /// The log filter for dependencies. openraft logs every missed heartbeat, and every call after a store failure. Its
 /// fatal errors are returned to pkgctl, which logs them once.
-const OTHERS: &str = "warn,openraft=off,sled=error";
+const DEPENDENCY_FILTER: &str = "warn,openraft=off,sled=error";
 
 fn filter(level: &str) -> String {
-    format!("{OTHERS},pkgctl={level}")
+    format!("{DEPENDENCY_FILTER},pkgctl={level}")
 }
 
 pub(crate) fn log_to_stderr(level: &str) {
@@ -241,7 +241,7 @@ pub(crate) fn drain_log() {
     }
 }
 
-async fn live(start: Start) -> Result<()> {
+async fn run_node(start: Start) -> Result<()> {
     let state_dir = start.places.state_dir();
     if let Some(gone) = standalone::finish(&state_dir)? {
         tracing::warn!(
@@ -265,22 +265,22 @@ async fn live(start: Start) -> Result<()> {
             credentials
         }
     };
-    match member::live(start, credentials, local_api).await? {
-        Ended::Told => Ok(()),
-        Ended::Changed => Err(begin_again()),
+    match member::run(start, credentials, local_api).await? {
+        Ended::Stopped => Ok(()),
+        Ended::MustRestart => Err(reexec()),
     }
 }
 
 /// Why a member shut down without an error.
 enum Ended {
     /// It received SIGTERM or SIGINT.
-    Told,
+    Stopped,
     /// Its membership or the cluster's timing changed, so the agent must restart.
-    Changed,
+    MustRestart,
 }
 
 /// Re-executes the agent to discard its in-memory state. Returns only on failure.
-fn begin_again() -> anyhow::Error {
+fn reexec() -> anyhow::Error {
     drain_log();
     let mut words = std::env::args_os();
     let mut command = std::process::Command::new("/proc/self/exe");
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_that_somebody_else_has_is_not_tried_again_and_again() {
+    fn port_in_use_gives_an_exit_code_that_prevents_restarts() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let bound = runtime.block_on(async { crate::net::listener::Listener::bind(taken.local_addr().unwrap()) });
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn each_directory_of_the_agents_own_that_others_may_write_to_is_refused_with_what_mends_it() {
+    fn world_writable_directories_are_refused_with_a_remedy() {
         let root = tempfile::tempdir().unwrap();
         let places = Places::under(Some(root.path()));
         own_directories(&places).unwrap();
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_store_that_has_failed_only_we_speak() {
+    fn store_failure_is_logged_without_openraft_messages() {
         let log = tempfile::NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap())).with_ansi(false);
         tracing::subscriber::with_default(subscriber.with_env_filter(EnvFilter::new(filter("info"))).finish(), || {

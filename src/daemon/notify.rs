@@ -37,9 +37,9 @@ use crate::package::NodeName;
 /// How often the leader looks for outages.
 const DETECT_EVERY: Duration = Duration::from_secs(1);
 /// Events within this time of the first one are processed together.
-const GATHER: Duration = Duration::from_millis(200);
+const BATCH_WINDOW: Duration = Duration::from_millis(200);
 /// How often an idle node checks whether it has become the leader.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sends notifications to all targets until the future is dropped.
 pub(super) async fn follow(agent: Agent<HostPlatform>, targets: Arc<[Target]>, state_dir: PathBuf) {
@@ -47,7 +47,7 @@ pub(super) async fn follow(agent: Agent<HostPlatform>, targets: Arc<[Target]>, s
         return;
     }
     let (publisher, quorum) = watch::channel(Quorum::Unknown);
-    let events = join_all(targets.iter().map(|target| tell_all(&agent, target)));
+    let events = join_all(targets.iter().map(|target| notify_target(&agent, target)));
     let losses = join_all(targets.iter().map(|target| quorum::report(&agent, target, &state_dir, quorum.clone())));
     tokio::join!(events, losses, quorum::watch(&agent, publisher), record_outages(&agent));
 }
@@ -74,39 +74,39 @@ fn cluster_name(agent: &Agent<HostPlatform>) -> String {
     agent.read(|state| state.cluster.as_ref().map(|cluster| cluster.name.clone())).unwrap_or_default()
 }
 
-async fn tell_all(agent: &Agent<HostPlatform>, target: &Target) {
+async fn notify_target(agent: &Agent<HostPlatform>, target: &Target) {
     // Progress is also tracked locally, so that this node does not repeat a notification whose log entry was lost.
     let (mut applied, mut told) = (LogIndex(0), LogIndex(0));
     loop {
-        applied = agent.applied_after(applied, LOOK_EVERY).await;
-        sleep(GATHER).await;
+        applied = agent.applied_after(applied, POLL_INTERVAL).await;
+        sleep(BATCH_WINDOW).await;
         while let Some((up_to, alerts)) = next(agent, target, told).await {
             // A deposed leader may not know it yet, and must not duplicate its successor's notifications.
             if agent.linearize().await.is_err() || !agent.raft().is_leader() {
                 break;
             }
-            let lost = deliver_in_the_end(agent, target, &alerts).await;
+            let lost = deliver_with_retries(agent, target, &alerts).await;
             if !agent.raft().is_leader() && lost.is_some() {
                 break;
             }
             told = up_to;
-            say(agent, target, up_to, lost).await;
+            record_progress(agent, target, up_to, lost).await;
         }
     }
 }
 
 /// The next alerts for a target, and the log index that they cover. `None` on a follower, or if nothing is pending.
-async fn next(agent: &Agent<HostPlatform>, target: &Target, by_me: LogIndex) -> Option<(LogIndex, Vec<Alert>)> {
+async fn next(agent: &Agent<HostPlatform>, target: &Target, sent_locally: LogIndex) -> Option<(LogIndex, Vec<Alert>)> {
     if !agent.raft().is_leader() || agent.read(|state| state.level) < Level::SECOND {
         return None;
     }
     let told = agent.read(|state| state.told.get(&target.name).map(|told| told.up_to));
     let Some(told) = told else {
         // A new target starts at the current index and receives no past events.
-        say(agent, target, agent.read(|state| state.applied), None).await;
+        record_progress(agent, target, agent.read(|state| state.applied), None).await;
         return None;
     };
-    let told = told.max(by_me);
+    let told = told.max(sent_locally);
     let alerts = agent.read(|state| match target.way.tracks_incidents() {
         true => target.choice.alerts(state.events.iter(), told),
         false => target.choice.notices(state.events.iter(), told).into_iter().take(1).map(Alert::from).collect(),
@@ -114,7 +114,7 @@ async fn next(agent: &Agent<HostPlatform>, target: &Target, by_me: LogIndex) -> 
     Some((alerts.last()?.notice.id, alerts))
 }
 
-async fn say(agent: &Agent<HostPlatform>, target: &Target, up_to: LogIndex, lost: Option<String>) {
+async fn record_progress(agent: &Agent<HostPlatform>, target: &Target, up_to: LogIndex, lost: Option<String>) {
     let command = Command::SayTold { target: target.name.clone(), up_to, lost };
     let by = format!("notifier@{}", agent.node_name());
     let why = match agent.submit(command, by).await {
@@ -131,7 +131,7 @@ async fn say(agent: &Agent<HostPlatform>, target: &Target, up_to: LogIndex, lost
 }
 
 /// Delivers the alerts in order, with retries. Returns the error if one of them was dropped.
-async fn deliver_in_the_end(agent: &Agent<HostPlatform>, target: &Target, alerts: &[Alert]) -> Option<String> {
+async fn deliver_with_retries(agent: &Agent<HostPlatform>, target: &Target, alerts: &[Alert]) -> Option<String> {
     let (cluster, began) = (cluster_name(agent), agent.platform.now());
     let mut dropped = None;
     for alert in alerts {

@@ -51,14 +51,14 @@ const WAITING: &str = "not in a cluster yet: waiting for `pkgctl cluster init` o
 const ONLY_HERE: &str = "only_here";
 
 /// How long a `/v1/changes` request is held.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const CHANGES_DELAY: Duration = Duration::from_millis(200);
 
 /// Maximum interval between iterations of the wait loop.
 const TURN_WITHIN: Duration = Duration::from_secs(2);
 
 /// State shared by the routes of a node that is not in a cluster.
 #[derive(Clone)]
-struct Outside {
+struct PassiveNode {
     start: Start,
     files: Arc<IdentityDir>,
     /// Set if this node was removed from a cluster. Its old store is archived before it joins or creates another.
@@ -79,10 +79,10 @@ pub(super) async fn wait(
     local_api: &LocalApi,
     removed: Option<Record>,
 ) -> Result<Arc<Credentials>> {
-    let begins_as_nobody = removed.is_none();
+    let was_never_a_member = removed.is_none();
     let said = removed.as_ref().map_or_else(|| WAITING.to_owned(), Record::sentence);
     let (done, mut ready) = mpsc::channel(1);
-    let outside = Outside {
+    let passive = PassiveNode {
         start: start.clone(),
         files: Arc::new(files.clone()),
         removed,
@@ -91,7 +91,7 @@ pub(super) async fn wait(
         waiting: Waiting::default(),
         request: Arc::default(),
     };
-    let (waiting, invitee, outside_busy) = (outside.waiting.clone(), outside.clone(), outside.busy.clone());
+    let (waiting, invitee, busy) = (passive.waiting.clone(), passive.clone(), passive.busy.clone());
     let router = Router::new()
         .route("/v1/status", get(status))
         .route("/v1/changes", get(changes))
@@ -100,7 +100,7 @@ pub(super) async fn wait(
         .route("/v1/cluster/join", post(join))
         .fallback(outside_any_cluster)
         .method_not_allowed_fallback(no_such_method)
-        .with_state(outside);
+        .with_state(passive);
     local_api.set_router(router);
     tracing::info!("{said}");
     if let Err(refusal) = start.is_reachable() {
@@ -116,9 +116,9 @@ pub(super) async fn wait(
                 Err(_elapsed) => start.systemd.turned(),
             }
             // An identity appears if the state filesystem is mounted after the agent has started.
-            if begins_as_nobody && outside_busy.try_lock().is_ok() && ready.is_empty() && files.load()?.is_some() {
+            if was_never_a_member && busy.try_lock().is_ok() && ready.is_empty() && files.load()?.is_some() {
                 tracing::info!("this node's state directory is now available: restarting as a cluster member");
-                return Err(super::begin_again());
+                return Err(super::reexec());
             }
         }
     };
@@ -129,10 +129,10 @@ pub(super) async fn wait(
     }
 }
 
-async fn status(State(outside): State<Outside>) -> Json<Status> {
+async fn status(State(passive): State<PassiveNode>) -> Json<Status> {
     let local = Local { agent_version: crate::engine::level::program_version().to_owned(), ..Local::default() };
-    let node = outside.start.name.clone();
-    let removed = outside.removed.as_ref().map(|record| RemovedNode {
+    let node = passive.start.name.clone();
+    let removed = passive.removed.as_ref().map(|record| RemovedNode {
         cluster: record.cluster,
         node: record.node,
         index: record.index,
@@ -144,12 +144,12 @@ async fn status(State(outside): State<Outside>) -> Json<Status> {
 
 /// The only possible change is a join, so respond after a short delay and let the client check again.
 async fn changes() -> Json<Progress> {
-    tokio::time::sleep(LOOK_AGAIN).await;
+    tokio::time::sleep(CHANGES_DELAY).await;
     Json(Progress { applied: LogIndex(0) })
 }
 
-async fn outside_any_cluster(State(outside): State<Outside>) -> impl IntoResponse {
-    if let Some(record) = &outside.removed {
+async fn outside_any_cluster(State(passive): State<PassiveNode>) -> impl IntoResponse {
+    if let Some(record) = &passive.removed {
         let text = format!("nothing was changed: {}", record.sentence());
         return ApiError::new(StatusCode::CONFLICT, "removed", text);
     }
@@ -158,12 +158,12 @@ async fn outside_any_cluster(State(outside): State<Outside>) -> impl IntoRespons
     ApiError::new(StatusCode::CONFLICT, "no_cluster", text)
 }
 
-impl Outside {
+impl PassiveNode {
     /// Archives the store and identity of a previous membership, if any.
-    fn make_room(&self) -> Result<()> {
+    fn archive_previous_state(&self) -> Result<()> {
         let Some(record) = &self.removed else { return Ok(()) };
         let state_dir = self.start.places.state_dir();
-        let aside = record.set_aside(&state_dir)?;
+        let aside = record.archive_state(&state_dir)?;
         tracing::info!("the previous state of node {} is kept in {}", record.node, aside.display());
         IdentityDir::open(state_dir.join(IDENTITY_DIR))?;
         Ok(())
@@ -229,29 +229,29 @@ fn internal(error: &anyhow::Error) -> ApiError {
     ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", format!("{error:#}"))
 }
 
-async fn init(State(outside): State<Outside>, Body(request): Body<InitRequest>) -> Result<Json<Joined>, ApiError> {
-    let _one = outside.busy.lock().await;
-    if outside.removed.is_none() && outside.files.load().ok().flatten().is_some() {
+async fn init(State(passive): State<PassiveNode>, Body(request): Body<InitRequest>) -> Result<Json<Joined>, ApiError> {
+    let _one = passive.busy.lock().await;
+    if passive.removed.is_none() && passive.files.load().ok().flatten().is_some() {
         return Err(ApiError::new(StatusCode::CONFLICT, "in_a_cluster", "this node is already in a cluster"));
     }
-    outside.start.is_reachable()?;
+    passive.start.is_reachable()?;
     // Check the ports first. Otherwise a store would remain for a node that cannot start, and block the next attempt.
-    let _port = outside.waiting.free().await;
-    let (listen, config) = (outside.start.listen, &outside.start.config);
+    let _port = passive.waiting.free().await;
+    let (listen, config) = (passive.start.listen, &passive.start.config);
     let http = config.http_listen.map(|http| http_address(http, listen));
     vacant::prove(listen, &config.links, http)
         .map_err(|taken| ApiError::new(StatusCode::CONFLICT, "port_taken", taken.to_string()))?;
-    outside.make_room().map_err(|e| internal(&e))?;
-    let cluster = found(&outside, &request).await.map_err(|e| internal(&e))?;
+    passive.archive_previous_state().map_err(|e| internal(&e))?;
+    let cluster = found(&passive, &request).await.map_err(|e| internal(&e))?;
     Ok(Json(Joined { cluster, node: FOUNDER }))
 }
 
 /// Creates a cluster. The identity is written after the store, because its presence marks the node as a member.
-async fn found(outside: &Outside, request: &InitRequest) -> Result<crate::engine::ClusterId> {
+async fn found(passive: &PassiveNode, request: &InitRequest) -> Result<crate::engine::ClusterId> {
     let id = random::cluster_id();
     let authority = Authority::create(id, request.name.as_str())?;
-    let start = &outside.start;
-    let key = outside.files.key()?;
+    let start = &passive.start;
+    let key = passive.files.key()?;
     let certificate = authority.sign(&key.request(), FOUNDER, &start.name)?;
     let cluster = Cluster {
         id,
@@ -266,8 +266,8 @@ async fn found(outside: &Outside, request: &InitRequest) -> Result<crate::engine
     let by = format!("root@{}", start.name);
     let entry = Entry { wall: wall_now(), by, command: Command::CreateCluster { cluster, node } };
     first_entry(start, Identity { cluster: id, node: FOUNDER, profile: request.profile }, entry).await?;
-    let credentials = outside.files.store(&certificate, authority.certificate_pem())?;
-    outside.become_member(credentials).await?;
+    let credentials = passive.files.store(&certificate, authority.certificate_pem())?;
+    passive.become_member(credentials).await?;
     Ok(id)
 }
 
@@ -275,7 +275,7 @@ async fn found(outside: &Outside, request: &InitRequest) -> Result<crate::engine
 async fn first_entry(start: &Start, identity: Identity, entry: Entry) -> Result<()> {
     let dir = start.places.state_dir();
     raft::create_store(&dir, identity)?;
-    let consensus: Consensus<TokioRuntime, Nobody> = Consensus::start(Options::new(dir), Nobody).await?;
+    let consensus: Consensus<TokioRuntime, NoPeers> = Consensus::start(Options::new(dir), NoPeers).await?;
     let founded = consensus.found(start.listen, entry, FOUND_WITHIN).await;
     consensus.shutdown().await;
     founded?.reply.accepted()?;
@@ -284,9 +284,9 @@ async fn first_entry(start: &Start, identity: Identity, entry: Entry) -> Result<
 
 /// A transport for a single-node cluster. Every call fails.
 #[derive(Clone)]
-pub(super) struct Nobody;
+pub(super) struct NoPeers;
 
-impl Peers for Nobody {
+impl Peers for NoPeers {
     async fn call(
         &self,
         node: NodeId,
@@ -299,20 +299,20 @@ impl Peers for Nobody {
     }
 }
 
-async fn join(State(outside): State<Outside>, Body(request): Body<JoinRequest>) -> Result<Json<Joined>, ApiError> {
-    let (joined, credentials) = outside.join_by(&request.token, request.witness).await?;
-    outside.become_member(credentials).await.map_err(|e| internal(&e))?;
+async fn join(State(passive): State<PassiveNode>, Body(request): Body<JoinRequest>) -> Result<Json<Joined>, ApiError> {
+    let (joined, credentials) = passive.join_by(&request.token, request.witness).await?;
+    passive.become_member(credentials).await.map_err(|e| internal(&e))?;
     Ok(Json(joined))
 }
 
-impl Outside {
+impl PassiveNode {
     /// Joins with a token, and returns the new member's credentials.
     async fn join_by(&self, token: &str, is_witness: bool) -> Result<(Joined, Credentials), ApiError> {
         let _one = self.busy.lock().await;
         let token: JoinToken = token.parse().map_err(|e: BadToken| ApiError::bad_request(e.to_string()))?;
         self.start.is_reachable()?;
         is_reachable_by(self.start.listen.ip(), token.address.ip())?;
-        self.make_room().map_err(|e| internal(&e))?;
+        self.archive_previous_state().map_err(|e| internal(&e))?;
         let key = self.files.key().map_err(|e| internal(&e.into()))?;
         let attempt = {
             let mut kept = self.request.lock().unwrap_or_else(PoisonError::into_inner);
@@ -348,7 +348,7 @@ impl Outside {
     }
 }
 
-impl Invitee for Outside {
+impl Invitee for PassiveNode {
     type Done = Credentials;
 
     fn secret(&self) -> Result<Option<SharedSecret>, String> {
@@ -380,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_token_is_told_from_a_refused_node() {
+    fn refused_token_and_refused_node_have_different_codes() {
         for void in [Rejected::TokenUnknown, Rejected::TokenExpired] {
             assert_eq!(code_of(&JoinError::Refused(void.to_string())), TOKEN_REFUSED);
         }

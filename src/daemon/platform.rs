@@ -10,9 +10,9 @@ use std::time::Duration;
 use openraft::impls::TokioRuntime;
 
 use super::diagnostics;
-use super::figures;
 use super::history::{self, HISTORY_DIR};
 use super::logs::PackageLogs;
+use super::metrics;
 use super::notify;
 use super::users::UserCache;
 use crate::agent::platform::Platform;
@@ -282,7 +282,7 @@ impl Platform for HostPlatform {
         let Ok(_alone) = self.measuring.try_lock() else {
             return Err("a measurement is already in progress: wait for it to finish (at most ten minutes)".to_owned());
         };
-        let measured = figures::measure(self.clock.clone(), self.places.state_dir(), over).await;
+        let measured = metrics::measure(self.clock.clone(), self.places.state_dir(), over).await;
         measured.map_err(|e| format!("cannot write to the state directory: {e}"))
     }
 
@@ -291,7 +291,7 @@ impl Platform for HostPlatform {
     }
 
     fn figures(&self) -> Figures {
-        Figures { store_bytes: figures::size(&self.places.state_dir()), ..self.figures.clone() }
+        Figures { store_bytes: metrics::size(&self.places.state_dir()), ..self.figures.clone() }
     }
 
     async fn history(&self, since: WallMillis) -> Vec<Event> {

@@ -28,13 +28,13 @@ use crate::raft::store::identity::{IDENTITY_FILE, STORE_DIR, write_file};
 use crate::raft::{PeerCall, Peers};
 
 /// The archive of former stores and identities, in the state directory.
-const ASIDE_DIR: &str = "removed";
+const ARCHIVE_DIR: &str = "removed";
 /// The identity's directory in the state directory.
 pub(super) const IDENTITY_DIR: &str = "identity";
 /// Interval for asking a member whether this node was removed. A voter finds out when it campaigns, but a non-voter
 /// never campaigns.
-const KNOCK_EVERY: Duration = Duration::from_secs(5);
-const KNOCK_WITHIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How a node's membership ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ pub(crate) struct Record {
     pub(super) by: String,
     /// When this node learned of the removal.
     pub(super) since: WallMillis,
-    /// The number of the archive directory for the store; see [`free_turn`].
+    /// The number of the archive directory for the store; see [`next_archive_number`].
     #[serde(default)]
     pub(super) turn: u32,
 }
@@ -72,7 +72,7 @@ impl Record {
     /// A message that explains the removal and how to rejoin.
     pub(super) fn sentence(&self) -> String {
         let Self { cluster, name, node, index, how, by, since: _, turn: _ } = self;
-        let (what, goes_on) = match how {
+        let (what, advice) = match how {
             How::Removed => (
                 format!("was removed from cluster {name} ({cluster}) at log entry {index}, according to {by}"),
                 "the cluster continues without it. Its old store is kept. To rejoin as a new node, run ",
@@ -84,7 +84,7 @@ impl Record {
             ),
         };
         format!(
-            "this node (id {node}) {what}. It runs nothing, holds no lease and no longer votes; {goes_on}`pkgctl cluster token` \
+            "this node (id {node}) {what}. It runs nothing, holds no lease and no longer votes; {advice}`pkgctl cluster token` \
              on a member, then `pkgctl cluster join TOKEN` here"
         )
     }
@@ -114,52 +114,52 @@ impl Record {
         write_file(&path, text.as_bytes(), &RealDisk).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    fn aside(&self, state_dir: &Path) -> PathBuf {
-        place_aside(state_dir, self.cluster, self.node, self.turn)
+    fn archive_dir(&self, state_dir: &Path) -> PathBuf {
+        archive_path(state_dir, self.cluster, self.node, self.turn)
     }
 
     /// Archives the store and identity, and returns the archive directory. `node.json` moves last, so that an
     /// interrupted call can be resumed. The record stays until [`Self::close`].
-    pub(super) fn set_aside(&self, state_dir: &Path) -> Result<PathBuf> {
-        let aside = self.aside(state_dir);
-        make_aside(&aside)?;
+    pub(super) fn archive_state(&self, state_dir: &Path) -> Result<PathBuf> {
+        let archive_dir = self.archive_dir(state_dir);
+        create_archive(&archive_dir)?;
         if state_dir.join(IDENTITY_FILE).exists() {
             for part in [IDENTITY_DIR, STORE_DIR, HISTORY_DIR, timing::FILE, IDENTITY_FILE] {
-                move_away(&state_dir.join(part), &aside.join(part))?;
+                rename_once(&state_dir.join(part), &archive_dir.join(part))?;
             }
         }
-        sync(&aside)?;
+        sync(&archive_dir)?;
         sync(state_dir)?;
-        Ok(aside)
+        Ok(archive_dir)
     }
 
     /// Moves the record into the archive, once the node is a member of a cluster again.
     pub(super) fn close(&self, state_dir: &Path) -> Result<()> {
-        move_away(&state_dir.join(REMOVAL_FILE), &self.aside(state_dir).join(REMOVAL_FILE))?;
+        rename_once(&state_dir.join(REMOVAL_FILE), &self.archive_dir(state_dir).join(REMOVAL_FILE))?;
         sync(state_dir)
     }
 }
 
 /// The archive directory for a node's former store and identity. All but the first have a numeric suffix.
-pub(super) fn place_aside(state_dir: &Path, cluster: ClusterId, node: NodeId, turn: u32) -> PathBuf {
+pub(super) fn archive_path(state_dir: &Path, cluster: ClusterId, node: NodeId, turn: u32) -> PathBuf {
     let again = if turn == 0 { String::new() } else { format!(".{}", turn + 1) };
-    state_dir.join(ASIDE_DIR).join(format!("{cluster}-n{node}{again}"))
+    state_dir.join(ARCHIVE_DIR).join(format!("{cluster}-n{node}{again}"))
 }
 
 /// The first unused archive number. A node has several archives if an operator restores one and the node is then
 /// removed again. Choose the number once and persist it, or an interrupted move could not find its files.
-pub(super) fn free_turn(state_dir: &Path, cluster: ClusterId, node: NodeId) -> u32 {
-    (0..u32::MAX).find(|turn| !place_aside(state_dir, cluster, node, *turn).exists()).unwrap_or(u32::MAX)
+pub(super) fn next_archive_number(state_dir: &Path, cluster: ClusterId, node: NodeId) -> u32 {
+    (0..u32::MAX).find(|turn| !archive_path(state_dir, cluster, node, *turn).exists()).unwrap_or(u32::MAX)
 }
 
-pub(super) fn make_aside(aside: &Path) -> Result<()> {
-    own_files::dir(aside.parent().unwrap_or(aside), 0o700)?;
-    own_files::dir(aside, 0o700)?;
+pub(super) fn create_archive(archive_dir: &Path) -> Result<()> {
+    own_files::dir(archive_dir.parent().unwrap_or(archive_dir), 0o700)?;
+    own_files::dir(archive_dir, 0o700)?;
     Ok(())
 }
 
 /// Renames `from`, unless it is missing or `to` already exists.
-pub(super) fn move_away(from: &Path, to: &Path) -> Result<()> {
+pub(super) fn rename_once(from: &Path, to: &Path) -> Result<()> {
     if to.exists() {
         return Ok(());
     }
@@ -176,24 +176,24 @@ pub(super) fn sync(dir: &Path) -> Result<()> {
 }
 
 /// Waits until this node learns that it was removed, from a member's rejection or from its own log.
-pub(super) async fn learned<P: Platform>(agent: &Agent<P>, peers: &TlsPeers, state_dir: &Path) -> Record {
+pub(super) async fn wait_until_removed<P: Platform>(agent: &Agent<P>, peers: &TlsPeers, state_dir: &Path) -> Record {
     let (me, identity) = (agent.me, agent.consensus.identity());
     let (removed, by) = tokio::select! {
         told = peers.removed() => told,
-        index = found(agent, peers) => (Removed { cluster: identity.cluster, node: me, index }, me),
+        index = poll_members(agent, peers) => (Removed { cluster: identity.cluster, node: me, index }, me),
     };
     let (name, by) = agent.consensus.read(|state| {
         let name = state.cluster.as_ref().map(|cluster| cluster.name.clone()).unwrap_or_default();
         (name, if by == me { "its own log".to_owned() } else { state.name_of(by) })
     });
     let (cluster, index, since) = (removed.cluster, removed.index, agent.platform.wall());
-    let turn = free_turn(state_dir, cluster, me);
+    let turn = next_archive_number(state_dir, cluster, me);
     Record { cluster, name, node: me, index, how: How::Removed, by, since, turn }
 }
 
 /// Polls the members in turn, so that one can report the removal. Returns if this node's own log shows it.
-async fn found<P: Platform>(agent: &Agent<P>, peers: &TlsPeers) -> LogIndex {
-    let mut turns = interval(KNOCK_EVERY);
+async fn poll_members<P: Platform>(agent: &Agent<P>, peers: &TlsPeers) -> LogIndex {
+    let mut turns = interval(POLL_INTERVAL);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for turn in 0_usize.. {
         turns.tick().await;
@@ -206,7 +206,7 @@ async fn found<P: Platform>(agent: &Agent<P>, peers: &TlsPeers) -> LogIndex {
         }
         if let Some((id, address)) = others.get(turn % others.len().max(1)) {
             // The result is irrelevant. A removal is reported through `peers.removed()`.
-            let _ = peers.call(*id, *address, PeerCall::Ask, codec::encode(&AgentRequest::Waits), KNOCK_WITHIN).await;
+            let _ = peers.call(*id, *address, PeerCall::Ask, codec::encode(&AgentRequest::Waits), POLL_TIMEOUT).await;
         }
     }
     unreachable!("the loop above has no end")
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_is_known_after_a_restart_and_says_nothing_about_a_later_life() {
+    fn removal_record_persists_and_is_ignored_for_a_new_identity() {
         let dir = tempfile::tempdir().unwrap();
         a_node(dir.path(), 20);
         assert_eq!(Record::read(dir.path()).unwrap(), None);
@@ -253,49 +253,53 @@ mod tests {
     }
 
     #[test]
-    fn the_old_store_is_kept_whole_and_a_new_one_fits_however_often_it_was_interrupted() {
+    fn interrupted_archiving_resumes_and_preserves_the_old_store() {
         let dir = tempfile::tempdir().unwrap();
         a_node(dir.path(), 20);
         let store: Vec<_> = fs::read_dir(dir.path().join(STORE_DIR)).unwrap().map(|f| f.unwrap().file_name()).collect();
         record(20).keep(dir.path()).unwrap();
         // Simulate an attempt that moved only the identity, whose directory the next start recreates.
-        let aside = record(20).aside(dir.path());
-        own_files::dir(&aside, 0o700).unwrap();
-        fs::rename(dir.path().join(IDENTITY_DIR), aside.join(IDENTITY_DIR)).unwrap();
+        let archive_dir = record(20).archive_dir(dir.path());
+        own_files::dir(&archive_dir, 0o700).unwrap();
+        fs::rename(dir.path().join(IDENTITY_DIR), archive_dir.join(IDENTITY_DIR)).unwrap();
         own_files::dir(&dir.path().join(IDENTITY_DIR), 0o700).unwrap();
 
         for _ in 0..2 {
-            assert_eq!(record(20).set_aside(dir.path()).unwrap(), aside);
+            assert_eq!(record(20).archive_state(dir.path()).unwrap(), archive_dir);
             assert_eq!(Record::read(dir.path()).unwrap(), Some(record(20)), "it is told until there is another life");
         }
-        assert_eq!(fs::read_to_string(aside.join(IDENTITY_DIR).join("node.key")).unwrap(), "key of 20");
-        let kept: Vec<_> = fs::read_dir(aside.join(STORE_DIR)).unwrap().map(|f| f.unwrap().file_name()).collect();
+        assert_eq!(fs::read_to_string(archive_dir.join(IDENTITY_DIR).join("node.key")).unwrap(), "key of 20");
+        let kept: Vec<_> = fs::read_dir(archive_dir.join(STORE_DIR)).unwrap().map(|f| f.unwrap().file_name()).collect();
         assert_eq!(kept, store);
         a_node(dir.path(), 95);
         record(20).close(dir.path()).unwrap();
         assert_eq!(Record::read(dir.path()).unwrap(), None);
-        assert!(aside.join(REMOVAL_FILE).exists());
+        assert!(archive_dir.join(REMOVAL_FILE).exists());
         assert_eq!(fs::read_to_string(dir.path().join(IDENTITY_DIR).join("node.key")).unwrap(), "key of 95");
     }
 
     #[test]
-    fn a_kept_store_that_was_put_back_by_hand_and_is_removed_again_is_kept_beside_the_first_one() {
+    fn restored_store_gets_a_new_archive_when_removed_again() {
         let dir = tempfile::tempdir().unwrap();
         for turn in 0..3 {
             a_node(dir.path(), 20);
-            assert_eq!(free_turn(dir.path(), ClusterId(7), NodeId(20)), turn);
+            assert_eq!(next_archive_number(dir.path(), ClusterId(7), NodeId(20)), turn);
             let again = Record { turn, ..record(20) };
             again.keep(dir.path()).unwrap();
-            let aside = again.set_aside(dir.path()).unwrap();
+            let archive_dir = again.archive_state(dir.path()).unwrap();
             assert!(!dir.path().join(IDENTITY_FILE).exists() && !dir.path().join(STORE_DIR).exists());
-            assert!(aside.join(IDENTITY_FILE).exists() && aside.join(STORE_DIR).exists(), "{}", aside.display());
+            assert!(
+                archive_dir.join(IDENTITY_FILE).exists() && archive_dir.join(STORE_DIR).exists(),
+                "{}",
+                archive_dir.display()
+            );
             again.close(dir.path()).unwrap();
-            assert!(aside.join(REMOVAL_FILE).exists() && !dir.path().join(REMOVAL_FILE).exists());
+            assert!(archive_dir.join(REMOVAL_FILE).exists() && !dir.path().join(REMOVAL_FILE).exists());
         }
     }
 
     #[test]
-    fn a_record_of_before_there_were_turns_is_about_the_first() {
+    fn record_without_an_archive_number_uses_the_first_archive() {
         let mut text = serde_json::to_value(record(20)).unwrap();
         text.as_object_mut().unwrap().remove("turn").unwrap();
         assert_eq!(serde_json::from_value::<Record>(text).unwrap(), record(20));

@@ -18,13 +18,13 @@ use crate::host::shared_port::{Arrived, SharedPort, ToHolder, is_held};
 use crate::net::port::Shared;
 
 /// Delay before reconnecting to the process that holds the port.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Queue capacity. Excess connections and datagrams are dropped, as on any overloaded port.
 const WAITING_MAX: usize = 256;
 
 /// The holder's socket, if this node uses a shared port.
 pub(super) fn holder(places: &Places) -> Option<PathBuf> {
-    Some(places.shared_port()).filter(|way| is_held(way))
+    Some(places.shared_port()).filter(|path| is_held(path))
 }
 
 /// Receives the connections for the named cluster, and reconnects whenever the holder restarts.
@@ -34,15 +34,15 @@ pub(super) fn connections(holder: PathBuf, name: String) -> Shared {
         let wanted = ToHolder::Connections { name };
         loop {
             match open(&holder, &wanted) {
-                Ok(port) => match ours.pass_on(&port).await {
-                    Ended::Here => return,
-                    Ended::There => tracing::warn!(
+                Ok(port) => match ours.forward(&port).await {
+                    Ended::ConsumerDropped => return,
+                    Ended::HolderExited => tracing::warn!(
                         "the witness process that holds this node's port has exited; waiting for it to restart"
                     ),
                 },
                 Err(error) => tracing::debug!(%error, "no witness process holds this node's port"),
             }
-            sleep(AGAIN_AFTER).await;
+            sleep(RECONNECT_DELAY).await;
         }
     });
     shared
@@ -57,7 +57,7 @@ pub(super) async fn joining(holder: PathBuf) -> Result<Shared> {
         bail!("the witness process that holds this node's port has exited: join again")
     };
     let (shared, ours) = queues();
-    tokio::spawn(async move { ours.pass_on(&port).await });
+    tokio::spawn(async move { ours.forward(&port).await });
     Ok(shared)
 }
 
@@ -74,9 +74,9 @@ struct Queues {
 
 enum Ended {
     /// The local consumer was dropped.
-    Here,
+    ConsumerDropped,
     /// The holder has exited.
-    There,
+    HolderExited,
 }
 
 fn queues() -> (Shared, Queues) {
@@ -88,7 +88,7 @@ fn queues() -> (Shared, Queues) {
 }
 
 impl Queues {
-    async fn pass_on(&self, port: &AsyncFd<SharedPort>) -> Ended {
+    async fn forward(&self, port: &AsyncFd<SharedPort>) -> Ended {
         loop {
             tokio::select! {
                 arrived = next(port) => match arrived {
@@ -98,12 +98,12 @@ impl Queues {
                     }
                     Some(Arrived::Datagram(bytes, from)) => drop(self.datagrams.try_send((bytes, from))),
                     Some(Arrived::Ready) => {}
-                    None => return Ended::There,
+                    None => return Ended::HolderExited,
                 },
                 sent = self.to_send.recv() => match sent {
                     // A failed send is ordinary packet loss.
                     Ok((bytes, to)) => drop(port.get_ref().send_to(&bytes, to)),
-                    Err(_) => return Ended::Here,
+                    Err(_) => return Ended::ConsumerDropped,
                 },
             }
         }

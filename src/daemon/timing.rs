@@ -17,9 +17,9 @@ use crate::raft::store::identity::write_file;
 /// A file in the state directory, written once the timing differs from the profile in the node's identity.
 pub(super) const FILE: &str = "profile";
 /// Members restart this far apart, so that a majority stays up.
-const TURN: Duration = Duration::from_secs(3);
+const RESTART_INTERVAL: Duration = Duration::from_secs(3);
 /// How many more intervals to wait for unresponsive members. After that, they are assumed to be down, not restarting.
-const TURNS_MORE: u32 = 20;
+const EXTRA_INTERVALS_MAX: u32 = 20;
 
 /// The settings that determine Raft's intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,11 +46,11 @@ impl Timing {
         Some(Self { profile, witness: state.nodes.values().any(|node| node.witness) })
     }
 
-    /// Reads the saved timing. The profile defaults to `made_with`.
-    pub(super) fn read(state_dir: &Path, made_with: Profile) -> Self {
+    /// Reads the saved timing. The profile defaults to `initial_profile`.
+    pub(super) fn read(state_dir: &Path, initial_profile: Profile) -> Self {
         let text = std::fs::read_to_string(state_dir.join(FILE)).unwrap_or_default();
         let mut words = text.split_whitespace();
-        let profile = words.next().and_then(|word| word.parse().ok()).unwrap_or(made_with);
+        let profile = words.next().and_then(|word| word.parse().ok()).unwrap_or(initial_profile);
         Self { profile, witness: words.next() == Some(WITNESS) }
     }
 
@@ -73,12 +73,12 @@ pub(super) async fn changed(agent: &Agent<HostPlatform>, present: Timing) -> Tim
             let place = agent.read(|state| state.nodes.keys().filter(|id| **id < agent.me).count());
             let last = agent.read(|state| state.nodes.len());
             let turns = if agent.raft().is_leader() { last } else { place };
-            tokio::time::sleep(TURN * u32::try_from(turns).unwrap_or(u32::MAX)).await;
-            for _ in 0..TURNS_MORE {
+            tokio::time::sleep(RESTART_INTERVAL * u32::try_from(turns).unwrap_or(u32::MAX)).await;
+            for _ in 0..EXTRA_INTERVALS_MAX {
                 if agent.all_answer().await {
                     break;
                 }
-                tokio::time::sleep(TURN).await;
+                tokio::time::sleep(RESTART_INTERVAL).await;
             }
             if other() == Some(now) {
                 return now;
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_a_release_before_wrote_the_profile_alone() {
+    fn timing_file_round_trips_and_accepts_the_older_format() {
         let dir = tempfile::tempdir().unwrap();
         let timing = |profile, witness| Timing { profile, witness };
         assert_eq!(Timing::read(dir.path(), Profile::Vm), timing(Profile::Vm, false));

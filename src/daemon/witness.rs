@@ -19,7 +19,7 @@ pub(super) async fn mark(places: &Places, witness: bool) -> Result<()> {
         let path = places.state_dir().join(WITNESS_FILE);
         write_file(&path, b"", &RealDisk).with_context(|| format!("cannot write {}", path.display()))?;
     } else {
-        forget(places)?;
+        unmark(places)?;
     }
     let why = if witness { "this node is now a witness" } else { "this node can now run packages" };
     end_keeper(&places.keeper_socket(), why.to_owned(), KEEPER_ENDS_WITHIN).await;
@@ -27,7 +27,7 @@ pub(super) async fn mark(places: &Places, witness: bool) -> Result<()> {
 }
 
 /// Removes the witness marker.
-pub(super) fn forget(places: &Places) -> Result<()> {
+pub(super) fn unmark(places: &Places) -> Result<()> {
     let path = places.state_dir().join(WITNESS_FILE);
     match std::fs::remove_file(&path) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_node_is_a_witness_until_it_is_taken_in_as_another() {
+    async fn witness_marker_follows_the_latest_role() {
         let dir = tempfile::tempdir().unwrap();
         let places = Places::under(Some(dir.path()));
         std::fs::create_dir_all(places.state_dir()).unwrap();

@@ -19,7 +19,7 @@ const SIGTERM: i32 = 15;
 const GRACE_MIN: Millis = Millis(250);
 /// The probe for leftovers and their stop each get the start timeout divided by this. Half of the timeout thus remains
 /// for the start, even if both hang.
-const TIDY_PART: u64 = 4;
+const CLEANUP_TIMEOUT_DIVISOR: u64 = 4;
 
 /// Opens a leash and runs the start command in it.
 ///
@@ -31,7 +31,7 @@ pub async fn start<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Res
     }
     let anchor = spec(host, target, verbs, Verb::Start, ANCHOR.map(str::to_owned).to_vec());
     let pid = host.program_up(target.place(), anchor).await?;
-    tidy_up(host, target, verbs).await;
+    clean_up_leftovers(host, target, verbs).await;
     // The full timeout is only an upper bound. The supervisor enforces the overall deadline.
     let started = run(host, target, verbs, Verb::Start, target.resource.start_timeout).await;
     // After a failed start, the stop command needs the leash to clean up. A refused start is not followed by a stop.
@@ -42,9 +42,9 @@ pub async fn start<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Res
 }
 
 /// Cleans up after a killed leash, whose stale PID files could make the start command assume a running service.
-async fn tidy_up<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) {
+async fn clean_up_leftovers<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) {
     let probe = spec(host, target, verbs, Verb::Probe, verbs.command(Verb::Probe));
-    let within = Millis(target.resource.start_timeout.0 / TIDY_PART);
+    let within = Millis(target.resource.start_timeout.0 / CLEANUP_TIMEOUT_DIVISOR);
     let probed = host.run(target.place(), probe, within).await;
     let may_be_left = match probed {
         Ok(ran) => !verbs.is_down(ran.code),
@@ -113,7 +113,7 @@ pub async fn ask<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs, within: 
         return Err(format!("{words}: the service is dead and its lock file exists (LSB status 2)").into());
     }
     let is_gone = verbs.is_gone(ran.code);
-    judged(verbs, Verb::Ask, &words, ran).map(|_| ()).map_err(|why| Unwell { why, is_gone })
+    check_exit_code(verbs, Verb::Ask, &words, ran).map(|_| ()).map_err(|why| Unwell { why, is_gone })
 }
 
 async fn run<H: Host>(
@@ -124,7 +124,7 @@ async fn run<H: Host>(
     within: Millis,
 ) -> Result<Ran, Trouble> {
     let (words, ran) = call(host, target, verbs, verb, within).await?;
-    judged(verbs, verb, &words, ran).map_err(Trouble::Failed)
+    check_exit_code(verbs, verb, &words, ran).map_err(Trouble::Failed)
 }
 
 /// Runs the command for an action. Returns its command line and result, without interpreting the exit code.
@@ -146,7 +146,7 @@ async fn call<H: Host>(
 }
 
 /// Interprets a command's exit code. The error includes the command's output, if any.
-fn judged(verbs: &dyn Verbs, verb: Verb, words: &str, ran: Ran) -> Result<Ran, String> {
+fn check_exit_code(verbs: &dyn Verbs, verb: Verb, words: &str, ran: Ran) -> Result<Ran, String> {
     match verbs.trouble(verb, ran.code) {
         None => Ok(ran),
         Some(what) if ran.said.is_empty() => Err(format!("{words}: {what}")),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::super::removal::{IDENTITY_DIR, free_turn, make_aside, move_away, place_aside, sync};
+use super::super::removal::{IDENTITY_DIR, archive_path, create_archive, next_archive_number, rename_once, sync};
 use crate::engine::{ClusterId, NodeId, State};
 use crate::host::own_files;
 use crate::net::identity::{Authority, IdentityDir};
@@ -42,13 +42,13 @@ pub(crate) struct Marker {
 }
 
 impl Marker {
-    fn aside(&self, state_dir: &Path) -> PathBuf {
-        place_aside(state_dir, self.from, self.node, self.turn)
+    fn archive_dir(&self, state_dir: &Path) -> PathBuf {
+        archive_path(state_dir, self.from, self.node, self.turn)
     }
 
     /// Whether the marker's new store exists, staged or in place. If not, the marker was restored with an archived
     /// store and must be ignored.
-    fn holds(&self, state_dir: &Path) -> Result<bool> {
+    fn has_store(&self, state_dir: &Path) -> Result<bool> {
         for dir in [state_dir.join(NEW_DIR), state_dir.to_owned()] {
             if identity(&dir)?.is_some_and(|made| made.cluster == self.to) {
                 return Ok(true);
@@ -60,14 +60,14 @@ impl Marker {
 
 /// A new store that is staged but not yet committed.
 #[derive(Debug)]
-pub(crate) struct Going {
+pub(crate) struct StagedStore {
     marker: Marker,
     /// The end of the old log when the store was staged.
     pub(crate) end: LogEnd,
 }
 
 /// The inputs for a new store.
-pub(super) struct Making<'a> {
+pub(super) struct StoreInputs<'a> {
     /// The current identity.
     pub(super) old: Identity,
     /// This node's name.
@@ -83,9 +83,9 @@ pub(super) struct Making<'a> {
 }
 
 /// Durably stages the new cluster's store and identity. The old store remains current.
-pub(super) fn prepare(state_dir: &Path, making: &Making, disk: Arc<dyn Disk>) -> Result<Going> {
+pub(super) fn prepare(state_dir: &Path, inputs: &StoreInputs, disk: Arc<dyn Disk>) -> Result<StagedStore> {
     discard(state_dir)?;
-    let Making { old, name, address, state, authority, end } = making;
+    let StoreInputs { old, name, address, state, authority, end } = inputs;
     let place = state_dir.join(NEW_DIR);
     own_files::dir(&place, 0o700)?;
     let files = IdentityDir::open(place.join(IDENTITY_DIR))?;
@@ -95,11 +95,11 @@ pub(super) fn prepare(state_dir: &Path, making: &Making, disk: Arc<dyn Disk>) ->
     create_standalone(&place, identity, state.clone(), *address, *end, disk)?;
     sync(&place)?;
     sync(state_dir)?;
-    let turn = free_turn(state_dir, old.cluster, old.node);
-    Ok(Going { marker: Marker { from: old.cluster, node: old.node, to: identity.cluster, turn }, end: *end })
+    let turn = next_archive_number(state_dir, old.cluster, old.node);
+    Ok(StagedStore { marker: Marker { from: old.cluster, node: old.node, to: identity.cluster, turn }, end: *end })
 }
 
-impl Going {
+impl StagedStore {
     /// Writes the marker, which makes the new store current.
     pub(crate) fn commit(&self, state_dir: &Path) -> Result<()> {
         let path = state_dir.join(MARKER_FILE);
@@ -114,7 +114,7 @@ impl Going {
 
     /// Where the old store will be.
     pub(super) fn kept(&self, state_dir: &Path) -> PathBuf {
-        self.marker.aside(state_dir)
+        self.marker.archive_dir(state_dir)
     }
 }
 
@@ -137,7 +137,7 @@ pub(crate) fn finish(state_dir: &Path) -> Result<Option<Marker>> {
         discard(state_dir)?;
         return Ok(None);
     };
-    if !marker.holds(state_dir)? {
+    if !marker.has_store(state_dir)? {
         tracing::warn!(
             "{MARKER_FILE} refers to cluster {}, which has no store here: the file was restored with an archived \
              store and is being archived again",
@@ -164,20 +164,20 @@ fn read(state_dir: &Path) -> Result<Option<Marker>> {
 
 /// Durably performs the next rename, chosen by which files exist. Returns false when the swap is complete.
 fn step(state_dir: &Path, marker: &Marker) -> Result<bool> {
-    let (new, aside) = (state_dir.join(NEW_DIR), marker.aside(state_dir));
+    let (new, archive_dir) = (state_dir.join(NEW_DIR), marker.archive_dir(state_dir));
     for part in PARTS {
         if !new.join(part).exists() {
             continue;
         }
         let to = state_dir.join(part);
-        if aside.join(part).exists() || !to.exists() {
+        if archive_dir.join(part).exists() || !to.exists() {
             std::fs::rename(new.join(part), &to)
                 .with_context(|| format!("cannot move the standalone cluster's data to {}", to.display()))?;
             sync(&new)?;
         } else {
-            make_aside(&aside)?;
-            move_away(&to, &aside.join(part))?;
-            sync(&aside)?;
+            create_archive(&archive_dir)?;
+            rename_once(&to, &archive_dir.join(part))?;
+            sync(&archive_dir)?;
         }
         sync(state_dir)?;
         return Ok(true);
@@ -189,17 +189,17 @@ fn step(state_dir: &Path, marker: &Marker) -> Result<bool> {
 
 /// Archives the marker, or deletes it if the archive has a copy. A marker left in place would be acted on again.
 fn close(state_dir: &Path, marker: &Marker) -> Result<()> {
-    let aside = marker.aside(state_dir);
-    let (here, there) = (state_dir.join(MARKER_FILE), aside.join(MARKER_FILE));
+    let archive_dir = marker.archive_dir(state_dir);
+    let (here, there) = (state_dir.join(MARKER_FILE), archive_dir.join(MARKER_FILE));
     if !here.exists() {
         return Ok(());
     }
     if there.exists() {
         std::fs::remove_file(&here).with_context(|| format!("cannot remove {}", here.display()))?;
     } else {
-        make_aside(&aside)?;
-        move_away(&here, &there)?;
-        sync(&aside)?;
+        create_archive(&archive_dir)?;
+        rename_once(&here, &there)?;
+        sync(&archive_dir)?;
     }
     sync(state_dir)
 }

@@ -8,9 +8,9 @@ use futures::future::join_all;
 use tokio::sync::{Mutex, MutexGuard, mpsc};
 
 use super::super::platform::HostPlatform;
-use super::super::removal::{How, Record, free_turn, place_aside};
+use super::super::removal::{How, Record, archive_path, next_archive_number};
 use super::super::timing::Timing;
-use super::exchange::{Going, Making, prepare};
+use super::exchange::{StagedStore, StoreInputs, prepare};
 use crate::agent::Agent;
 use crate::agent::ask::AgentRequest;
 use crate::agent::platform::Platform;
@@ -33,12 +33,12 @@ use crate::raft::{PeerCall, Peers};
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The error for a second request.
-const ENDING: &str = "this node is already leaving the cluster; nothing was changed by this command";
+const ALREADY_LEAVING: &str = "this node is already leaving the cluster; nothing was changed by this command";
 
 /// Why the member must shut down and restart.
-pub(crate) enum Order {
+pub(crate) enum RestartReason {
     /// The node becomes standalone, with this staged store.
-    Alone(Going),
+    Alone(StagedStore),
     /// The node has left the cluster or was removed.
     Leave(Record),
     /// The cluster's timing has changed.
@@ -54,7 +54,7 @@ pub(crate) struct Local {
     pub(crate) address: std::net::SocketAddr,
     pub(crate) links: Vec<std::net::SocketAddr>,
     /// The first request sent here shuts the member down.
-    pub(crate) orders: mpsc::Sender<Order>,
+    pub(crate) restart_requests: mpsc::Sender<RestartReason>,
     /// Whether a request was sent. Locked while one is being prepared.
     pub(crate) given: Arc<Mutex<bool>>,
 }
@@ -73,43 +73,43 @@ impl Local {
 
     /// Returns the state including uncommitted entries, the other voters that respond, and a refusal message if a
     /// majority is reachable.
-    async fn seen(&self) -> Result<(Arc<State>, Vec<NodeId>, Option<String>), BackendError> {
+    async fn check_quorum(&self) -> Result<(Arc<State>, Vec<NodeId>, Option<String>), BackendError> {
         let linear = self.agent.linearize().await.is_ok();
         let state = self.whole_log()?;
-        let there = self.answering(&state).await;
+        let responsive = self.answering(&state).await;
         let voters = state.raft_voters.len();
-        let majority_is_there = linear || there.len() + 1 >= majority(voters);
-        let why = majority_is_there.then(|| {
-            let names: Vec<String> = there.iter().map(|id| state.name_of(*id)).collect();
+        let has_quorum = linear || responsive.len() + 1 >= majority(voters);
+        let why = has_quorum.then(|| {
+            let names: Vec<String> = responsive.iter().map(|id| state.name_of(*id)).collect();
             format!(
                 "a majority of the {voters} voters is reachable ({} responded): the cluster has quorum and is \
                  working or about to elect a leader; nothing was changed. See `pkgctl cluster status`",
                 if names.is_empty() { "a leader".to_owned() } else { format!("this node and {}", names.join(", ")) }
             )
         });
-        Ok((state, there, why))
+        Ok((state, responsive, why))
     }
 
-    fn refused(&self, state: &State, majority_is_there: Option<String>) -> Option<String> {
+    fn refused(&self, state: &State, quorum_refusal: Option<String>) -> Option<String> {
         match may_go_standalone(state, self.agent.me) {
             Err(why) => Some(why.to_string()),
-            Ok(_) => majority_is_there,
+            Ok(_) => quorum_refusal,
         }
     }
 
     /// Serializes requests, because a second one would discard the first one's staged store. Fails once one was sent.
     async fn turn(&self) -> Result<MutexGuard<'_, bool>, BackendError> {
         let given = self.given.lock().await;
-        if *given { Err(BackendError::Refused(ENDING.to_owned())) } else { Ok(given) }
+        if *given { Err(BackendError::Refused(ALREADY_LEAVING.to_owned())) } else { Ok(given) }
     }
 
-    fn order(&self, mut turn: MutexGuard<'_, bool>, order: Order) -> Result<(), BackendError> {
+    fn order(&self, mut turn: MutexGuard<'_, bool>, order: RestartReason) -> Result<(), BackendError> {
         *turn = true;
-        self.orders.try_send(order).map_err(|_| BackendError::Refused(ENDING.to_owned()))
+        self.restart_requests.try_send(order).map_err(|_| BackendError::Refused(ALREADY_LEAVING.to_owned()))
     }
 
     /// Stages the new store. It writes the entire state, so it uses a blocking thread.
-    async fn make(&self, request: &StandaloneRequest, by: String) -> Result<Going, BackendError> {
+    async fn stage_store(&self, request: &StandaloneRequest, by: String) -> Result<StagedStore, BackendError> {
         let failed = |e: anyhow::Error| {
             BackendError::Fatal(format!(
                 "cannot create the standalone cluster's store, so this node stays in its original cluster: {e:#}"
@@ -138,7 +138,7 @@ impl Local {
         let (state_dir, name, address) = (self.state_dir.clone(), self.agent.node_name(), self.address);
         let making = move || {
             let state = Arc::new(next);
-            let making = Making { old: identity, name: &name, address, state, authority: &authority, end };
+            let making = StoreInputs { old: identity, name: &name, address, state, authority: &authority, end };
             prepare(&state_dir, &making, Arc::new(RealDisk))
         };
         tokio::task::spawn_blocking(making).await.map_err(|e| failed(e.into()))?.map_err(failed)
@@ -146,7 +146,7 @@ impl Local {
 }
 
 /// The operator must have typed the cluster's name.
-fn named(state: &State, typed: &str) -> Result<(), BackendError> {
+fn check_cluster_name(state: &State, typed: &str) -> Result<(), BackendError> {
     let name = state.cluster.as_ref().map(|cluster| cluster.name.as_str()).unwrap_or_default();
     if typed == name {
         return Ok(());
@@ -176,7 +176,7 @@ fn gives_up(others: &[OtherMember]) -> Vec<String> {
     .to_vec()
 }
 
-fn other(state: &State, id: NodeId, there: &[NodeId]) -> Option<OtherMember> {
+fn other(state: &State, id: NodeId, responsive: &[NodeId]) -> Option<OtherMember> {
     let node = state.nodes.get(&id)?;
     let owned = state.packages.iter().filter(|(_, entry)| entry.owner.as_ref().is_some_and(|owner| owner.node == id));
     Some(OtherMember {
@@ -184,17 +184,17 @@ fn other(state: &State, id: NodeId, there: &[NodeId]) -> Option<OtherMember> {
         name: node.name.clone(),
         address: node.address,
         voter: state.raft_voters.contains(&id),
-        answers: there.contains(&id),
+        answers: responsive.contains(&id),
         fence_device: state.fence_devices.contains_key(&id),
         owned: owned.map(|(name, _)| name.clone()).collect(),
     })
 }
 
 /// Refuses to leave while other voters exist and a majority could remove this node instead.
-fn must_stay(state: &State, me: NodeId, majority_is_there: Option<String>) -> Option<String> {
+fn must_stay(state: &State, me: NodeId, quorum_refusal: Option<String>) -> Option<String> {
     let others_vote = state.raft_voters.iter().any(|id| *id != me);
     let how = format!("To remove this node from the cluster, run `pkgctl cluster remove {}`", state.name_of(me));
-    majority_is_there.filter(|_| others_vote).map(|why| format!("{why}. {how}"))
+    quorum_refusal.filter(|_| others_vote).map(|why| format!("{why}. {how}"))
 }
 
 /// The highest revision of any existing key or package definition.
@@ -206,10 +206,10 @@ fn newest_write(state: &State) -> LogIndex {
 
 impl LocalBackend for Local {
     async fn standalone_plan(&self) -> Result<StandalonePlan, BackendError> {
-        let (state, there, majority_is_there) = self.seen().await?;
-        let refused = self.refused(&state, majority_is_there);
+        let (state, responsive, quorum_refusal) = self.check_quorum().await?;
+        let refused = self.refused(&state, quorum_refusal);
         let others = state.nodes.keys().filter(|id| **id != self.agent.me);
-        let others: Vec<OtherMember> = others.filter_map(|id| other(&state, *id, &there)).collect();
+        let others: Vec<OtherMember> = others.filter_map(|id| other(&state, *id, &responsive)).collect();
         let cluster = state.cluster.as_ref();
         Ok(StandalonePlan {
             cluster: cluster.map(|cluster| cluster.name.clone()).unwrap_or_default(),
@@ -225,31 +225,34 @@ impl LocalBackend for Local {
 
     async fn go_standalone(&self, request: StandaloneRequest, by: String) -> Result<StandaloneBegun, BackendError> {
         let turn = self.turn().await?;
-        let (state, _, majority_is_there) = self.seen().await?;
-        if let Some(why) = self.refused(&state, majority_is_there) {
+        let (state, _, quorum_refusal) = self.check_quorum().await?;
+        if let Some(why) = self.refused(&state, quorum_refusal) {
             return Err(BackendError::Refused(why));
         }
-        named(&state, &request.cluster)?;
+        check_cluster_name(&state, &request.cluster)?;
         let by = format!("{by}@{}", self.agent.node_name());
         tracing::warn!(
             "{by} forced this node standalone: it was one of {} voters in its cluster",
             state.raft_voters.len()
         );
-        let going = self.make(&request, by).await?;
+        let staged = self.stage_store(&request, by).await?;
         let from = self.agent.consensus.identity().cluster;
-        let begun =
-            StandaloneBegun { cluster: going.cluster(), from, kept: going.kept(&self.state_dir).display().to_string() };
-        self.order(turn, Order::Alone(going))?;
+        let begun = StandaloneBegun {
+            cluster: staged.cluster(),
+            from,
+            kept: staged.kept(&self.state_dir).display().to_string(),
+        };
+        self.order(turn, RestartReason::Alone(staged))?;
         Ok(begun)
     }
 
     async fn leave_plan(&self) -> Result<LeavePlan, BackendError> {
-        let (state, _, majority_is_there) = self.seen().await?;
+        let (state, _, quorum_refusal) = self.check_quorum().await?;
         Ok(LeavePlan {
             cluster: state.cluster.as_ref().map(|cluster| cluster.name.clone()).unwrap_or_default(),
             id: self.agent.consensus.identity().cluster,
             node: self.agent.node_name(),
-            refused: must_stay(&state, self.agent.me, majority_is_there),
+            refused: must_stay(&state, self.agent.me, quorum_refusal),
             upto: state.applied,
             alone_after: state.standalone.as_ref().map(|standalone| standalone.begun),
             packages: state.packages.values().map(|entry| entry.definition.clone()).collect(),
@@ -262,10 +265,10 @@ impl LocalBackend for Local {
 
     async fn leave(&self, request: LeaveRequest, by: String) -> Result<Left, BackendError> {
         let turn = self.turn().await?;
-        let (state, _, majority_is_there) = self.seen().await?;
-        named(&state, &request.cluster)?;
+        let (state, _, quorum_refusal) = self.check_quorum().await?;
+        check_cluster_name(&state, &request.cluster)?;
         let me = self.agent.me;
-        if let Some(why) = must_stay(&state, me, majority_is_there) {
+        if let Some(why) = must_stay(&state, me, quorum_refusal) {
             return Err(BackendError::Refused(why));
         }
         let fresh = request.exported.is_none_or(|upto| newest_write(&state) <= upto);
@@ -274,7 +277,7 @@ impl LocalBackend for Local {
             return Err(BackendError::Refused(why.to_owned()));
         }
         let identity = self.agent.consensus.identity();
-        let place = free_turn(&self.state_dir, identity.cluster, me);
+        let place = next_archive_number(&self.state_dir, identity.cluster, me);
         let record = Record {
             cluster: identity.cluster,
             name: request.cluster,
@@ -285,8 +288,8 @@ impl LocalBackend for Local {
             since: self.agent.platform.wall(),
             turn: place,
         };
-        let kept = place_aside(&self.state_dir, identity.cluster, me, place).display().to_string();
-        self.order(turn, Order::Leave(record))?;
+        let kept = archive_path(&self.state_dir, identity.cluster, me, place).display().to_string();
+        self.order(turn, RestartReason::Leave(record))?;
         Ok(Left { cluster: identity.cluster, node: me, kept })
     }
 }

@@ -7,4 +7,4 @@ mod exchange;
 mod local;
 
 pub(super) use exchange::{discard, finish};
-pub(super) use local::{Local, Order};
+pub(super) use local::{Local, RestartReason};

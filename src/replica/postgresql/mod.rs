@@ -94,7 +94,7 @@ pub(super) struct Postgresql {
     configuration: Configuration,
     rejection: Option<Rejection>,
     /// A backup that replaced a member's data has been given a new id.
-    has_voided_backup: bool,
+    has_invalidated_backup: bool,
     /// The socket of `read_port` until it is served, and until when it reports a usable replica.
     read_socket: Option<OwnedFd>,
     readable_until: Rc<Cell<Option<BootTime>>>,
@@ -125,7 +125,7 @@ impl Postgresql {
             survey: Survey::default(),
             configuration: settings::accepted(&site.directory),
             rejection: None,
-            has_voided_backup: false,
+            has_invalidated_backup: false,
             readable_until: Rc::default(),
             read_socket,
             database,

@@ -95,7 +95,7 @@ impl Postgresql {
     }
 
     /// The pass of a stopped primary or a restored backup on the owner. A seed is complete by the operator's decision.
-    pub(super) async fn stand_stopped(&mut self, orders: &Orders, binding: Binding) -> Result<Duration> {
+    pub(super) async fn stopped_candidate_pass(&mut self, orders: &Orders, binding: Binding) -> Result<Duration> {
         let directory = &self.site.directory;
         if orders.dataset.is_none() {
             directory.set_restoring(directory.requests_recovery())?;
@@ -132,7 +132,7 @@ impl Postgresql {
     }
 
     /// The pass of a running replica on the owner.
-    pub(super) async fn stand(
+    pub(super) async fn candidate_pass(
         &mut self,
         orders: &Orders,
         binding: Binding,

@@ -189,7 +189,7 @@ impl Postgresql {
             is_member && (directory.is_restoring() || (orders.dataset.is_none() && directory.requests_recovery()));
         if state == ControlState::Backup && is_member && orders.dataset.is_some() && !is_restore {
             // A delta restore keeps the marker. With a new id, the copy is no longer in sync (R2).
-            if !std::mem::replace(&mut self.has_voided_backup, true) {
+            if !std::mem::replace(&mut self.has_invalidated_backup, true) {
                 directory.remove_marker()?;
                 return Ok(Duration::ZERO);
             }
@@ -202,7 +202,7 @@ impl Postgresql {
             && self.scan(0).await?.is_some_and(|(wal, tail)| tail.reach < wal.last_segment);
         let is_direct = (state.is_primary() && !abandons_wal) || is_restore;
         match (candidacy, &orders.upstream) {
-            (Some(binding), _) if is_direct => return self.stand_stopped(orders, binding).await,
+            (Some(binding), _) if is_direct => return self.stopped_candidate_pass(orders, binding).await,
             (None, None) if is_direct => {
                 self.set_obstacle(None);
                 return Ok(STEADY);
@@ -266,7 +266,7 @@ impl Postgresql {
             return self.shut_down(RECEIVERS_GRACE).await.map(|()| SOON);
         }
         if let Some(binding) = candidacy {
-            return self.stand(orders, binding, status).await;
+            return self.candidate_pass(orders, binding, status).await;
         }
         self.report_replica_slots(orders, status.as_ref().map_or(&[], |status| &status.slots));
         let replay = match &status {

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_record_is_told_from_a_damaged_or_recycled_one() {
+    fn scan_distinguishes_incomplete_damaged_and_recycled_records() {
         assert_eq!(scan(0, |_| ()), (2296, 2296));
         assert_eq!(scan(144, |_| ()), (2296, 2296));
         assert_eq!(scan(0, |wal| wal[2048..].fill(0)), (144, 2048));

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn no_key_is_zero_and_every_token_that_fits_comes_back() {
+    fn keys_are_nonzero_and_tokens_round_trip() {
         for token in [0, 1, TOKEN_MAX.0 - 1, TOKEN_MAX.0] {
             let key = ReservationKey::of(ClusterId(0), NodeId(0), Token(token)).unwrap();
             assert_ne!(key.0, 0);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_heirs_key_is_of_the_same_ownership_and_no_strangers_is() {
+    fn heir_bit_keeps_the_ownership_and_does_not_apply_to_foreign_keys() {
         let key = ReservationKey::of(CLUSTER, NodeId(3), Token(7)).unwrap();
         assert!(key.heir().is_heir() && !key.is_heir() && key.heir().is_of(key) && key.is_of(key.heir()));
         assert_eq!(key.heir().meaning(), key.meaning());
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_other_programs_and_of_other_clusters_are_told_from_ours() {
+    fn keys_of_other_programs_and_clusters_are_foreign() {
         let own = ReservationKey::of(CLUSTER, NodeId(1), Token(9)).unwrap();
         assert_eq!(own.sibling(ReservationKey::of(CLUSTER, NodeId(2), Token(7)).unwrap()), Some(Token(7)));
         assert_eq!(own.sibling(ReservationKey::of(ClusterId(9), NodeId(2), Token(7)).unwrap()), None);

@@ -54,11 +54,9 @@ pub enum TakeError {
         "the LUN has registrations from another cluster or program ({}), so it was not taken over. Identify their \
          owner (sg_persist --in --read-full-status DEVICE); if they are no longer needed, set preempt_foreign = true \
          in the lun resource",
-        named(keys)
+        format_keys(keys)
     )]
-    Foreign {
-        keys: Vec<ReservationKey>,
-    },
+    Foreign { keys: Vec<ReservationKey> },
     /// The registrations kept changing during the acquisition.
     #[error(
         "the LUN's registrations changed {ROUNDS_MAX} times during the takeover, so the attempt was abandoned; check \
@@ -67,12 +65,10 @@ pub enum TakeError {
     Restless,
     /// The device refused a step.
     #[error("{fault}")]
-    Device {
-        fault: PrFault,
-    },
+    Device { fault: PrFault },
 }
 
-fn named(keys: &[ReservationKey]) -> String {
+fn format_keys(keys: &[ReservationKey]) -> String {
     let mut words: Vec<String> = keys.iter().take(NAMED_MAX).map(ReservationKey::to_string).collect();
     if keys.len() > NAMED_MAX {
         words.push(format!("{} more", keys.len() - NAMED_MAX));
@@ -158,7 +154,7 @@ impl Take {
     /// Returns the next stage, or a fault with the stage in which it occurred.
     fn act(&mut self, stage: Stage, lun: &mut impl Reservations) -> Result<Stage, (PrFault, Stage)> {
         match stage {
-            Stage::Look => match self.judge(&lun.keys().map_err(|fault| (fault, Stage::Look))?) {
+            Stage::Look => match self.keys_to_preempt(&lun.keys().map_err(|fault| (fault, Stage::Look))?) {
                 Err(why) => Ok(Stage::Over(Err(why))),
                 Ok(others) => {
                     if !others.is_empty() {
@@ -179,7 +175,7 @@ impl Take {
                     Ok(()) if others.is_empty() => Ok(Stage::Survey { reserved: false }),
                     Ok(()) => Ok(Stage::Preempt(others)),
                     // The victim has unregistered, or this node was preempted. Read the keys again.
-                    Err(PrFault::Conflict { .. }) => Ok(self.again(Stage::Survey { reserved: false })),
+                    Err(PrFault::Conflict { .. }) => Ok(self.retry(Stage::Survey { reserved: false })),
                     Err(fault) => Err((fault, Stage::Preempt(others))),
                 }
             }
@@ -187,7 +183,7 @@ impl Take {
                 Ok(()) => Ok(Stage::Survey { reserved: true }),
                 // Another node has reserved, perhaps only briefly, or this node is the holder over a path that has
                 // failed.
-                Err(PrFault::Conflict { .. }) => Ok(self.again(Stage::Survey { reserved: true })),
+                Err(PrFault::Conflict { .. }) => Ok(self.retry(Stage::Survey { reserved: true })),
                 Err(fault) => Err((fault, Stage::Reserve)),
             },
             Stage::Confirm => {
@@ -197,7 +193,7 @@ impl Take {
                     // A key without the heir bit is removed on release, so it gets here only if no other key was ever
                     // seen.
                     true => Ok(Stage::Over(Ok(()))),
-                    false => Ok(self.again(Stage::Survey { reserved: false })),
+                    false => Ok(self.retry(Stage::Survey { reserved: false })),
                 }
             }
             // Stay registered, so that the next owner becomes an heir, even if its acquisition is already in progress.
@@ -228,13 +224,13 @@ impl Take {
 
     /// Chooses the next stage from the registered keys.
     fn survey(&mut self, keys: &[ReservationKey], reserved: bool) -> Stage {
-        let others = match self.judge(keys) {
+        let others = match self.keys_to_preempt(keys) {
             Ok(others) => others,
             Err(why) => return Stage::Withdraw(0, why),
         };
         if !keys.contains(&self.key) {
             // This node was preempted after registering. Start over to find out by which key.
-            return self.again(Stage::Look);
+            return self.retry(Stage::Look);
         }
         match (others.is_empty(), reserved) {
             (false, _) if !self.key.is_heir() => {
@@ -248,7 +244,7 @@ impl Take {
     }
 
     /// Returns the keys to preempt, or the reason why the acquisition must withdraw.
-    fn judge(&self, keys: &[ReservationKey]) -> Result<Vec<ReservationKey>, TakeError> {
+    fn keys_to_preempt(&self, keys: &[ReservationKey]) -> Result<Vec<ReservationKey>, TakeError> {
         let own = self.key.meaning().map(|meaning| meaning.token);
         let mut others: Vec<ReservationKey> = keys.iter().copied().filter(|key| !key.is_of(self.key)).collect();
         others.sort_unstable();
@@ -267,7 +263,7 @@ impl Take {
         }
     }
 
-    fn again(&mut self, stage: Stage) -> Stage {
+    fn retry(&mut self, stage: Stage) -> Stage {
         self.rounds += 1;
         if self.rounds < ROUNDS_MAX { stage } else { Stage::Withdraw(0, TakeError::Restless) }
     }

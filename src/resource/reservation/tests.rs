@@ -20,20 +20,20 @@ fn key(node: u64, token: u64) -> ReservationKey {
 struct Node {
     paths: Vec<Nexus>,
     key: ReservationKey,
-    doing: Doing,
+    phase: Phase,
     /// The recovery of its last path, which is down during the acquisition and returns afterwards.
-    back: Option<Comeback>,
+    recovery: Option<Comeback>,
     /// It has acquired the LUN at some point.
-    has_acted: bool,
+    has_owned: bool,
     /// A newer owner acquired the LUN while this one was frozen with the LUN mounted.
     is_overtaken: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Doing {
+enum Phase {
     Taking(Take),
     /// It has acquired the LUN, and may mount it and write.
-    Acting,
+    Owning,
     Refused(TakeError),
     Leaving(GiveUp),
     Gone,
@@ -49,9 +49,9 @@ impl Node {
         Self {
             paths: paths.iter().copied().map(Nexus).collect(),
             key,
-            doing: Doing::Taking(Take::new(key, POLICY)),
-            back: None,
-            has_acted: false,
+            phase: Phase::Taking(Take::new(key, POLICY)),
+            recovery: None,
+            has_owned: false,
             is_overtaken: false,
         }
     }
@@ -67,35 +67,37 @@ impl Node {
     /// Performs the next step, or returns false if there is none. With `may_leave`, an owner begins its release.
     fn step(&mut self, lun: &mut MemoryLun, may_leave: bool) -> bool {
         let mut port = lun.ports(&self.paths);
-        match &mut self.doing {
-            Doing::Taking(take) => match take.step(&mut port) {
+        match &mut self.phase {
+            Phase::Taking(take) => match take.step(&mut port) {
                 StepOutcome::More => {}
                 StepOutcome::Done => {
-                    (self.doing, self.has_acted) = (Doing::Acting, true);
+                    (self.phase, self.has_owned) = (Phase::Owning, true);
                     if let [_, lost] = self.paths[..] {
                         lun.set_dead(lost, false);
-                        self.back = Some(Comeback::new(1, self.key));
+                        self.recovery = Some(Comeback::new(1, self.key));
                     }
                 }
-                StepOutcome::Failed(why) => self.doing = Doing::Refused(why),
+                StepOutcome::Failed(why) => self.phase = Phase::Refused(why),
             },
-            Doing::Leaving(leave) => match leave.step(&mut port) {
+            Phase::Leaving(leave) => match leave.step(&mut port) {
                 StepOutcome::More => {}
-                StepOutcome::Done => self.doing = Doing::Gone,
+                StepOutcome::Done => self.phase = Phase::Gone,
                 StepOutcome::Failed(fault) => panic!("{fault}"),
             },
-            Doing::Acting | Doing::Refused(_) if may_leave => {
-                (self.doing, self.back) = (Doing::Leaving(GiveUp::new(self.key)), None);
+            Phase::Owning | Phase::Refused(_) if may_leave => {
+                (self.phase, self.recovery) = (Phase::Leaving(GiveUp::new(self.key)), None);
             }
-            Doing::Acting | Doing::Refused(_) | Doing::Gone => return false,
+            Phase::Owning | Phase::Refused(_) | Phase::Gone => return false,
         }
         true
     }
 
     /// Performs the next step of the path recovery, or returns false if there is none.
-    fn step_back(&mut self, lun: &mut MemoryLun) -> bool {
-        let Some(back) = self.back.as_mut().filter(|back| back.settled().is_none()) else { return false };
-        assert!(!matches!(back.step(&mut lun.ports(&self.paths)), StepOutcome::Failed(_)));
+    fn step_recovery(&mut self, lun: &mut MemoryLun) -> bool {
+        let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.settled().is_none()) else {
+            return false;
+        };
+        assert!(!matches!(recovery.step(&mut lun.ports(&self.paths)), StepOutcome::Failed(_)));
         true
     }
 
@@ -104,7 +106,7 @@ impl Node {
     }
 
     /// Whether the node can write over every path that it uses.
-    fn writes_well(&self, lun: &MemoryLun) -> bool {
+    fn writes_on_all_paths(&self, lun: &MemoryLun) -> bool {
         self.writes(lun) && self.paths.iter().all(|path| lun.may_write(*path) || !lun.is_used(*path))
     }
 }
@@ -120,27 +122,27 @@ fn explore(start: World, check: impl Fn(&World)) -> usize {
         let mut next = Vec::new();
         for at in 0..world.1.len() {
             let (mut lun, mut nodes) = world.clone();
-            if let Doing::Taking(_) = nodes[at].doing {
+            if let Phase::Taking(_) = nodes[at].phase {
                 // The storage helper is killed at this point, and the keeper undoes its work.
                 let mut killed = nodes.clone();
-                killed[at].doing = Doing::Leaving(GiveUp::new(killed[at].key));
+                killed[at].phase = Phase::Leaving(GiveUp::new(killed[at].key));
                 if at + 1 < killed.len() {
                     next.push((lun.clone(), killed));
                 }
             }
             let (mut lun_too, mut watching) = world.clone();
-            if watching[at].step_back(&mut lun_too) {
+            if watching[at].step_recovery(&mut lun_too) {
                 next.push((lun_too.clone(), watching.clone()));
                 // The recovery is killed at this point and restarted.
-                watching[at].back = Some(Comeback::new(1, watching[at].key));
+                watching[at].recovery = Some(Comeback::new(1, watching[at].key));
                 next.push((lun_too, watching));
             }
-            let acted = nodes[at].has_acted;
+            let had_owned = nodes[at].has_owned;
             if !nodes[at].step(&mut lun, true) {
                 continue;
             }
-            if nodes[at].has_acted && !acted {
-                nodes[..at].iter_mut().for_each(|old| old.is_overtaken |= old.doing == Doing::Acting);
+            if nodes[at].has_owned && !had_owned {
+                nodes[..at].iter_mut().for_each(|old| old.is_overtaken |= old.phase == Phase::Owning);
             }
             next.push((lun, nodes));
         }
@@ -153,49 +155,49 @@ fn explore(start: World, check: impl Fn(&World)) -> usize {
 fn newest_wins((lun, nodes): &World) {
     // Once a newer owner has acquired the LUN, a resumed owner's writes are rejected permanently, even after the newer
     // one releases it. A node that is still acquiring has nothing mounted, and so cannot write.
-    for old in nodes.iter().filter(|old| old.is_overtaken && old.doing == Doing::Acting) {
+    for old in nodes.iter().filter(|old| old.is_overtaken && old.phase == Phase::Owning) {
         assert!(!old.writes(lun), "{old:?} writes beside {nodes:?}: {lun:?}");
     }
     let (newest, older) = nodes.split_last().unwrap();
-    if newest.doing == Doing::Acting {
-        assert!(newest.writes_well(lun), "the owner cannot write: {lun:?}");
+    if newest.phase == Phase::Owning {
+        assert!(newest.writes_on_all_paths(lun), "the owner cannot write: {lun:?}");
     }
-    if newest.has_acted && newest.doing != Doing::Acting {
+    if newest.has_owned && newest.phase != Phase::Owning {
         return;
     }
     // Even if all other nodes stall here, the newest completes its acquisition and holds the reservation.
     let (mut lun, mut newest) = (lun.clone(), newest.clone());
-    while newest.step(&mut lun, false) || newest.step_back(&mut lun) {}
-    assert_eq!(newest.doing, Doing::Acting);
+    while newest.step(&mut lun, false) || newest.step_recovery(&mut lun) {}
+    assert_eq!(newest.phase, Phase::Owning);
     assert!(newest.paths.iter().all(|path| lun.may_write(*path)), "a path stays behind: {lun:?}");
     let held = lun.ports(&newest.paths).reservation().unwrap().expect("it is reserved");
     assert!(held.key.is_of(newest.key) && held.kind == ReservationKind::WriteExclusiveRegistrantsOnly, "{held:?}");
     // If the older nodes then resume, they terminate without gaining write access.
     for old in &mut older.to_vec() {
-        let before = old.doing.clone();
-        while old.step(&mut lun, false) || old.step_back(&mut lun) {}
-        let acts_anew = old.doing == Doing::Acting && before != Doing::Acting;
-        assert!(!acts_anew, "{before:?} came to act after the newest did");
-        assert!(old.doing != Doing::Acting || !old.writes(&lun), "{old:?} writes");
+        let before = old.phase.clone();
+        while old.step(&mut lun, false) || old.step_recovery(&mut lun) {}
+        let newly_owns = old.phase == Phase::Owning && before != Phase::Owning;
+        assert!(!newly_owns, "{before:?} came to act after the newest did");
+        assert!(old.phase != Phase::Owning || !old.writes(&lun), "{old:?} writes");
     }
-    assert!(newest.writes_well(&lun));
+    assert!(newest.writes_on_all_paths(&lun));
 }
 
 #[test]
-fn an_old_owner_paused_anywhere_never_holds_in_the_end_and_never_writes_beside_the_new_one() {
+fn old_owner_paused_at_any_step_loses_the_lun_and_cannot_write() {
     let worlds = explore((MemoryLun::new(), vec![Node::new(1, 5), Node::new(2, 7)]), newest_wins);
     assert!(worlds > 100, "only {worlds} worlds");
 }
 
 #[test]
-fn of_three_owners_in_any_order_the_newest_holds() {
+fn newest_of_three_owners_wins_in_every_interleaving() {
     let nodes = vec![Node::new(1, 5), Node::new(2, 7), Node::new(3, 9)];
     let worlds = explore((MemoryLun::new(), nodes), newest_wins);
     assert!(worlds > 1000, "only {worlds} worlds");
 }
 
 #[test]
-fn paths_that_come_back_to_owners_paused_anywhere_are_written_over_by_the_newest_only() {
+fn only_the_newest_owner_writes_over_a_recovered_path() {
     let mut lun = MemoryLun::new();
     let nodes = vec![Node::with_a_lost_path(&mut lun, 1, 5), Node::with_a_lost_path(&mut lun, 2, 7)];
     let worlds = explore((lun, nodes), newest_wins);
@@ -203,26 +205,26 @@ fn paths_that_come_back_to_owners_paused_anywhere_are_written_over_by_the_newest
 }
 
 #[test]
-fn only_a_barred_path_keeps_an_overtaken_owner_from_writing_while_it_comes_back() {
+fn recovering_path_must_be_blocked_to_keep_a_preempted_owner_out() {
     for is_barred in [true, false] {
         let mut lun = MemoryLun::new();
         let mut old = Node::with_a_lost_path(&mut lun, 1, 5);
         while old.step(&mut lun, false) {}
         // The old owner blocks the path, confirms that it holds the LUN, and stalls.
-        (0..2).for_each(|_| assert!(old.step_back(&mut lun)));
+        (0..2).for_each(|_| assert!(old.step_recovery(&mut lun)));
         if !is_barred {
             lun.ports(&old.paths).admit(1).unwrap();
         }
         take(&mut lun.port(Nexus(2)), key(2, 7), POLICY).unwrap();
-        assert!(!old.writes(&lun) && old.step_back(&mut lun), "it goes on, and registers");
+        assert!(!old.writes(&lun) && old.step_recovery(&mut lun), "it goes on, and registers");
         assert_eq!(old.writes(&lun), !is_barred);
-        while old.step_back(&mut lun) {}
+        while old.step_recovery(&mut lun) {}
         assert!(!old.writes(&lun) && !lun.is_registered(old.paths[1]));
     }
 }
 
 #[test]
-fn a_lun_is_taken_over_the_paths_that_answer_and_nothing_of_ours_is_left_over_any() {
+fn acquisition_uses_working_paths_and_release_unregisters_all() {
     let paths: Vec<Nexus> = (1..=8).map(Nexus).collect();
     for dead in [&paths[..0], &paths[..1], &paths[3..5], &paths[..7], &paths[1..]] {
         let mut lun = MemoryLun::new();
@@ -255,7 +257,7 @@ fn an_owner_whose_holding_path_has_died_takes_the_lun_again() {
 }
 
 #[test]
-fn a_node_that_owns_again_ends_what_it_was_registered_under_before() {
+fn new_ownership_on_the_same_node_replaces_its_old_key() {
     let mut lun = MemoryLun::new();
     take(&mut lun.port(Nexus(1)), key(1, 5), POLICY).unwrap();
     take(&mut lun.port(Nexus(1)), key(1, 9), POLICY).unwrap();
@@ -264,7 +266,7 @@ fn a_node_that_owns_again_ends_what_it_was_registered_under_before() {
 }
 
 #[test]
-fn a_newer_owner_is_left_alone_and_nothing_of_the_older_stays() {
+fn older_owner_withdraws_without_affecting_the_newer_one() {
     let mut lun = MemoryLun::new();
     take(&mut lun.port(Nexus(2)), key(2, 9), POLICY).unwrap();
     let why = take(&mut lun.port(Nexus(1)), key(1, 5), POLICY).unwrap_err();
@@ -276,15 +278,15 @@ fn a_newer_owner_is_left_alone_and_nothing_of_the_older_stays() {
 
 #[test]
 fn another_clusters_lun_is_not_stolen_unless_the_package_says_so() {
-    let strangers = [ReservationKey(0xABCD), ReservationKey::of(ClusterId(78), NodeId(1), Token(1)).unwrap()];
-    for stranger in strangers {
+    let foreign_keys = [ReservationKey(0xABCD), ReservationKey::of(ClusterId(78), NodeId(1), Token(1)).unwrap()];
+    for foreign_key in foreign_keys {
         let mut lun = MemoryLun::new();
-        lun.occupy(Nexus(9), stranger, Some(ReservationKind::WriteExclusive));
+        lun.occupy(Nexus(9), foreign_key, Some(ReservationKind::WriteExclusive));
         let before = lun.clone();
         let why = take(&mut lun.port(Nexus(1)), key(1, 5), POLICY).unwrap_err();
         assert_eq!(lun, before, "nothing was changed");
         let text = why.to_string();
-        assert!(text.contains(&stranger.to_string()) && text.contains("preempt_foreign = true"), "{text}");
+        assert!(text.contains(&foreign_key.to_string()) && text.contains("preempt_foreign = true"), "{text}");
         let policy = Policy { preempt_foreign: true, ..POLICY };
         take(&mut lun.port(Nexus(1)), key(1, 5), policy).unwrap();
         assert!(lun.may_write(Nexus(1)) && !lun.may_write(Nexus(9)));
@@ -292,7 +294,7 @@ fn another_clusters_lun_is_not_stolen_unless_the_package_says_so() {
 }
 
 #[test]
-fn what_was_given_up_in_order_is_anybodys() {
+fn graceful_release_leaves_no_registrations() {
     let mut lun = MemoryLun::new();
     for (node, token) in [(1, 5), (2, 9)] {
         take(&mut lun.port(Nexus(node)), key(node.into(), token), POLICY).unwrap();
@@ -303,7 +305,7 @@ fn what_was_given_up_in_order_is_anybodys() {
 }
 
 #[test]
-fn what_was_preempted_stays_reserved_when_it_is_given_up_so_that_the_old_owner_never_writes_again() {
+fn preempted_lun_stays_reserved_after_release() {
     let mut lun = MemoryLun::new();
     take(&mut lun.port(Nexus(1)), key(1, 5), POLICY).unwrap();
     for (node, token) in [(2, 9), (3, 11)] {
@@ -359,7 +361,7 @@ impl Reservations for Refusing<'_> {
 }
 
 #[test]
-fn a_device_that_fails_at_any_step_leaves_nothing_of_ours_registered_but_what_keeps_an_old_owner_out() {
+fn device_failure_unregisters_unless_the_key_keeps_an_old_owner_out() {
     fn broken() -> PrFault {
         PrFault::Failed { what: "a command", why: "input/output error".to_owned() }
     }
@@ -386,7 +388,7 @@ fn a_device_that_fails_at_any_step_leaves_nothing_of_ours_registered_but_what_ke
 }
 
 #[test]
-fn a_device_that_never_settles_is_given_up_after_a_stated_number_of_rounds() {
+fn acquisition_fails_after_too_many_conflicts() {
     let mut lun = MemoryLun::new();
     let restless = |what: &str| (what == "reserve").then_some(PrFault::Conflict { what: "reserve" });
     let outcome = take(&mut Refusing(lun.port(Nexus(1)), restless), key(1, 5), POLICY);
@@ -395,7 +397,7 @@ fn a_device_that_never_settles_is_given_up_after_a_stated_number_of_rounds() {
 }
 
 #[test]
-fn kinds_have_their_two_numbers() {
+fn kinds_map_from_linux_and_scsi_codes() {
     let kind = ReservationKind::WriteExclusiveRegistrantsOnly;
     assert_eq!((ReservationKind::of_linux(3), ReservationKind::of_scsi(5)), (Some(kind), Some(kind)));
     assert_eq!(ReservationKind::of_scsi(8), Some(ReservationKind::ExclusiveAccessAllRegistrants));

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::enter::{Entering, answers, enter, of};
-use super::serve::{SAID, can_listen, say};
-use super::server::{Started, detach, end, who};
-use super::settle::Bootstrap;
+use super::enter::{BootstrapOptions, answers, enter, node_args};
+use super::serve::{MESSAGE_PREFIX, can_listen, say};
+use super::server::{Started, detach, end, serving_pid};
+use super::settings::Bootstrap;
 use super::supervise::leave;
 use super::{Home, Node, node_list};
 use crate::cli::args::{Args, FirstBoot, StatusArgs, VerbArgs};
@@ -29,7 +29,7 @@ use crate::package::NodeName;
 const STOP_WITHIN: Duration = Duration::from_secs(180);
 /// How long a first boot under systemd tries to join. Without systemd, the background process keeps trying.
 const BOOT_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of log lines shown when the background process exits.
 const LOG_LINES: usize = 5;
 /// The maximum amount of log read per poll.
@@ -38,16 +38,16 @@ const UNITS: [&str; 2] = ["pkgctl-keeper.service", "pkgctl-agent.service"];
 
 /// `pkgctl first-boot`.
 pub fn first_boot(args: &Args, verb: &FirstBoot) -> ExitCode {
-    ran(args, async { boot(args, &verb.dir).await })
+    run_command(args, async { boot(args, &verb.dir).await })
 }
 
 /// `pkgctl node start`.
 pub fn start(args: &Args) -> ExitCode {
-    switched(args, true, async {
-        let home = here(args)?;
+    set_running(args, true, async {
+        let home = find_supervisor(args)?;
         let home = match home {
-            Ruled::Systemd => return systemctl("start"),
-            Ruled::Here(home) => home,
+            Supervisor::Systemd => return systemctl("start"),
+            Supervisor::Directory(home) => home,
         };
         if !home.has_state() {
             return Err(Failed::usage(format!(
@@ -62,9 +62,9 @@ pub fn start(args: &Args) -> ExitCode {
 
 /// `pkgctl node stop`.
 pub fn stop(args: &Args) -> ExitCode {
-    switched(args, false, async {
-        let home = match here(args)? {
-            Ruled::Systemd => {
+    set_running(args, false, async {
+        let home = match find_supervisor(args)? {
+            Supervisor::Systemd => {
                 // The units move packages only during a system shutdown.
                 let home = Home::of_system();
                 if UnixStream::connect(home.places.api_socket()).is_ok() {
@@ -72,9 +72,9 @@ pub fn stop(args: &Args) -> ExitCode {
                 }
                 return systemctl("stop");
             }
-            Ruled::Here(home) => home,
+            Supervisor::Directory(home) => home,
         };
-        if let Some(pid) = who(&home)? {
+        if let Some(pid) = serving_pid(&home)? {
             say(&format!("moving packages to other nodes, then stopping this node (process {pid})"));
         }
         match end(&home, STOP_WITHIN).await? {
@@ -86,11 +86,11 @@ pub fn stop(args: &Args) -> ExitCode {
 }
 
 /// Starts or stops the node, and prints in JSON whether it was in the other state before.
-fn switched(args: &Args, running: bool, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
-    ran(args, async {
-        let was_running = match here(args)? {
-            Ruled::Systemd => UnixStream::connect(Places::under(None).api_socket()).is_ok(),
-            Ruled::Here(home) => who(&home)?.is_some(),
+fn set_running(args: &Args, running: bool, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
+    run_command(args, async {
+        let was_running = match find_supervisor(args)? {
+            Supervisor::Systemd => UnixStream::connect(Places::under(None).api_socket()).is_ok(),
+            Supervisor::Directory(home) => serving_pid(&home)?.is_some(),
         };
         work.await?;
         Out::new(args.json).value(&serde_json::json!({"running": running, "changed": running != was_running}));
@@ -98,23 +98,23 @@ fn switched(args: &Args, running: bool, work: impl Future<Output = Result<(), Fa
     })
 }
 
-fn ran(args: &Args, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
+fn run_command(args: &Args, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.map_err(|e| Failed::outcome(format!("cannot start: {e}"))).and_then(|rt| rt.block_on(work));
     ended.map_or_else(|failed| report(args, &failed), |()| ExitCode::SUCCESS)
 }
 
 /// How the node is run.
-enum Ruled {
+enum Supervisor {
     Systemd,
-    Here(Home),
+    Directory(Home),
 }
 
-fn here(args: &Args) -> Result<Ruled, Failed> {
+fn find_supervisor(args: &Args) -> Result<Supervisor, Failed> {
     if args.root.is_none() && has_units() {
-        return Ok(Ruled::Systemd);
+        return Ok(Supervisor::Systemd);
     }
-    Home::open(args.root.as_deref().unwrap_or(Path::new("."))).map(Ruled::Here)
+    Home::open(args.root.as_deref().unwrap_or(Path::new("."))).map(Supervisor::Directory)
 }
 
 fn has_units() -> bool {
@@ -133,25 +133,25 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
     let node_list = node_list::read(dir)?;
     let host = nix::unistd::gethostname().map_err(|e| Failed::outcome(format!("cannot read the host name: {e}")))?;
     let (name, listen) = node_list::own(&node_list.nodes, &host.to_string_lossy())?;
-    let ruled = match here(args)? {
-        Ruled::Here(_) if args.root.is_none() => Ruled::Here(Home::open(dir)?),
+    let supervisor = match find_supervisor(args)? {
+        Supervisor::Directory(_) if args.root.is_none() => Supervisor::Directory(Home::open(dir)?),
         other => other,
     };
-    let home = match &ruled {
-        Ruled::Here(home) => home.clone(),
-        Ruled::Systemd => Home::of_system(),
+    let home = match &supervisor {
+        Supervisor::Directory(home) => home.clone(),
+        Supervisor::Systemd => Home::of_system(),
     };
-    is_this_nodes(&home, name)?;
+    check_node_name(&home, name)?;
     if home.has_state() {
         say(&format!("{name} has booted before: skipping cluster creation and join"));
-        return match ruled {
-            Ruled::Systemd => systemctl("start"),
-            Ruled::Here(home) => resume(&home).await,
+        return match supervisor {
+            Supervisor::Systemd => systemctl("start"),
+            Supervisor::Directory(home) => resume(&home).await,
         };
     }
     node_list.remarks.iter().for_each(|remark| say(remark));
     let node = Node { name: name.clone(), listen, http: None, snapshot_period: node_list.snapshot_period };
-    if matches!(&ruled, Ruled::Here(home) if who(home)?.is_none()) {
+    if matches!(&supervisor, Supervisor::Directory(home) if serving_pid(home)?.is_none()) {
         can_listen(&node)?;
     }
     secret(&home, dir, node_list.nodes.len())?;
@@ -164,11 +164,11 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
         false => format!("{name} joins the cluster of {founder}"),
     });
     let (bootstrap, unless) = if founds { (Bootstrap::Init, others) } else { (Bootstrap::Join(others), Vec::new()) };
-    let entering = Entering { bootstrap, patient: true, unless, profile: node_list.profile, witness: false };
-    match ruled {
-        Ruled::Systemd => {
+    let options = BootstrapOptions { bootstrap, patient: true, unless, profile: node_list.profile, witness: false };
+    match supervisor {
+        Supervisor::Systemd => {
             systemctl("start")?;
-            timeout(BOOT_WITHIN, enter(&home, &entering)).await.unwrap_or_else(|_| {
+            timeout(BOOT_WITHIN, enter(&home, &options)).await.unwrap_or_else(|_| {
                 let when = match founds {
                     true => "the problem above is fixed".to_owned(),
                     false => format!("first-boot has run on {founder}"),
@@ -177,10 +177,10 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
                     "{name} is still not in a cluster after {BOOT_WITHIN:?}: run first-boot here again once {when}"
                 )))
             })?;
-            until_it_votes(&of(&home, VerbArgs::Status(StatusArgs { package: None }))).await?;
+            until_it_votes(&node_args(&home, VerbArgs::Status(StatusArgs { package: None }))).await?;
         }
-        Ruled::Here(home) => {
-            let child = match who(&home)? {
+        Supervisor::Directory(home) => {
+            let child = match serving_pid(&home)? {
                 Some(pid) => {
                     say(&format!(
                         "process {pid} is already booting this node; see {} for progress",
@@ -188,9 +188,9 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
                     ));
                     None
                 }
-                None => Some(detach(&home, &words(&entering))?),
+                None => Some(detach(&home, &serve_arguments(&options))?),
             };
-            followed(&home, child).await?;
+            wait_until_voter(&home, child).await?;
         }
     }
     say(&format!("{name} is a voter of the cluster"));
@@ -198,23 +198,23 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
 }
 
 /// The `pkgctl serve` arguments for these options.
-fn words(entering: &Entering) -> Vec<String> {
-    let profile = clap::ValueEnum::to_possible_value(&entering.profile).map(|word| word.get_name().to_owned());
-    let mut words = vec!["--patient".to_owned(), "--profile".to_owned(), profile.unwrap_or_default()];
-    match &entering.bootstrap {
-        Bootstrap::Init => words.push("--init".to_owned()),
-        Bootstrap::Join(others) => words.extend(["--join".to_owned(), others.join(",")]),
-        Bootstrap::Wait => words.push("--wait".to_owned()),
-        Bootstrap::Settled => {}
+fn serve_arguments(options: &BootstrapOptions) -> Vec<String> {
+    let profile = clap::ValueEnum::to_possible_value(&options.profile).map(|word| word.get_name().to_owned());
+    let mut serve_arguments = vec!["--patient".to_owned(), "--profile".to_owned(), profile.unwrap_or_default()];
+    match &options.bootstrap {
+        Bootstrap::Init => serve_arguments.push("--init".to_owned()),
+        Bootstrap::Join(others) => serve_arguments.extend(["--join".to_owned(), others.join(",")]),
+        Bootstrap::Wait => serve_arguments.push("--wait".to_owned()),
+        Bootstrap::Done => {}
     }
-    if !entering.unless.is_empty() {
-        words.extend(["--unless-known-by".to_owned(), entering.unless.join(",")]);
+    if !options.unless.is_empty() {
+        serve_arguments.extend(["--unless-known-by".to_owned(), options.unless.join(",")]);
     }
-    words
+    serve_arguments
 }
 
 /// Rejects a directory that was copied after another node booted in it, since that node must never run twice.
-fn is_this_nodes(home: &Home, name: &NodeName) -> Result<(), Failed> {
+fn check_node_name(home: &Home, name: &NodeName) -> Result<(), Failed> {
     match home.config()?.and_then(|config| config.name) {
         Some(other) if other != *name => Err(Failed::rejected(format!(
             "{} contains the state of node {other}, but this is {name}; nothing was started. If the directory was \
@@ -245,12 +245,12 @@ fn secret(home: &Home, dir: &Path, nodes: usize) -> Result<(), Failed> {
 
 /// Starts a node that has booted before, unless it is already running.
 async fn resume(home: &Home) -> Result<(), Failed> {
-    if let Some(pid) = who(home)? {
+    if let Some(pid) = serving_pid(home)? {
         say(&format!("the node is already running as process {pid}"));
         return Ok(());
     }
     let started = detach(home, &[])?;
-    let there = beside(Some(started), answers(home));
+    let there = wait_with_progress(Some(started), answers(home));
     timeout(BOOT_WITHIN, there).await.unwrap_or_else(|_| {
         Err(Failed::waiting(format!(
             "the agent has not answered within {BOOT_WITHIN:?}; startup continues in the background"
@@ -261,23 +261,26 @@ async fn resume(home: &Home) -> Result<(), Failed> {
 }
 
 /// Shows the node's progress until it is a voter.
-async fn followed(home: &Home, started: Option<Started>) -> Result<(), Failed> {
+async fn wait_until_voter(home: &Home, started: Option<Started>) -> Result<(), Failed> {
     let votes = async {
         answers(home).await?;
-        until_it_votes(&of(home, VerbArgs::Status(StatusArgs { package: None }))).await
+        until_it_votes(&node_args(home, VerbArgs::Status(StatusArgs { package: None }))).await
     };
-    beside(started, votes).await
+    wait_with_progress(started, votes).await
 }
 
 /// Waits for `wanted` while relaying the background process's messages. Fails if the process exits.
-async fn beside(started: Option<Started>, wanted: impl Future<Output = Result<(), Failed>>) -> Result<(), Failed> {
+async fn wait_with_progress(
+    started: Option<Started>,
+    wanted: impl Future<Output = Result<(), Failed>>,
+) -> Result<(), Failed> {
     let ended = async {
         let Some(Started { mut child, log, from }) = started else { return std::future::pending().await };
         let mut shown = from;
         loop {
-            shown += show(&log, shown);
-            alive(&mut child, &log)?;
-            sleep(LOOK_EVERY).await;
+            shown += print_progress(&log, shown);
+            check_running(&mut child, &log)?;
+            sleep(POLL_INTERVAL).await;
         }
     };
     tokio::select! {
@@ -288,11 +291,11 @@ async fn beside(started: Option<Started>, wanted: impl Future<Output = Result<()
 
 /// Prints the complete lines that `pkgctl serve` has logged since offset `from`, skipping those of the agent. Returns
 /// the number of bytes consumed.
-fn show(log: &Path, from: u64) -> u64 {
+fn print_progress(log: &Path, from: u64) -> u64 {
     let Ok(text) = read_from(log, from) else { return 0 };
     let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
     let lines = String::from_utf8_lossy(&text[..whole]);
-    lines.lines().filter_map(|line| line.strip_prefix(SAID)).for_each(say);
+    lines.lines().filter_map(|line| line.strip_prefix(MESSAGE_PREFIX)).for_each(say);
     whole as u64
 }
 
@@ -305,7 +308,7 @@ fn read_from(log: &Path, from: u64) -> std::io::Result<Vec<u8>> {
 }
 
 /// Fails with the end of the log if the process has exited.
-fn alive(child: &mut Child, log: &Path) -> Result<(), Failed> {
+fn check_running(child: &mut Child, log: &Path) -> Result<(), Failed> {
     let Ok(Some(status)) = child.try_wait() else { return Ok(()) };
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();

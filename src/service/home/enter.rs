@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::Home;
-use super::settle::Bootstrap;
+use super::settings::Bootstrap;
 use crate::api::types::{MEMBER_UNREACHABLE, TOKEN_REFUSED};
 use crate::cli::args::{Args, ClusterArgs, ClusterInit, ClusterJoin, ProfileArg, StatusArgs, VerbArgs};
 use crate::cli::exit::Failed;
@@ -22,13 +22,13 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// This many consecutive rounds must find no cluster, because an agent briefly refuses connections while it restarts or
 /// joins.
-const ROUNDS_TO_BE_SURE: u32 = 5;
+const CONFIRMATION_ROUNDS: u32 = 5;
 /// The maximum number of distinct retry reasons that are printed.
 const REASONS_MAX: usize = 16;
 
 /// Options for creating or joining a cluster.
 #[derive(Clone, Debug)]
-pub(super) struct Entering {
+pub(super) struct BootstrapOptions {
     pub(super) bootstrap: Bootstrap,
     /// Retry until the join succeeds.
     pub(super) patient: bool,
@@ -40,35 +40,35 @@ pub(super) struct Entering {
 }
 
 /// Waits for the agent, and then creates or joins a cluster.
-pub(super) async fn enter(home: &Home, entering: &Entering) -> Result<(), Failed> {
+pub(super) async fn enter(home: &Home, options: &BootstrapOptions) -> Result<(), Failed> {
     wait_for_agent(home).await?;
-    match &entering.bootstrap {
-        Bootstrap::Settled => Ok(()),
+    match &options.bootstrap {
+        Bootstrap::Done => Ok(()),
         Bootstrap::Wait => {
             super::serve::say("not in a cluster: waiting to be added from a member (pkgctl raft add NAME ADDRESS)");
             Ok(())
         }
         Bootstrap::Init => {
-            match before_founding(home, entering).await {
-                Before::Nobody => {
+            match discover_cluster(home, options).await {
+                Discovery::NoCluster => {
                     // The output may go to a log file, so it must not contain a token. Other nodes join with the shared
                     // secret.
-                    let init = ClusterInit { name: ClusterName::default(), profile: entering.profile, no_token: true };
+                    let init = ClusterInit { name: ClusterName::default(), profile: options.profile, no_token: true };
                     perform(&args(home, ClusterArgs::Init(init))).await
                 }
-                Before::Known(kept) => join_any(home, &entering.unless, entering, kept).await,
-                Before::Settled => Ok(()),
+                Discovery::Known(tokens) => join_any(home, &options.unless, options, tokens).await,
+                Discovery::AlreadyMember => Ok(()),
             }
         }
-        Bootstrap::Join(others) => join_any(home, others, entering, Kept::default()).await,
+        Bootstrap::Join(others) => join_any(home, others, options, TokenCache::default()).await,
     }
 }
 
 /// The retry reasons that have been printed.
 #[derive(Default)]
-struct Told(BTreeSet<String>);
+struct PrintedReasons(BTreeSet<String>);
 
-impl Told {
+impl PrintedReasons {
     /// Prints a reason if it is new. The advice is printed only with the first reason.
     fn once(&mut self, what: &str, why: &Failed, advice: impl FnOnce() -> Option<String>) {
         let first = self.0.is_empty();
@@ -80,19 +80,19 @@ impl Told {
 }
 
 /// The result of searching for an existing cluster.
-enum Before {
+enum Discovery {
     /// None of the other nodes is in a cluster.
-    Nobody,
+    NoCluster,
     /// Another node is in a cluster and has issued a token.
-    Known(Kept),
+    Known(TokenCache),
     /// This node has become a member meanwhile, by a manual command or an invitation.
-    Settled,
+    AlreadyMember,
 }
 
 /// The result of querying each of the other nodes once.
 #[derive(Debug)]
 enum Round {
-    Nobody,
+    NoCluster,
     Known(String, JoinToken),
     Unclear(Failed),
 }
@@ -100,28 +100,28 @@ enum Round {
 /// Queries the other nodes until it is certain whether a cluster exists, so that a second one is never created.
 /// Timeouts and rejections are inconclusive. For several consecutive rounds, each node must either report that it has
 /// no cluster or refuse the connection.
-async fn before_founding(home: &Home, entering: &Entering) -> Before {
-    let (mut told, mut sure) = (Told::default(), 0);
-    while !entering.unless.is_empty() && sure < ROUNDS_TO_BE_SURE {
-        let round = round(home, &entering.unless).await;
+async fn discover_cluster(home: &Home, options: &BootstrapOptions) -> Discovery {
+    let (mut printed, mut confirmations) = (PrintedReasons::default(), 0);
+    while !options.unless.is_empty() && confirmations < CONFIRMATION_ROUNDS {
+        let round = round(home, &options.unless).await;
         if home.has_state() {
-            return Before::Settled;
+            return Discovery::AlreadyMember;
         }
         match round {
-            Round::Nobody => sure += 1,
+            Round::NoCluster => confirmations += 1,
             Round::Known(other, token) => {
                 super::serve::say(&format!("{other} is already in a cluster: joining it"));
-                return Before::Known(Kept([(other, token)].into()));
+                return Discovery::Known(TokenCache([(other, token)].into()));
             }
             Round::Unclear(why) => {
-                sure = 0;
+                confirmations = 0;
                 let what = "not creating a cluster because one may already exist";
-                told.once(what, &why, || Some(advice(home, entering)));
+                printed.once(what, &why, || Some(advice(home, options)));
             }
         }
         sleep(ASK_EVERY).await;
     }
-    Before::Nobody
+    Discovery::NoCluster
 }
 
 async fn round(home: &Home, others: &[String]) -> Round {
@@ -133,31 +133,36 @@ async fn round(home: &Home, others: &[String]) -> Round {
             There::Unclear(why) => unclear = unclear.or(Some(why)),
         }
     }
-    unclear.map_or(Round::Nobody, Round::Unclear)
+    unclear.map_or(Round::NoCluster, Round::Unclear)
 }
 
 /// Explains how to create the cluster manually if the operator knows that the other nodes have none.
-fn advice(home: &Home, entering: &Entering) -> String {
+fn advice(home: &Home, options: &BootstrapOptions) -> String {
     let root = match home.dir.parent() {
         Some(_) => format!(" --root {}", home.dir.display()),
         None => String::new(),
     };
-    let profile = clap::ValueEnum::to_possible_value(&entering.profile);
+    let profile = clap::ValueEnum::to_possible_value(&options.profile);
     format!(
         "retrying {} until each has answered. If an unresponsive node is powered off and not in a cluster, or is \
          permanently gone, create the cluster manually on this node: pkgctl{root} cluster init --profile {}",
-        entering.unless.join(", "),
+        options.unless.join(", "),
         profile.as_ref().map_or("default", |word| word.get_name())
     )
 }
 
 /// Tries to join through each node in turn. When retrying, prints each distinct failure once.
-async fn join_any(home: &Home, others: &[String], entering: &Entering, mut kept: Kept) -> Result<(), Failed> {
-    let (patient, witness) = (entering.patient, entering.witness);
-    let mut told = Told::default();
+async fn join_any(
+    home: &Home,
+    others: &[String],
+    options: &BootstrapOptions,
+    mut tokens: TokenCache,
+) -> Result<(), Failed> {
+    let (patient, witness) = (options.patient, options.witness);
+    let mut printed = PrintedReasons::default();
     loop {
         let ask = async |other: &str| token_of(home, other).await;
-        let failed = match kept.round(others, ask, async |token| join(home, token.to_string(), witness).await).await {
+        let failed = match tokens.round(others, ask, async |token| join(home, token.to_string(), witness).await).await {
             Ok(()) => return Ok(()),
             Err(failed) => failed,
         };
@@ -169,16 +174,16 @@ async fn join_any(home: &Home, others: &[String], entering: &Entering, mut kept:
         if !patient {
             return Err(failed);
         }
-        told.once("not joined yet, retrying", &failed, || None);
+        printed.once("not joined yet, retrying", &failed, || None);
         sleep(ASK_EVERY).await;
     }
 }
 
 /// Join tokens by issuer. The cluster allows only a few unused tokens, so each is reused while it may still be valid.
 #[derive(Debug, Default)]
-struct Kept(BTreeMap<String, JoinToken>);
+struct TokenCache(BTreeMap<String, JoinToken>);
 
-impl Kept {
+impl TokenCache {
     /// Tries each node once. Fails with the last join error, or else with the first error in obtaining a token.
     async fn round(
         &mut self,
@@ -233,11 +238,11 @@ async fn token_of(home: &Home, other: &str) -> Result<JoinToken, Failed> {
 
 /// The CLI arguments for a `cluster` subcommand on this node.
 fn args(home: &Home, verb: ClusterArgs) -> Args {
-    of(home, VerbArgs::Cluster(verb))
+    node_args(home, VerbArgs::Cluster(verb))
 }
 
 /// The CLI arguments for running a subcommand against this node's socket.
-pub(super) fn of(home: &Home, verb: VerbArgs) -> Args {
+pub(super) fn node_args(home: &Home, verb: VerbArgs) -> Args {
     let socket = Some(home.places.api_socket());
     Args { socket, endpoint: Vec::new(), client: None, root: Some(home.dir.clone()), json: false, verb }
 }
@@ -249,12 +254,12 @@ async fn wait_for_agent(home: &Home) -> Result<(), Failed> {
 
 /// Waits until the node's agent responds.
 pub(super) async fn answers(home: &Home) -> Result<(), Failed> {
-    until_it_answers(&status_of(home)).await
+    until_it_answers(&status_args(home)).await
 }
 
 /// The CLI arguments for `status` on this node.
-pub(super) fn status_of(home: &Home) -> Args {
-    of(home, VerbArgs::Status(StatusArgs { package: None }))
+pub(super) fn status_args(home: &Home) -> Args {
+    node_args(home, VerbArgs::Status(StatusArgs { package: None }))
 }
 
 #[cfg(test)]
@@ -268,37 +273,37 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let home = Home::open(dir.path()).unwrap();
         let others = [format!("{TOKEN_PREFIX}invalid")];
-        let entering = Entering {
+        let options = BootstrapOptions {
             bootstrap: Bootstrap::Join(others.to_vec()),
             patient: false,
             unless: Vec::new(),
             profile: ProfileArg::Default,
             witness: false,
         };
-        join_any(&home, &others, &entering, Kept::default()).await.unwrap_err();
+        join_any(&home, &others, &options, TokenCache::default()).await.unwrap_err();
         std::fs::create_dir_all(home.places.state_dir()).unwrap();
         std::fs::write(home.places.state_dir().join("node.json"), "{}").unwrap();
-        join_any(&home, &others, &entering, Kept::default()).await.unwrap();
+        join_any(&home, &others, &options, TokenCache::default()).await.unwrap();
     }
 
     #[tokio::test]
-    async fn a_token_is_kept_until_it_is_refused_itself() {
+    async fn token_is_reused_until_it_is_refused_or_its_issuer_is_unreachable() {
         let (others, asked) = (["n1".to_owned(), "n2".to_owned()], Cell::new(0));
         let ask = async |_: &str| {
             asked.set(asked.get() + 1);
             Ok(JoinToken::issue([1; 32], "127.0.0.1:7420".parse().unwrap()))
         };
-        let mut kept = Kept::default();
+        let mut tokens = TokenCache::default();
         for _ in 0..100 {
             let refused = async |_: &JoinToken| Err(Failed::rejected("the name is taken".to_owned()));
-            assert_eq!(kept.round(&others, ask, refused).await.unwrap_err().message, "the name is taken");
+            assert_eq!(tokens.round(&others, ask, refused).await.unwrap_err().message, "the name is taken");
         }
         assert_eq!(asked.get(), 2, "one token of each");
         for code in [TOKEN_REFUSED, MEMBER_UNREACHABLE] {
             let refused = async |_: &JoinToken| Err(Failed::rejected(String::new()).with_code(Some(code.to_owned())));
-            kept.round(&others, ask, refused).await.unwrap_err();
+            tokens.round(&others, ask, refused).await.unwrap_err();
             let before = asked.get();
-            kept.round(&others, ask, async |_| Ok(())).await.unwrap();
+            tokens.round(&others, ask, async |_| Ok(())).await.unwrap();
             assert_eq!(asked.get(), before + 1, "another one is asked for after {code}");
         }
     }

@@ -1,6 +1,6 @@
 //! Runs a node without systemd: one directory holds all of its files, and one process supervises its agent and keeper.
 //!
-//! - `settle`: the node's settings, from its configuration file, the command line or prompts.
+//! - `settings`: the node's settings, from its configuration file, the command line or prompts.
 //! - `serve`: `pkgctl serve`. `supervise`: restarts and stops the daemons. `enter`: creates or joins a cluster.
 //! - `boot`: lite-raft's `first-boot`, `start` and `stop`. `node_list`: parses lite-raft's `conf/`.
 //! - `witness`: runs one witness node per cluster. `port_holder`: the port that they share.
@@ -25,7 +25,7 @@ mod node_list;
 mod port_holder;
 mod serve;
 mod server;
-mod settle;
+mod settings;
 mod supervise;
 mod witness;
 
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_what_an_agent_reads() {
+    fn generated_configuration_round_trips() {
         let node = Node {
             name: NodeName::new("n1").unwrap(),
             listen: "10.0.0.1:7420".parse().unwrap(),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_has_state_once_its_node_was_in_a_cluster_and_keeps_the_file_that_it_has() {
+    fn existing_configuration_is_kept_and_a_removed_node_has_state() {
         let dir = tempfile::tempdir().unwrap();
         let home = Home::open(&dir.path().join("new")).unwrap();
         assert!(!home.has_state() && home.config().unwrap().is_none());

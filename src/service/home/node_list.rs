@@ -159,21 +159,21 @@ mod tests {
     }
 
     #[test]
-    fn nodes_whose_files_differ_in_order_agree_on_who_makes_the_cluster() {
+    fn founder_does_not_depend_on_the_list_order() {
         for list in ["node1 node2 node3", "node3 node2 node1", "node2 node3 node1"] {
             assert_eq!(parse(list, None, None).unwrap().founder().as_str(), "node1");
         }
     }
 
     #[test]
-    fn every_problem_of_conf_is_told_at_once() {
+    fn all_configuration_errors_are_reported_together() {
         let problems = parse("n1 n1 a/b", Some("soon"), Some("5")).unwrap_err();
         assert_eq!(problems.len(), 4, "{problems:?}");
         assert!(parse("# nobody\n", None, None).unwrap_err()[0].contains("lists no nodes"));
     }
 
     #[test]
-    fn a_machine_finds_itself_by_its_name_or_says_that_it_is_not_there() {
+    fn machine_is_found_by_host_name_or_reported_as_unlisted() {
         let nodes: Vec<NodeName> = ["localhost"].iter().map(|n| NodeName::new(*n).unwrap()).collect();
         assert_eq!(own(&nodes, "localhost").unwrap().1.port(), PORT_DEFAULT);
         let two: Vec<NodeName> = ["localhost", "other"].iter().map(|n| NodeName::new(*n).unwrap()).collect();

@@ -31,11 +31,11 @@ use crate::net::tls::Hello;
 /// How long a new connection may take to send its ClientHello.
 const HELLO_TIME_MAX: Duration = Duration::from_secs(5);
 /// Polling interval for the rare ClientHello that arrives in several segments.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The longest ClientHello that is parsed. pkgctl's have about 300 bytes.
 const HELLO_MAX_BYTES: usize = 4 << 10;
 /// The maximum number of connections that have not yet sent a ClientHello.
-const SILENT_MAX: usize = 256;
+const PENDING_CONNECTIONS_MAX: usize = 256;
 const BACKLOG: u32 = 256;
 /// Delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -55,12 +55,12 @@ pub(super) struct PortHolder {
 /// The routing table, and the lock that serializes joins.
 #[derive(Default)]
 struct Nodes {
-    known: Mutex<Known>,
+    routes: Mutex<Routes>,
     joining: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Routes {
     /// Agents by the TLS server name of their cluster.
     agents: BTreeMap<String, End>,
     keepers: BTreeMap<ClusterId, End>,
@@ -93,10 +93,10 @@ impl PortHolder {
         loop {
             tokio::select! {
                 accepted = self.tcp.accept() => match accepted {
-                    Ok((stream, from)) if open.len() < SILENT_MAX => {
+                    Ok((stream, from)) if open.len() < PENDING_CONNECTIONS_MAX => {
                         let (nodes, refusals) = (self.nodes.clone(), self.refusals.clone());
                         open.spawn(async move {
-                            if let Err(why) = nodes.lead(stream, from).await {
+                            if let Err(why) = nodes.route_connection(stream, from).await {
                                 refusals.add(from, &format!("a connection was dropped: {why}"));
                             }
                         });
@@ -118,7 +118,7 @@ impl PortHolder {
         loop {
             // An error only reports that an earlier datagram was undeliverable.
             if let Ok((length, from)) = self.udp.recv_from(&mut buffer).await {
-                self.nodes.pass(&buffer[..length], from);
+                self.nodes.route_datagram(&buffer[..length], from);
             }
         }
     }
@@ -126,7 +126,7 @@ impl PortHolder {
     async fn nodes(&self) {
         loop {
             let connected = next_node(&self.control).await;
-            tokio::spawn(self.nodes.clone().attend(connected, self.udp.clone()));
+            tokio::spawn(self.nodes.clone().serve_node(connected, self.udp.clone()));
         }
     }
 }
@@ -162,27 +162,27 @@ async fn next(end: &AsyncFd<NodeEnd>) -> Option<ToHolder> {
 }
 
 impl Nodes {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn routes(&self) -> MutexGuard<'_, Routes> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Passes a connection to its destination node.
-    async fn lead(&self, stream: TcpStream, from: SocketAddr) -> Result<(), String> {
-        let asked = timeout(HELLO_TIME_MAX, asked(&stream)).await;
+    async fn route_connection(&self, stream: TcpStream, from: SocketAddr) -> Result<(), String> {
+        let asked = timeout(HELLO_TIME_MAX, peek_hello(&stream)).await;
         let asked = asked.map_err(|_| format!("the peer sent nothing within {HELLO_TIME_MAX:?}"))?;
-        let end = self.known().for_whom(&asked.map_err(|e| e.to_string())?)?;
+        let end = self.routes().destination(&asked.map_err(|e| e.to_string())?)?;
         let stream = stream.into_std().map_err(|e| e.to_string())?;
         let handed = end.get_ref().tell(&ToNode::Connection { from }, Some(stream.into()));
         handed.map_err(|errno| format!("cannot pass it to that cluster's witness node: {}", errno.desc()))
     }
 
     /// Forwards a datagram to its destination node, if there is one.
-    fn pass(&self, bytes: &[u8], from: SocketAddr) {
-        let known = self.known();
+    fn route_datagram(&self, bytes: &[u8], from: SocketAddr) {
+        let routes = self.routes();
         let end = match datagram::addressee(bytes) {
-            Some((_, JOINER)) => known.joiner.as_ref(),
-            Some((cluster, _)) => known.keepers.get(&cluster),
-            None if is_probe(bytes) => known.joiner.as_ref(),
+            Some((_, JOINER)) => routes.joiner.as_ref(),
+            Some((cluster, _)) => routes.keepers.get(&cluster),
+            None if is_probe(bytes) => routes.joiner.as_ref(),
             None => None,
         };
         if let Some(end) = end {
@@ -192,15 +192,15 @@ impl Nodes {
     }
 
     /// Serves a node's control connection until it closes.
-    async fn attend(self: Arc<Self>, packets: Packets, udp: Arc<UdpSocket>) {
+    async fn serve_node(self: Arc<Self>, packets: Packets, udp: Arc<UdpSocket>) {
         let Ok(end) = watched(NodeEnd::new(packets)).map(Arc::new) else { return };
         let mut turn = None;
         match next(&end).await {
-            Some(ToHolder::Connections { name }) => drop(self.known().agents.insert(name, end.clone())),
-            Some(ToHolder::Datagrams { cluster }) => drop(self.known().keepers.insert(cluster, end.clone())),
+            Some(ToHolder::Connections { name }) => drop(self.routes().agents.insert(name, end.clone())),
+            Some(ToHolder::Datagrams { cluster }) => drop(self.routes().keepers.insert(cluster, end.clone())),
             Some(ToHolder::Joining {}) => {
                 turn = Some(self.joining.clone().lock_owned().await);
-                self.known().joiner = Some(end.clone());
+                self.routes().joiner = Some(end.clone());
             }
             Some(ToHolder::Send { .. }) | None => return,
         }
@@ -208,13 +208,13 @@ impl Nodes {
         while let Some(ToHolder::Send { to, bytes }) = next(&end).await {
             let _ = udp.try_send_to(&bytes, to);
         }
-        self.known().forget(&end);
+        self.routes().remove(&end);
         drop(turn);
     }
 }
 
-impl Known {
-    fn for_whom(&self, asked: &Hello) -> Result<End, String> {
+impl Routes {
+    fn destination(&self, asked: &Hello) -> Result<End, String> {
         let end = match asked {
             Hello::Wants(Some(name)) => self.agents.get(name),
             // A client that names no cluster is unambiguous only if there is exactly one.
@@ -230,7 +230,7 @@ impl Known {
     }
 
     /// Removes the routes to a closed connection, but not those that a successor has replaced.
-    fn forget(&mut self, gone: &End) {
+    fn remove(&mut self, gone: &End) {
         let other = |end: &End| !Arc::ptr_eq(end, gone);
         self.agents.retain(|_, end| other(end));
         self.keepers.retain(|_, end| other(end));
@@ -239,14 +239,14 @@ impl Known {
 }
 
 /// Peeks at the start of a connection without consuming it.
-async fn asked(stream: &TcpStream) -> io::Result<Hello> {
+async fn peek_hello(stream: &TcpStream) -> io::Result<Hello> {
     let mut buffer = [0; HELLO_MAX_BYTES];
     loop {
         let length = stream.peek(&mut buffer).await?;
         let begin = &buffer[..length];
         match if is_probe(begin) { Hello::Other } else { Hello::read(begin) } {
             _ if begin.is_empty() => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Hello::Begun if length < buffer.len() => sleep(LOOK_EVERY).await,
+            Hello::Begun if length < buffer.len() => sleep(POLL_INTERVAL).await,
             told => return Ok(told),
         }
     }
@@ -281,7 +281,7 @@ mod tests {
     }
 
     /// Starts a holder. Returns its address and a function that connects a node to it.
-    async fn held() -> (SocketAddr, impl Fn(&ToHolder) -> AsyncFd<SharedPort>, tempfile::TempDir) {
+    async fn start_holder() -> (SocketAddr, impl Fn(&ToHolder) -> AsyncFd<SharedPort>, tempfile::TempDir) {
         let (dir, (tell, told)) = (tempfile::tempdir().unwrap(), oneshot::channel());
         let path = dir.path().join("port/sock");
         let way = path.clone();
@@ -300,32 +300,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_node_gets_the_datagrams_of_its_cluster_and_a_joiner_what_proves_its_port() {
-        let (address, open, _dir) = held().await;
+    async fn datagrams_are_routed_by_cluster_and_probes_go_to_the_joiner() {
+        let (address, open, _dir) = start_holder().await;
         let [one, two] = [1, 2].map(|cluster| open(&ToHolder::Datagrams { cluster: ClusterId(cluster) }));
         let joiner = open(&ToHolder::Joining {});
         for port in [&one, &two, &joiner] {
             is_ready(port).await;
         }
         let next = open(&ToHolder::Joining {});
-        let stranger = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let peer = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let probe = b"PKGJ0123456789012345".to_vec();
         let sent = [datagram_of(3, NodeId(1)), datagram_of(2, NodeId(1)), datagram_of(1, NodeId(1)), probe.clone()];
         for bytes in &sent {
-            stranger.send_to(bytes, address).await.unwrap();
+            peer.send_to(bytes, address).await.unwrap();
         }
-        stranger.send_to(&datagram_of(4, JOINER), address).await.unwrap();
+        peer.send_to(&datagram_of(4, JOINER), address).await.unwrap();
         for (port, expected) in
             [(&two, &sent[1]), (&one, &sent[2]), (&joiner, &probe), (&joiner, &datagram_of(4, JOINER))]
         {
             let Arrived::Datagram(bytes, from) = arrives(port).await else { panic!("no datagram") };
-            assert_eq!((&bytes, from), (expected, stranger.local_addr().unwrap()));
+            assert_eq!((&bytes, from), (expected, peer.local_addr().unwrap()));
         }
 
         // A node's datagrams are sent from the shared port.
-        two.get_ref().send_to(b"answer", stranger.local_addr().unwrap()).unwrap();
+        two.get_ref().send_to(b"answer", peer.local_addr().unwrap()).unwrap();
         let mut buffer = [0; 9];
-        assert_eq!(stranger.recv_from(&mut buffer).await.unwrap(), (6, address));
+        assert_eq!(peer.recv_from(&mut buffer).await.unwrap(), (6, address));
 
         // Joins are serialized.
         drop(joiner);
@@ -333,8 +333,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_goes_to_the_cluster_that_it_names_with_all_that_was_sent() {
-        let (address, open, _dir) = held().await;
+    async fn connection_is_routed_by_cluster_name_with_no_bytes_consumed() {
+        let (address, open, _dir) = start_holder().await;
         let agent = open(&ToHolder::Connections { name: cluster_name(&ONE) });
         let joiner = open(&ToHolder::Joining {});
         is_ready(&agent).await;
@@ -342,13 +342,13 @@ mod tests {
 
         let hello = TcpStream::connect(address).await.unwrap();
         let here = hello.local_addr().unwrap();
-        let shaking = tokio::spawn(async move { connect(&join_client(ONE).unwrap(), Service::Join, hello).await });
+        let handshake = tokio::spawn(async move { connect(&join_client(ONE).unwrap(), Service::Join, hello).await });
         let Arrived::Connection(stream, from) = arrives(&agent).await else { panic!("no connection") };
         assert_eq!(from, here);
         let mut first = [0];
         TcpStream::from_std(stream).unwrap().read_exact(&mut first).await.unwrap();
         assert_eq!(first, [22], "a handshake's first byte");
-        assert!(shaking.await.unwrap().is_err(), "nobody answered");
+        assert!(handshake.await.unwrap().is_err(), "nobody answered");
 
         // Only the first segment of a probe has arrived.
         let mut probe = TcpStream::connect(address).await.unwrap();

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use nix::unistd::setsid;
 
-use super::enter::{Entering, is_token};
-use super::server::{Serving, take};
-use super::settle::{Bootstrap, Terminal, settle};
+use super::enter::{BootstrapOptions, is_token};
+use super::server::{DirectoryLock, take};
+use super::settings::{Bootstrap, Terminal, resolve};
 use super::supervise::{Log, signals, supervise};
 use super::{Home, Node};
 use crate::cli::args::{Args, Serve};
@@ -18,19 +18,19 @@ use crate::net::only_here::reachable;
 use crate::net::vacant;
 
 /// The prefix of progress messages.
-pub(super) const SAID: &str = "pkgctl: ";
+pub(super) const MESSAGE_PREFIX: &str = "pkgctl: ";
 
 /// Prints a progress message to standard error.
 pub(super) fn say(text: &str) {
-    let _ = writeln!(anstream::stderr(), "{SAID}{text}");
+    let _ = writeln!(anstream::stderr(), "{MESSAGE_PREFIX}{text}");
 }
 
 /// Runs `pkgctl serve` until it is stopped. Prints any error and returns the exit code.
 pub fn run(args: &Args, verb: &Serve) -> ExitCode {
-    let ended = prepare(args, verb).and_then(|(home, serving, entering)| {
+    let ended = prepare(args, verb).and_then(|(home, serving, options)| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|e| Failed::outcome(format!("cannot start: {e}")))?;
-        let ended = runtime.block_on(async { supervise(&home, &entering, Log::Here, signals()?).await });
+        let ended = runtime.block_on(async { supervise(&home, &options, Log::Here, signals()?).await });
         drop(serving);
         ended.map(|()| say("stopped"))
     });
@@ -40,7 +40,7 @@ pub fn run(args: &Args, verb: &Serve) -> ExitCode {
     }
 }
 
-fn prepare(args: &Args, verb: &Serve) -> Result<(Home, Serving, Entering), Failed> {
+fn prepare(args: &Args, verb: &Serve) -> Result<(Home, DirectoryLock, BootstrapOptions), Failed> {
     if verb.detached {
         // Detach, so that signals from the terminal do not reach this process.
         setsid().map_err(|e| Failed::outcome(format!("cannot detach from the terminal: {e}")))?;
@@ -52,30 +52,30 @@ fn prepare(args: &Args, verb: &Serve) -> Result<(Home, Serving, Entering), Faile
     })?;
     // Remove the link that `pkgctl witness` may have left, since the node now binds its own port.
     let _ = std::fs::remove_file(home.places.shared_port());
-    let (node, bootstrap) = settle(&home, verb, &mut Terminal)?;
-    is_here(&home, &node)?;
-    if bootstrap != Bootstrap::Settled {
+    let (node, bootstrap) = resolve(&home, verb, &mut Terminal)?;
+    check_own_address(&home, &node)?;
+    if bootstrap != Bootstrap::Done {
         // The address may come from a configuration file that predates this check.
         reachable(&node.listen.ip().to_string(), vec![node.listen]).map_err(|e| {
             Failed::usage(format!("{e} (`listen` in {}); nothing was started", home.places.config_file().display()))
         })?;
         can_listen(&node)?;
     }
-    share(&home, &bootstrap, verb)?;
+    prepare_secret(&home, &bootstrap, verb)?;
     home.write(&node)?;
-    told(&home, &node, &bootstrap, verb);
-    let entering = Entering {
+    print_summary(&home, &node, &bootstrap, verb);
+    let options = BootstrapOptions {
         bootstrap,
         patient: verb.patient,
         unless: verb.unless_known_by.clone(),
         profile: verb.profile,
         witness: verb.witness,
     };
-    Ok((home, serving, entering))
+    Ok((home, serving, options))
 }
 
 /// Checks that the node's listen address belongs to this machine.
-pub(super) fn is_here(home: &Home, node: &Node) -> Result<(), Failed> {
+pub(super) fn check_own_address(home: &Home, node: &Node) -> Result<(), Failed> {
     if is_own(node.listen.ip()) {
         return Ok(());
     }
@@ -95,7 +95,7 @@ pub(super) fn can_listen(node: &Node) -> Result<(), Failed> {
 }
 
 /// Creates the shared secret for a new cluster, or locates it for a join.
-fn share(home: &Home, bootstrap: &Bootstrap, verb: &Serve) -> Result<(), Failed> {
+fn prepare_secret(home: &Home, bootstrap: &Bootstrap, verb: &Serve) -> Result<(), Failed> {
     match bootstrap {
         Bootstrap::Init => {
             let secret = home.secret_or_new()?;
@@ -115,15 +115,15 @@ fn share(home: &Home, bootstrap: &Bootstrap, verb: &Serve) -> Result<(), Failed>
         },
         Bootstrap::Wait => home.secret().map(drop),
         // Do not restore a secret that an operator has deleted from a member.
-        Bootstrap::Settled => Ok(()),
+        Bootstrap::Done => Ok(()),
     }
 }
 
-fn told(home: &Home, node: &Node, bootstrap: &Bootstrap, verb: &Serve) {
+fn print_summary(home: &Home, node: &Node, bootstrap: &Bootstrap, verb: &Serve) {
     let http = node.http.map_or_else(|| "none".to_owned(), |http| http.to_string());
     let dir = home.dir.display();
     say(&format!("node {} in {dir}: cluster {} (tcp and udp), HTTP {http}", node.name, node.listen));
-    if *bootstrap == Bootstrap::Settled && (verb.init || verb.wait || !verb.join.is_empty()) {
+    if *bootstrap == Bootstrap::Done && (verb.init || verb.wait || !verb.join.is_empty()) {
         say("this node is or was a cluster member: skipping cluster creation and join");
     }
 }

@@ -17,11 +17,11 @@ use crate::host::own_files;
 use crate::host::process::Process;
 
 /// Polling interval while waiting for the process to exit.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Held as long as a directory is served.
 #[derive(Debug)]
-pub(super) struct Serving(Flock<File>);
+pub(super) struct DirectoryLock(Flock<File>);
 
 fn lock_path(home: &Home) -> PathBuf {
     home.places.run_dir().join("serve.lock")
@@ -35,13 +35,13 @@ fn open(home: &Home) -> Result<File, Failed> {
 }
 
 /// Locks the directory. The inner error is the PID of the current holder.
-pub(super) fn take(home: &Home) -> Result<Result<Serving, i32>, Failed> {
+pub(super) fn take(home: &Home) -> Result<Result<DirectoryLock, i32>, Failed> {
     match Flock::lock(open(home)?, FlockArg::LockExclusiveNonblock) {
         Ok(mut lock) => {
             // The PID is only used to find this process, so a failure to write it is not fatal.
             let _ =
                 lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
-            Ok(Ok(Serving(lock)))
+            Ok(Ok(DirectoryLock(lock)))
         }
         Err((mut file, _)) => {
             let mut text = String::new();
@@ -52,12 +52,12 @@ pub(super) fn take(home: &Home) -> Result<Result<Serving, i32>, Failed> {
 }
 
 /// The PID of the process that serves the directory. Creates no files if the directory was never served.
-pub(super) fn who(home: &Home) -> Result<Option<i32>, Failed> {
+pub(super) fn serving_pid(home: &Home) -> Result<Option<i32>, Failed> {
     if !lock_path(home).exists() {
         return Ok(None);
     }
     match take(home)? {
-        Ok(Serving(lock)) => {
+        Ok(DirectoryLock(lock)) => {
             drop(lock);
             Ok(None)
         }
@@ -67,18 +67,18 @@ pub(super) fn who(home: &Home) -> Result<Option<i32>, Failed> {
 
 /// Sends SIGTERM to the serving process and waits for it to exit. Returns false if there is none.
 pub(super) async fn end(home: &Home, within: Duration) -> Result<bool, Failed> {
-    let Some(pid) = who(home)? else { return Ok(false) };
+    let Some(pid) = serving_pid(home)? else { return Ok(false) };
     let gone =
         |why: String| Failed::outcome(format!("cannot signal process {pid}, which serves this directory: {why}"));
     let process = Process::open(Pid::from_raw(pid)).map_err(|e| gone(e.to_string()))?;
     // Check the lock again after opening the pidfd, in case the PID was reused.
-    if who(home)? != Some(pid) {
+    if serving_pid(home)? != Some(pid) {
         return Ok(false);
     }
     process.signal(Signal::SIGTERM as i32).map_err(|e| gone(e.to_string()))?;
     let ended = async {
         while !process.ended() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     timeout(within, ended).await.map(|()| true).map_err(|_| {
@@ -118,15 +118,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_directory_is_served_once_and_one_that_never_was_is_left_as_it_is() {
+    async fn lock_is_exclusive_and_queries_create_no_files() {
         let dir = tempfile::tempdir().unwrap();
         let home = Home::open(dir.path()).unwrap();
         assert!(!end(&home, Duration::ZERO).await.unwrap());
-        assert!(who(&home).unwrap().is_none() && std::fs::read_dir(dir.path()).unwrap().next().is_none());
+        assert!(serving_pid(&home).unwrap().is_none() && std::fs::read_dir(dir.path()).unwrap().next().is_none());
         let held = take(&home).unwrap().unwrap();
         let own = i32::try_from(std::process::id()).unwrap();
-        assert_eq!((take(&home).unwrap().err(), who(&home).unwrap()), (Some(own), Some(own)));
+        assert_eq!((take(&home).unwrap().err(), serving_pid(&home).unwrap()), (Some(own), Some(own)));
         drop(held);
-        assert_eq!(who(&home).unwrap(), None);
+        assert_eq!(serving_pid(&home).unwrap(), None);
     }
 }

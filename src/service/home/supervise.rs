@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Home;
-use super::enter::{Entering, enter, of};
+use super::enter::{BootstrapOptions, enter, node_args};
 use super::serve::say;
 use crate::cli::args::{self, Leave, VerbArgs};
 use crate::cli::exit::Failed;
@@ -34,10 +34,10 @@ const KEEPER_ENDS_WITHIN: Duration = Duration::from_secs(60);
 pub(super) const DISK_FAILED: &str = "disk_failed";
 
 /// Limits glibc to one malloc arena. A witness may have little memory, and its threads rarely contend.
-const FRUGAL: [(&str, &str); 1] = [("MALLOC_ARENA_MAX", "1")];
+const WITNESS_ENVIRONMENT: [(&str, &str); 1] = [("MALLOC_ARENA_MAX", "1")];
 
 /// The number of stop requests received. The first stops gracefully, and the second skips moving the packages.
-pub(super) type Told = watch::Receiver<u32>;
+pub(super) type StopRequests = watch::Receiver<u32>;
 
 /// The destination of the agent's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,11 +49,11 @@ pub(super) enum Log {
 }
 
 /// Counts SIGTERM and SIGINT.
-pub(super) fn signals() -> Result<Told, Failed> {
+pub(super) fn signals() -> Result<StopRequests, Failed> {
     let stop = |e: io::Error| Failed::outcome(format!("cannot listen for signals: {e}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(stop)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(stop)?;
-    let (count, told) = watch::channel(0);
+    let (count, stop_requests) = watch::channel(0);
     tokio::spawn(async move {
         loop {
             tokio::select! {
@@ -63,58 +63,68 @@ pub(super) fn signals() -> Result<Told, Failed> {
             count.send_modify(|times| *times += 1);
         }
     });
-    Ok(told)
+    Ok(stop_requests)
 }
 
 /// Waits for that many stop requests. Also returns if the sender is dropped.
-pub(super) async fn times(told: &mut Told, wanted: u32) {
-    let _ = told.wait_for(|times| *times >= wanted).await;
+pub(super) async fn wait_for_stop(stop_requests: &mut StopRequests, wanted: u32) {
+    let _ = stop_requests.wait_for(|times| *times >= wanted).await;
 }
 
 /// Why supervision ended.
-enum Over {
-    Told,
+enum StopReason {
+    Requested,
     Failed(Failed),
     Agent(ExitStatus),
 }
 
-pub(super) async fn supervise(home: &Home, entering: &Entering, log: Log, mut told: Told) -> Result<(), Failed> {
-    let witness = entering.witness || home.places.is_witness();
+pub(super) async fn supervise(
+    home: &Home,
+    options: &BootstrapOptions,
+    log: Log,
+    mut stop_requests: StopRequests,
+) -> Result<(), Failed> {
+    let witness = options.witness || home.places.is_witness();
     let mut agent = start(home, witness, log)?;
-    let over = {
-        let entry = enter(home, entering);
+    let reason = {
+        let entry = enter(home, options);
         tokio::pin!(entry);
         let mut entered = false;
         loop {
             tokio::select! {
-                () = times(&mut told, 1) => break Over::Told,
+                () = wait_for_stop(&mut stop_requests, 1) => break StopReason::Requested,
                 outcome = &mut entry, if !entered => match outcome {
                     Ok(()) => entered = true,
-                    Err(failed) => break Over::Failed(failed),
+                    Err(failed) => break StopReason::Failed(failed),
                 },
                 ended = agent.wait() => {
                     let status = ended.map_err(|e| Failed::outcome(format!("cannot get the agent's exit status: {e}")))?;
-                    if for_good(status) {
-                        break Over::Agent(status);
+                    if is_fatal(status) {
+                        break StopReason::Agent(status);
                     }
                     say(&format!("the agent exited ({status}); restarting it"));
                     sleep(RESTART_AFTER).await;
                     match start(home, witness, log) {
                         Ok(next) => agent = next,
-                        Err(failed) => break Over::Failed(failed),
+                        Err(failed) => break StopReason::Failed(failed),
                     }
                 }
             }
         }
     };
-    if matches!(over, Over::Told) && !witness {
-        leave(home, " (press Ctrl-C or send SIGTERM again to stop without waiting)", times(&mut told, 2)).await;
+    if matches!(reason, StopReason::Requested) && !witness {
+        leave(
+            home,
+            " (press Ctrl-C or send SIGTERM again to stop without waiting)",
+            wait_for_stop(&mut stop_requests, 2),
+        )
+        .await;
     }
-    wind_down(home, &mut agent).await;
-    match over {
-        Over::Told => Ok(()),
-        Over::Failed(failed) => Err(failed),
-        Over::Agent(status) => {
+    stop_daemons(home, &mut agent).await;
+    match reason {
+        StopReason::Requested => Ok(()),
+        StopReason::Failed(failed) => Err(failed),
+        StopReason::Agent(status) => {
             let has_disk = status.code() != Some(i32::from(EXIT_DISK_FAILED));
             let text = format!("stopping because the agent exited with a fatal error ({status}); see its log");
             Err(Failed::outcome(text).with_code((!has_disk).then(|| DISK_FAILED.to_owned())))
@@ -123,7 +133,7 @@ pub(super) async fn supervise(home: &Home, entering: &Entering, log: Log, mut to
 }
 
 /// Whether the agent exited with an error that a restart would not fix.
-fn for_good(status: ExitStatus) -> bool {
+fn is_fatal(status: ExitStatus) -> bool {
     status.code().is_some_and(|code| [EXIT_UNUSABLE, EXIT_DISK_FAILED].map(i32::from).contains(&code))
 }
 
@@ -134,7 +144,7 @@ fn start(home: &Home, witness: bool, log: Log) -> Result<Child, Failed> {
     command.arg0("pkgctl").arg("--root").arg(&home.dir).arg("agent");
     command.args(["--with-parent", &std::process::id().to_string()]);
     if witness {
-        command.envs(FRUGAL);
+        command.envs(WITNESS_ENVIRONMENT);
     }
     if log == Log::Own {
         let file = own_files::append(&home.log()).map_err(bad)?;
@@ -149,7 +159,7 @@ pub(super) async fn leave(home: &Home, hint: &str, impatient: impl Future<Output
         return;
     }
     say(&format!("stopping: moving packages to other nodes first{hint}"));
-    let leave = of(home, VerbArgs::Node(args::NodeArgs::Leave(Leave { when_stopping: false, ends: true })));
+    let leave = node_args(home, VerbArgs::Node(args::NodeArgs::Leave(Leave { when_stopping: false, ends: true })));
     tokio::select! {
         left = timeout(LEAVE_WITHIN, perform(&leave)) => match left {
             Ok(Ok(())) => {}
@@ -161,7 +171,7 @@ pub(super) async fn leave(home: &Home, hint: &str, impatient: impl Future<Output
 }
 
 /// Stops the agent, and then the keeper with any remaining resources.
-async fn wind_down(home: &Home, agent: &mut Child) {
+async fn stop_daemons(home: &Home, agent: &mut Child) {
     // A child without an ID has already been reaped.
     if let Some(pid) = agent.id().and_then(|id| i32::try_from(id).ok()) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);

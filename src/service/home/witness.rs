@@ -17,12 +17,12 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::enter::{Entering, answers, joining, status_of};
+use super::enter::{BootstrapOptions, answers, joining, status_args};
 use super::port_holder::PortHolder;
-use super::serve::{is_here, say};
+use super::serve::{check_own_address, say};
 use super::server::take;
-use super::settle::{self, Bootstrap, Terminal};
-use super::supervise::{DISK_FAILED, Log, Told, signals, supervise, times};
+use super::settings::{self, Bootstrap, Terminal};
+use super::supervise::{DISK_FAILED, Log, StopRequests, signals, supervise, wait_for_stop};
 use super::{CERTIFICATE, Home, Node};
 use crate::api::types::Joined;
 use crate::cli::args::{Args, ProfileArg, Serve};
@@ -40,12 +40,12 @@ use crate::raft::{self, Identity};
 /// The parent of the nodes' directories.
 const CLUSTERS: &str = "clusters";
 /// Interval for rescanning the nodes' directories.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Bounds of the exponential backoff for restarting a failed node.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(60);
+const RESTART_DELAY_MIN: Duration = Duration::from_secs(1);
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(60);
 /// How long a node may take to learn that it was removed.
-const HEARS_WITHIN: Duration = Duration::from_secs(5);
+const REMOVAL_NOTICED_WITHIN: Duration = Duration::from_secs(5);
 /// How long a new node may take to start before its join.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
@@ -67,7 +67,7 @@ fn open(args: &Args, verb: &WitnessArgs) -> Result<Home, Failed> {
     }
     let home = Home::open(dir)?;
     if !verb.list {
-        belongs_to_us(&home.dir)?;
+        check_owner(&home.dir)?;
     }
     if home.has_state() {
         return Err(Failed::usage(format!(
@@ -80,7 +80,7 @@ fn open(args: &Args, verb: &WitnessArgs) -> Result<Home, Failed> {
 }
 
 /// Requires the caller to own the directory, because the witness could not use files created by another user.
-fn belongs_to_us(dir: &Path) -> Result<(), Failed> {
+fn check_owner(dir: &Path) -> Result<(), Failed> {
     let owner = fs::metadata(dir).map_err(|e| Failed::usage(format!("cannot use {}: {e}", dir.display())))?.uid();
     if owner == geteuid().as_raw() {
         return Ok(());
@@ -96,7 +96,7 @@ fn belongs_to_us(dir: &Path) -> Result<(), Failed> {
 
 async fn perform(args: &Args, verb: &WitnessArgs, home: &Home) -> Result<(), Failed> {
     if verb.list {
-        verb::list(directories(home).iter().map(|dir| status_of(&Home::at(dir))).collect(), args.json).await;
+        verb::list(directories(home).iter().map(|dir| status_args(&Home::at(dir))).collect(), args.json).await;
         return Ok(());
     }
     let tokens = verb.join.iter().map(|token| token.parse().map_err(|bad: BadToken| Failed::usage(bad.to_string())));
@@ -104,7 +104,7 @@ async fn perform(args: &Args, verb: &WitnessArgs, home: &Home) -> Result<(), Fai
     // If the witness already has a name, `--id` applies only to the clusters being joined now.
     let id = verb.id.clone().filter(|_| tokens.is_empty() || home.config().is_ok_and(|config| config.is_none()));
     let serve = Serve { id, raft_addr: verb.raft_addr.clone(), witness: true, ..Serve::parse_from(["serve"]) };
-    let node = settle::node(home, &serve, &mut Terminal)?;
+    let node = settings::node(home, &serve, &mut Terminal)?;
     let name = verb.id.clone().unwrap_or_else(|| node.name.clone());
     let joining = Joining { home, node: Node { name, ..node.clone() }, tokens, as_json: args.json };
     match take(home)? {
@@ -138,8 +138,8 @@ fn was_removed(dir: &Path) -> bool {
 
 async fn run(home: &Home, node: &Node, joining: Joining<'_>) -> Result<(), Failed> {
     crate::daemon::log_to_stderr("info");
-    let mut told = signals()?;
-    is_here(home, node)?;
+    let mut stop_requests = signals()?;
+    check_own_address(home, node)?;
     let port = PortHolder::bind(node.listen, holder(home))?;
     home.write(node)?;
     say(&format!("witness {} in {}: {} (tcp and udp)", node.name, home.dir.display(), node.listen));
@@ -148,23 +148,23 @@ async fn run(home: &Home, node: &Node, joining: Joining<'_>) -> Result<(), Faile
     if !is_joining && directories(home).is_empty() {
         say("not a witness for any cluster yet: run `pkgctl witness --join TOKEN` with this directory to join one");
     }
-    let mut look = interval(LOOK_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut rescan = interval(POLL_INTERVAL);
+    rescan.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let joined = {
         let (holding, joining) = (port.run(), joining.run());
         tokio::pin!(holding, joining);
         loop {
             tokio::select! {
                 () = &mut holding => {}
-                () = times(&mut told, 1) => break Ok(()),
+                () = wait_for_stop(&mut stop_requests, 1) => break Ok(()),
                 outcome = &mut joining, if is_joining => match outcome {
                     // A failed join is fatal only if this witness serves no other cluster.
                     Err(failed) if directories(home).is_empty() => break Err(failed),
                     Err(failed) => { say(&failed.message); is_joining = false; }
                     Ok(()) => is_joining = false,
                 },
-                _ = look.tick() => nodes.compare(&directories(home)),
-                Some(ended) = nodes.ended.join_next() => nodes.forget(ended.ok()),
+                _ = rescan.tick() => nodes.reconcile(&directories(home)),
+                Some(ended) = nodes.ended.join_next() => nodes.clean_up(ended.ok()),
             }
         }
     };
@@ -182,24 +182,24 @@ struct Nodes {
 
 impl Nodes {
     /// Starts a node for each new directory, and stops those that were deleted or removed from their cluster.
-    fn compare(&mut self, there: &[PathBuf]) {
-        for dir in there {
+    fn reconcile(&mut self, present: &[PathBuf]) {
+        for dir in present {
             if !self.running.contains_key(dir) {
-                let (ending, told) = watch::channel(0);
+                let (stop, stop_requests) = watch::channel(0);
                 let (home, holder) = (Home::at(dir), self.holder.clone());
                 self.ended.spawn_local(async move {
-                    keep_up(&home, &holder, told).await;
+                    serve_with_restarts(&home, &holder, stop_requests).await;
                     home.dir
                 });
-                self.running.insert(dir.clone(), ending);
+                self.running.insert(dir.clone(), stop);
             }
         }
-        let gone = self.running.iter().filter(|(dir, _)| !there.contains(dir) || was_removed(dir));
-        gone.for_each(|(_, ending)| ending.send_modify(|times| *times = 1));
+        let gone = self.running.iter().filter(|(dir, _)| !present.contains(dir) || was_removed(dir));
+        gone.for_each(|(_, stop)| stop.send_modify(|times| *times = 1));
     }
 
     /// Cleans up after a node that stopped because its directory is gone or its cluster removed it.
-    fn forget(&mut self, ended: Option<PathBuf>) {
+    fn clean_up(&mut self, ended: Option<PathBuf>) {
         let Some(dir) = ended else { return };
         self.running.remove(&dir);
         if was_removed(&dir) {
@@ -218,52 +218,56 @@ impl Nodes {
     }
 
     async fn end(mut self) {
-        self.running.values().for_each(|ending| ending.send_modify(|times| *times = 1));
+        self.running.values().for_each(|stop| stop.send_modify(|times| *times = 1));
         while self.ended.join_next().await.is_some() {}
     }
 }
 
 /// Runs one node until it is stopped, and restarts it after a failure without affecting the others.
-async fn keep_up(home: &Home, holder: &Path, mut told: Told) {
-    let (mut pause, mut said) = (AGAIN_AFTER, String::new());
-    while *told.borrow() == 0 {
+async fn serve_with_restarts(home: &Home, holder: &Path, mut stop_requests: StopRequests) {
+    let (mut pause, mut last_error) = (RESTART_DELAY_MIN, String::new());
+    while *stop_requests.borrow() == 0 {
         let begun = boot_now();
-        let Err(failed) = serve(home, holder, told.clone()).await else { return };
-        if *told.borrow() > 0 {
+        let Err(failed) = serve(home, holder, stop_requests.clone()).await else { return };
+        if *stop_requests.borrow() > 0 {
             return;
         }
         let is_final = failed.is_any_of(&[DISK_FAILED]);
-        if failed.message != said {
+        if failed.message != last_error {
             let next = if is_final { "check the disk, then restart this witness" } else { "retrying" };
             say(&format!("{}: {}. Other clusters are not affected; {next}", home.dir.display(), failed.message));
-            said = failed.message;
+            last_error = failed.message;
         }
         if is_final {
-            return times(&mut told, 1).await;
+            return wait_for_stop(&mut stop_requests, 1).await;
         }
-        pause = if boot_now().since(begun) > AGAIN_AFTER_MAX { AGAIN_AFTER } else { (pause * 2).min(AGAIN_AFTER_MAX) };
-        let _ = timeout(pause, times(&mut told, 1)).await;
+        pause = if boot_now().since(begun) > RESTART_DELAY_MAX {
+            RESTART_DELAY_MIN
+        } else {
+            (pause * 2).min(RESTART_DELAY_MAX)
+        };
+        let _ = timeout(pause, wait_for_stop(&mut stop_requests, 1)).await;
     }
 }
 
 /// Runs one node on the shared port.
-async fn serve(home: &Home, holder: &Path, told: Told) -> Result<(), Failed> {
+async fn serve(home: &Home, holder: &Path, stop_requests: StopRequests) -> Result<(), Failed> {
     let _serving =
         take(home)?.map_err(|pid| Failed::rejected(format!("the directory is already in use by process {pid}")))?;
-    let (way, new) = (home.places.shared_port(), home.places.run_dir().join("shared-port.new"));
+    let (link, new) = (home.places.shared_port(), home.places.run_dir().join("shared-port.new"));
     let _ = fs::remove_file(&new);
     // Replace the link atomically, because a running keeper exits if it disappears.
     symlink(holder, &new)
-        .and_then(|()| fs::rename(&new, &way))
-        .map_err(|e| Failed::usage(format!("cannot create {}: {e}", way.display())))?;
-    let entering = Entering {
-        bootstrap: Bootstrap::Settled,
+        .and_then(|()| fs::rename(&new, &link))
+        .map_err(|e| Failed::usage(format!("cannot create {}: {e}", link.display())))?;
+    let options = BootstrapOptions {
+        bootstrap: Bootstrap::Done,
         patient: false,
         unless: Vec::new(),
         profile: ProfileArg::Default,
         witness: true,
     };
-    supervise(home, &entering, Log::Own, told).await
+    supervise(home, &options, Log::Own, stop_requests).await
 }
 
 /// Joins clusters one at a time. The process that serves the directory runs their nodes.
@@ -284,19 +288,19 @@ impl Joining<'_> {
     }
 
     async fn join(&self, token: &JoinToken) -> Result<(), Failed> {
-        let _one = self.turn().await?;
+        let _one = self.lock_joins().await?;
         let cluster = Home::at(&self.home.dir.join(CLUSTERS).join(short_name(&token.authority)));
         let state = cluster.places.state_dir();
         // A node that was just removed learns of it only when it next contacts a member.
         let removed = async {
             while state.join(CERTIFICATE).exists() && !was_removed(&cluster.dir) {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        let is_member = timeout(HEARS_WITHIN, removed).await.is_err();
+        let is_member = timeout(REMOVAL_NOTICED_WITHIN, removed).await.is_err();
         while was_removed(&cluster.dir) {
             // The serving process is about to delete the directory.
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         if is_member {
             say(&format!("already a witness of that cluster, in {}; nothing was changed", cluster.dir.display()));
@@ -325,7 +329,7 @@ impl Joining<'_> {
     }
 
     /// Acquires the lock that serializes joins in this directory.
-    async fn turn(&self) -> Result<Flock<File>, Failed> {
+    async fn lock_joins(&self) -> Result<Flock<File>, Failed> {
         let path = self.home.places.run_dir().join("join.lock");
         let mut file =
             own_files::lock_file(&path).map_err(|e| Failed::usage(format!("cannot use {}: {e}", path.display())))?;
@@ -334,7 +338,7 @@ impl Joining<'_> {
                 Ok(lock) => return Ok(lock),
                 Err((back, _)) => file = back,
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

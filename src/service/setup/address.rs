@@ -9,7 +9,7 @@ use crate::config::FILE_LIMIT;
 use crate::host::netlink::route::{Address, Route};
 
 /// Documentation addresses (RFC 5737, RFC 3849), used only to look up the default route.
-const FAR: [(IpAddr, IpAddr); 2] = [
+const ROUTE_PROBES: [(IpAddr, IpAddr); 2] = [
     (IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1))),
     (IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))),
 ];
@@ -19,14 +19,14 @@ pub fn own(port: u16) -> Result<SocketAddr, Failed> {
     let addresses = Route::open().and_then(|mut route| route.addresses());
     let mut addresses = addresses
         .map_err(|e| Failed::outcome(format!("this machine's addresses cannot be listed: {e}; nothing was changed")))?;
-    addresses.retain(|address| floats(address.ip).is_none());
-    let usual = FAR.iter().find_map(|(any, far)| {
+    addresses.retain(|address| floating_ip_config(address.ip).is_none());
+    let default_source = ROUTE_PROBES.iter().find_map(|(any, far)| {
         let socket = UdpSocket::bind((*any, 0)).ok()?;
         // Chooses a route, and sends nothing.
         socket.connect((*far, port)).ok()?;
         Some(socket.local_addr().ok()?.ip())
     });
-    chosen(usual, &addresses).map(|ip| SocketAddr::new(ip, port)).map_err(|all| {
+    chosen(default_source, &addresses).map(|ip| SocketAddr::new(ip, port)).map_err(|all| {
         let shown: Vec<String> = all.iter().map(ToString::to_string).collect();
         let has = if shown.is_empty() { "it has none".to_owned() } else { format!("it has {}", shown.join(", ")) };
         Failed::usage(format!(
@@ -37,7 +37,7 @@ pub fn own(port: u16) -> Result<SocketAddr, Failed> {
 }
 
 /// The configuration file of another cluster manager that uses this address as a floating IP, if any.
-pub fn floats(address: IpAddr) -> Option<&'static str> {
+pub fn floating_ip_config(address: IpAddr) -> Option<&'static str> {
     let moves = |(path, names): &(&'static str, Names)| {
         let text = bounded::read_text(Path::new(path), FILE_LIMIT).ok()?;
         names(&text, address).then_some(*path)
@@ -62,15 +62,15 @@ fn pacemaker(text: &str, address: IpAddr) -> bool {
     text.contains("IPaddr2") && text.contains(&format!("value=\"{address}\""))
 }
 
-fn chosen(usual: Option<IpAddr>, addresses: &[Address]) -> Result<IpAddr, Vec<IpAddr>> {
+fn chosen(default_source: Option<IpAddr>, addresses: &[Address]) -> Result<IpAddr, Vec<IpAddr>> {
     let is_reached = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
         IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
     };
     let all: Vec<IpAddr> =
         addresses.iter().filter(|address| !address.ours).map(|address| address.ip).filter(is_reached).collect();
-    match (usual.filter(is_reached), all.as_slice()) {
-        (Some(usual), _) => Ok(usual),
+    match (default_source.filter(is_reached), all.as_slice()) {
+        (Some(default_source), _) => Ok(default_source),
         (None, [only]) => Ok(*only),
         (None, _) => Err(all),
     }
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_another_manager_moves_is_no_node_s_own() {
+    fn floating_ips_of_keepalived_and_pacemaker_are_recognized() {
         let conf = "vrrp_instance a {\n unicast_src_ip 10.0.0.5\n virtual_ipaddress {\n 10.0.0.100/24 dev eth0\n }\n \
                     virtual_ipaddress_excluded {\n fd00::7\n }\n}";
         let found = ["10.0.0.5", "10.0.0.100", "10.0.0.10", "fd00::7"].map(|ip| keepalived(conf, ip.parse().unwrap()));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_towards_the_world_is_taken_or_the_only_one_and_never_a_guess() {
+    fn default_route_or_sole_address_is_chosen_and_ambiguity_fails() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let all = ["127.0.0.1", "fe80::1", "10.0.0.5", "10.1.0.5"].map(address);
         assert_eq!(chosen(Some(ip("10.1.0.5")), &all), Ok(ip("10.1.0.5")));

@@ -32,7 +32,7 @@ use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
 /// The path of the binary in the unit files.
 const PROGRAM: &str = "/usr/bin/pkgctl";
 /// The running binary.
-const OWN: &str = "/proc/self/exe";
+const RUNNING_PROGRAM: &str = "/proc/self/exe";
 const CONFIG: &str = "/etc/pkgctl/agent.toml";
 const UNITS: &str = "/etc/systemd/system";
 /// Where distribution packages install their units.
@@ -99,13 +99,15 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     if verb.remove {
         return remove::remove(args);
     }
-    if let Some((listen, file)) = verb.listen.and_then(|listen| Some((listen, address::floats(listen.ip())?))) {
+    if let Some((listen, file)) =
+        verb.listen.and_then(|listen| Some((listen, address::floating_ip_config(listen.ip())?)))
+    {
         return Err(Failed::usage(format!(
             "{} is a floating address (configured in {file}): specify this machine's own address; nothing was changed",
             listen.ip()
         )));
     }
-    let told = |text: &str| {
+    let progress = |text: &str| {
         if !args.json {
             say(text)
         }
@@ -122,11 +124,11 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     };
     let mut written = Vec::new();
     if existing.is_some() {
-        told(&format!("kept the existing {CONFIG}"));
+        progress(&format!("kept the existing {CONFIG}"));
     } else {
         let text = CONFIG_TEMPLATE.replace("listen = \"10.0.0.1:7420\"", &format!("listen = \"{listen}\""));
         write(Path::new(CONFIG), text.as_bytes(), 0o644)?;
-        told(&format!("wrote {CONFIG}: the other nodes reach this one at {listen}"));
+        progress(&format!("wrote {CONFIG}: the other nodes reach this one at {listen}"));
         written.push(PathBuf::from(CONFIG));
     }
     if verb.configure_only {
@@ -135,30 +137,30 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     // Print the warnings first, since they may explain a failed start.
     let warnings = kernel::check();
     for warning in &warnings {
-        told(&format!("warning: {warning}"));
+        progress(&format!("warning: {warning}"));
     }
     let is_upgrade = Path::new(PROGRAM).exists();
-    let program = install_program()?.inspect(|path| told(&format!("wrote {}", path.display())));
+    let program = install_program()?.inspect(|path| progress(&format!("wrote {}", path.display())));
     let is_upgrade = is_upgrade && program.is_some();
     written.extend(program);
     for (name, text) in UNIT_FILES {
-        written.extend(install_unit(name, text)?.inspect(|path| told(&format!("wrote {}", path.display()))));
+        written.extend(install_unit(name, text)?.inspect(|path| progress(&format!("wrote {}", path.display()))));
     }
     for path in
         shared::install(Path::new(shared::DIR))?.into_iter().chain(needrestart::install(needrestart::PATH.as_ref())?)
     {
-        told(&format!("wrote {}", path.display()));
+        progress(&format!("wrote {}", path.display()));
         written.push(path);
     }
     start::start()?;
-    told("the keeper and agent are running and enabled at boot");
+    progress("the keeper and agent are running and enabled at boot");
     let open = Firewall::found().map(|firewall| firewall.open(listen.port())).unwrap_or_default();
     match open.is_empty() {
-        true => told(&format!("port {}, tcp and udp, must be open between the nodes", listen.port())),
-        false => told(&format!("open the firewall for the other nodes:\n  {}", open.join("\n  "))),
+        true => progress(&format!("port {}, tcp and udp, must be open between the nodes", listen.port())),
+        false => progress(&format!("open the firewall for the other nodes:\n  {}", open.join("\n  "))),
     }
     let is_member = Places::under(None).state_dir().join("node.json").exists();
-    told(match (is_upgrade, is_member) {
+    progress(match (is_upgrade, is_member) {
         (true, _) => {
             "next: run `systemctl restart pkgctl-agent` to switch to the new version; packages are not interrupted"
         }
@@ -186,11 +188,11 @@ fn configured() -> Result<Option<Config>, Failed> {
 fn install_program() -> Result<Option<PathBuf>, Failed> {
     let failed =
         |e: io::Error| Failed::outcome(format!("cannot read the pkgctl executable: {e}; it was not installed"));
-    let is = fs::metadata(OWN).map_err(failed)?;
-    if fs::metadata(PROGRAM).is_ok_and(|there| (there.dev(), there.ino()) == (is.dev(), is.ino())) {
+    let running = fs::metadata(RUNNING_PROGRAM).map_err(failed)?;
+    if fs::metadata(PROGRAM).is_ok_and(|existing| (existing.dev(), existing.ino()) == (running.dev(), running.ino())) {
         return Ok(None);
     }
-    write(Path::new(PROGRAM), &fs::read(OWN).map_err(failed)?, 0o755)?;
+    write(Path::new(PROGRAM), &fs::read(RUNNING_PROGRAM).map_err(failed)?, 0o755)?;
     Ok(Some(PROGRAM.into()))
 }
 
@@ -201,8 +203,8 @@ fn install_unit(name: &str, text: &str) -> Result<Option<PathBuf>, Failed> {
     }
     let path = Path::new(UNITS).join(name);
     match fs::read(&path) {
-        Ok(there) if there == text.as_bytes() => return Ok(None),
-        Ok(there) => write(&path.with_extension("service.old"), &there, 0o644)?,
+        Ok(existing) if existing == text.as_bytes() => return Ok(None),
+        Ok(existing) => write(&path.with_extension("service.old"), &existing, 0o644)?,
         Err(_) => {}
     }
     write(&path, text.as_bytes(), 0o644)?;
@@ -231,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_that_is_installed_takes_an_address() {
+    fn configuration_template_has_one_listen_placeholder() {
         assert_eq!(CONFIG_TEMPLATE.matches("listen = \"10.0.0.1:7420\"").count(), 1);
         let config = Config::parse(CONFIG, CONFIG_TEMPLATE).unwrap();
         assert!(config.listen.is_some() && UNIT_FILES[1].1.contains(PROGRAM) && UNIT_FILES[0].1.contains(CONFIG));

@@ -13,7 +13,7 @@ use crate::daemon::removal::Record;
 use crate::host::units::bond;
 
 /// Kept for a reinstallation or for troubleshooting.
-const LEFT: &str = "/etc/pkgctl /var/lib/pkgctl /var/log/pkgctl";
+const KEPT_DIRECTORIES: &str = "/etc/pkgctl /var/lib/pkgctl /var/log/pkgctl";
 
 /// Stops the node and removes the binary, units and templates. Refuses while the node is a member.
 pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
@@ -40,7 +40,7 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     let shared_dir = Path::new(shared::DIR);
     let mut removed = Vec::new();
     for path in units.chain(shared::paths(shared_dir)).chain([needrestart::PATH.into(), PROGRAM.into()]) {
-        removed.extend(gone(&path)?.then_some(path));
+        removed.extend(remove_if_present(&path)?.then_some(path));
     }
     // Without the lease unit, a bound service could never start again.
     bond::all().and_then(|bound| bound.keys().try_for_each(|unit| bond::remove(unit))).map_err(Failed::outcome)?;
@@ -48,13 +48,13 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     systemctl(&[&["daemon-reload"]])?;
     if !args.json {
         removed.iter().for_each(|path: &PathBuf| say(&format!("removed {}", path.display())));
-        say(&format!("configuration, logs and data were kept; to delete them: rm -r {LEFT}"));
+        say(&format!("configuration, logs and data were kept; to delete them: rm -r {KEPT_DIRECTORIES}"));
     }
     Ok(Done { removed, ..Done::default() })
 }
 
 /// Removes a file, and returns whether it existed.
-fn gone(path: &Path) -> Result<bool, Failed> {
+fn remove_if_present(path: &Path) -> Result<bool, Failed> {
     match fs::remove_file(path) {
         Ok(()) => Ok(true),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),

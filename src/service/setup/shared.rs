@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_packages_bring_is_installed_and_goes_again() {
+    fn all_shared_files_are_installed_and_removed() {
         let made = tempfile::tempdir().unwrap();
         let dir = made.path().join("pkgctl");
         let written: BTreeSet<PathBuf> = install(&dir).unwrap().into_iter().collect();
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn packages_bring_it_to_the_same_place() {
+    fn deb_and_rpm_install_the_same_paths() {
         let manifest = include_str!("../../../Cargo.toml");
         for assets in ["[package.metadata.deb]", "[package.metadata.generate-rpm]"] {
             let assets = manifest.split(assets).nth(1).unwrap().split("\n[").next().unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 
-use super::super::super::passive::Nobody;
+use super::super::super::passive::NoPeers;
 use super::super::super::removal::How;
 use super::*;
 use crate::engine::apply::tests::{Log, alone};
@@ -77,10 +77,10 @@ impl Node {
         self.dir.path()
     }
 
-    fn prepare(&self, disk: Arc<dyn Disk>) -> Result<Going> {
+    fn prepare(&self, disk: Arc<dyn Disk>) -> Result<StagedStore> {
         let (old, name, address) = (OLD, &name(), "127.0.0.1:7420".parse().unwrap());
         let (state, end) = (self.state.clone(), LogEnd::default());
-        prepare(self.path(), &Making { old, name, address, state, authority: &self.authority, end }, disk)
+        prepare(self.path(), &StoreInputs { old, name, address, state, authority: &self.authority, end }, disk)
     }
 
     fn identity(&self) -> ClusterId {
@@ -92,25 +92,25 @@ impl Node {
     }
 
     /// Asserts that the old store is current and that no staged files remain.
-    fn is_old(&self) {
+    fn assert_old(&self) {
         assert_eq!(finish(self.path()).unwrap(), None);
         assert_eq!((self.identity(), self.credentials().bearer().cluster), (OLD.cluster, OLD.cluster));
         assert!(!self.path().join(NEW_DIR).exists() && !self.path().join("removed").exists());
     }
 
     /// Asserts that the new store is current and that the old one is archived.
-    fn is_new(&self) {
-        self.is_new_in(0);
+    fn assert_new(&self) {
+        self.assert_new_with_archive(0);
     }
 
     /// The same, for the archive with the given number.
-    fn is_new_in(&self, turn: u32) {
+    fn assert_new_with_archive(&self, turn: u32) {
         assert_eq!((self.identity(), self.credentials().bearer().cluster), (NEW, NEW));
-        let aside = place_aside(self.path(), OLD.cluster, OLD.node, turn);
-        assert_eq!(crate::raft::identity(&aside).unwrap(), Some(OLD));
-        let kept = IdentityDir::open(aside.join(IDENTITY_DIR)).unwrap().load().unwrap().unwrap();
+        let archive_dir = archive_path(self.path(), OLD.cluster, OLD.node, turn);
+        assert_eq!(crate::raft::identity(&archive_dir).unwrap(), Some(OLD));
+        let kept = IdentityDir::open(archive_dir.join(IDENTITY_DIR)).unwrap().load().unwrap().unwrap();
         assert_eq!(kept.bearer().cluster, OLD.cluster);
-        assert!(aside.join(STORE_DIR).is_dir() && aside.join(MARKER_FILE).exists());
+        assert!(archive_dir.join(STORE_DIR).is_dir() && archive_dir.join(MARKER_FILE).exists());
         assert!(!self.path().join(NEW_DIR).exists() && !self.path().join(MARKER_FILE).exists());
     }
 }
@@ -120,7 +120,7 @@ fn name() -> NodeName {
 }
 
 #[test]
-fn a_disk_that_fails_anywhere_before_the_marker_leaves_the_old_store_in_force() {
+fn disk_failure_before_the_marker_keeps_the_old_store() {
     let node = Node::new();
     for at in 0.. {
         let disk = Arc::new(Failing { at, calls: AtomicU32::new(0) });
@@ -131,19 +131,19 @@ fn a_disk_that_fails_anywhere_before_the_marker_leaves_the_old_store_in_force() 
             break;
         }
         assert!(prepared.is_err(), "call {at} failed, and nobody noticed");
-        node.is_old();
+        node.assert_old();
     }
     // The store is staged but was never committed.
-    node.is_old();
+    node.assert_old();
 }
 
 #[test]
-fn a_loss_of_power_between_any_two_steps_after_the_marker_brings_the_new_store_into_force() {
+fn power_failure_after_the_marker_still_activates_the_new_store() {
     let mut stop_after = 0;
     loop {
         let node = Node::new();
-        let going = node.prepare(Arc::new(RealDisk)).unwrap();
-        going.commit(node.path()).unwrap();
+        let staged = node.prepare(Arc::new(RealDisk)).unwrap();
+        staged.commit(node.path()).unwrap();
         let marker = read(node.path()).unwrap().unwrap();
         let mut more = true;
         for _ in 0..stop_after {
@@ -152,9 +152,9 @@ fn a_loss_of_power_between_any_two_steps_after_the_marker_brings_the_new_store_i
         if more {
             assert_eq!(finish(node.path()).unwrap(), Some(marker));
         }
-        node.is_new();
+        node.assert_new();
         assert_eq!(finish(node.path()).unwrap(), None, "it happens once");
-        node.is_new();
+        node.assert_new();
         if !more {
             break;
         }
@@ -165,7 +165,7 @@ fn a_loss_of_power_between_any_two_steps_after_the_marker_brings_the_new_store_i
 
 /// How an operator may restore an archived store.
 #[derive(Clone, Copy, Debug)]
-enum PutBack {
+enum Restore {
     Copied,
     Moved,
     CopiedWithAll,
@@ -174,41 +174,41 @@ enum PutBack {
 
 impl Node {
     /// Deletes the current store and restores the first archive.
-    fn put_back(&self, how: PutBack) {
+    fn restore(&self, how: Restore) {
         let run = |program: &str, words: &[&Path]| {
             assert!(std::process::Command::new(program).args(words).status().unwrap().success(), "{program} {words:?}");
         };
-        let aside = place_aside(self.path(), OLD.cluster, OLD.node, 0);
+        let archive_dir = archive_path(self.path(), OLD.cluster, OLD.node, 0);
         for part in PARTS {
             run("rm", &[Path::new("-r"), &self.path().join(part)]);
         }
         let parts: Vec<&str> = match how {
-            PutBack::Copied | PutBack::Moved => PARTS.to_vec(),
-            PutBack::CopiedWithAll | PutBack::MovedWithAll => PARTS.into_iter().chain([MARKER_FILE]).collect(),
+            Restore::Copied | Restore::Moved => PARTS.to_vec(),
+            Restore::CopiedWithAll | Restore::MovedWithAll => PARTS.into_iter().chain([MARKER_FILE]).collect(),
         };
         for part in parts {
             match how {
-                PutBack::Copied | PutBack::CopiedWithAll => {
-                    run("cp", &[Path::new("-a"), &aside.join(part), self.path()]);
+                Restore::Copied | Restore::CopiedWithAll => {
+                    run("cp", &[Path::new("-a"), &archive_dir.join(part), self.path()]);
                 }
-                PutBack::Moved | PutBack::MovedWithAll => run("mv", &[&aside.join(part), self.path()]),
+                Restore::Moved | Restore::MovedWithAll => run("mv", &[&archive_dir.join(part), self.path()]),
             }
         }
     }
 }
 
 #[test]
-fn a_kept_store_that_was_put_back_by_hand_can_go_alone_again_and_its_marker_decides_nothing() {
-    for how in [PutBack::Copied, PutBack::Moved, PutBack::CopiedWithAll, PutBack::MovedWithAll] {
+fn restored_store_ignores_its_old_marker_and_can_go_standalone_again() {
+    for how in [Restore::Copied, Restore::Moved, Restore::CopiedWithAll, Restore::MovedWithAll] {
         let node = Node::new();
         let go = || {
-            let going = node.prepare(Arc::new(RealDisk)).unwrap();
-            going.commit(node.path()).unwrap();
-            (going.kept(node.path()), finish(node.path()).unwrap().unwrap())
+            let staged = node.prepare(Arc::new(RealDisk)).unwrap();
+            staged.commit(node.path()).unwrap();
+            (staged.kept(node.path()), finish(node.path()).unwrap().unwrap())
         };
         let (first, _) = go();
-        node.is_new();
-        node.put_back(how);
+        node.assert_new();
+        node.restore(how);
         for _ in 0..2 {
             assert_eq!(finish(node.path()).unwrap(), None, "{how:?}");
             assert_eq!((node.identity(), node.credentials().bearer().cluster), (OLD.cluster, OLD.cluster), "{how:?}");
@@ -216,30 +216,30 @@ fn a_kept_store_that_was_put_back_by_hand_can_go_alone_again_and_its_marker_deci
         }
         let (second, marker) = go();
         assert_eq!((marker.to, second == first), (NEW, false), "{how:?}");
-        node.is_new_in(1);
+        node.assert_new_with_archive(1);
         assert_eq!(finish(node.path()).unwrap(), None, "{how:?}: it happens once");
     }
 }
 
 #[test]
-fn what_is_being_made_is_not_brought_into_force_by_a_marker_of_something_else() {
+fn marker_of_another_cluster_does_not_activate_the_staged_store() {
     let node = Node::new();
-    let going = node.prepare(Arc::new(RealDisk)).unwrap();
-    let other = Marker { to: ClusterId(9), ..going.marker };
-    Going { marker: other, end: going.end }.commit(node.path()).unwrap();
+    let staged = node.prepare(Arc::new(RealDisk)).unwrap();
+    let other = Marker { to: ClusterId(9), ..staged.marker };
+    StagedStore { marker: other, end: staged.end }.commit(node.path()).unwrap();
     assert_eq!(finish(node.path()).unwrap(), None);
     assert_eq!((node.identity(), node.credentials().bearer().cluster), (OLD.cluster, OLD.cluster));
     assert!(!node.path().join(NEW_DIR).exists());
 }
 
 #[tokio::test]
-async fn the_new_store_leads_itself_and_gives_indexes_that_the_old_cluster_never_had() {
+async fn standalone_node_elects_itself_and_uses_new_log_indexes() {
     let node = Node::new();
     node.prepare(Arc::new(RealDisk)).unwrap().commit(node.path()).unwrap();
     finish(node.path()).unwrap();
     for round in 1..=2 {
-        let consensus: Consensus<TokioRuntime, Nobody> =
-            Consensus::start(Options::new(node.path().to_owned()), Nobody).await.unwrap();
+        let consensus: Consensus<TokioRuntime, NoPeers> =
+            Consensus::start(Options::new(node.path().to_owned()), NoPeers).await.unwrap();
         let entry = Entry { wall: WallMillis(5), by: "test".to_owned(), command: Command::ConfirmUnlisted };
         let committed = consensus.submit(entry, Duration::from_secs(20)).await.unwrap();
         assert!(committed.index.0 > INDEX_GAP);
@@ -270,7 +270,7 @@ fn write_unconfirmed(dir: &Path, payloads: Vec<Payload>) {
 }
 
 #[tokio::test]
-async fn what_is_at_the_end_of_the_log_counts_although_nobody_has_said_that_it_is_committed() {
+async fn whole_log_includes_entries_not_known_to_be_committed() {
     let dir = tempfile::tempdir().unwrap();
     create_store(dir.path(), OLD).unwrap();
     let log = Log::three();
@@ -285,7 +285,7 @@ async fn what_is_at_the_end_of_the_log_counts_although_nobody_has_said_that_it_i
     write_unconfirmed(dir.path(), vec![Payload::Membership(voters), command(create), command(Command::Kv(put))]);
 
     let options = Options::new(dir.path().to_owned());
-    let consensus: Consensus<TokioRuntime, Nobody> = Consensus::start(options, Nobody).await.unwrap();
+    let consensus: Consensus<TokioRuntime, NoPeers> = Consensus::start(options, NoPeers).await.unwrap();
     assert!(consensus.read(|state| state.cluster.is_none()), "nothing of it is applied");
     let whole = consensus.whole_log().unwrap();
     assert_eq!((whole.kv.len(), whole.raft_voters.len(), whole.applied.0), (1, 3, 2));
@@ -315,7 +315,7 @@ fn neither_cluster_takes_a_datagram_or_a_certificate_of_the_other() {
 }
 
 #[test]
-fn what_a_node_that_left_says_is_not_what_one_says_that_was_removed() {
+fn leaving_and_removal_have_different_messages() {
     let record = |how| super::super::super::removal::Record {
         cluster: OLD.cluster,
         name: "test".to_owned(),

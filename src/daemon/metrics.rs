@@ -96,5 +96,5 @@ pub(super) fn size(directory: &Path) -> u64 {
         Ok(kind) if kind.is_dir() => entries(&entry.path()),
         _ => vec![entry],
     });
-    below.filter_map(|entry| entry.metadata().ok()).filter(fs::Metadata::is_file).map(|about| about.len()).sum()
+    below.filter_map(|entry| entry.metadata().ok()).filter(fs::Metadata::is_file).map(|metadata| metadata.len()).sum()
 }

@@ -21,7 +21,7 @@ const RAFTDB_RAFT: &str = "localhost:8089";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Bootstrap {
     /// The node is or was a member, so there is nothing to do.
-    Settled,
+    Done,
     /// Create a cluster.
     Init,
     /// Join through these members or tokens, tried in order.
@@ -31,7 +31,7 @@ pub(super) enum Bootstrap {
 }
 
 /// A source of answers to interactive prompts.
-pub(super) trait Asker {
+pub(super) trait Prompt {
     /// Returns `None` if no input is available.
     fn ask(&mut self, question: &str) -> Option<String>;
 }
@@ -39,7 +39,7 @@ pub(super) trait Asker {
 /// Prompts the user if standard input is a terminal.
 pub(super) struct Terminal;
 
-impl Asker for Terminal {
+impl Prompt for Terminal {
     fn ask(&mut self, question: &str) -> Option<String> {
         use std::io::IsTerminal;
         if !std::io::stdin().is_terminal() {
@@ -57,22 +57,22 @@ impl Asker for Terminal {
 }
 
 /// Determines the node's settings and how it bootstraps.
-pub(super) fn settle(home: &Home, verb: &Serve, asker: &mut impl Asker) -> Result<(Node, Bootstrap), Failed> {
-    let node = node(home, verb, asker)?;
-    let bootstrap = if home.has_state() { Bootstrap::Settled } else { bootstrap(verb, asker)? };
+pub(super) fn resolve(home: &Home, verb: &Serve, prompt: &mut impl Prompt) -> Result<(Node, Bootstrap), Failed> {
+    let node = node(home, verb, prompt)?;
+    let bootstrap = if home.has_state() { Bootstrap::Done } else { bootstrap(verb, prompt)? };
     Ok((node, bootstrap))
 }
 
 /// Determines the node's settings.
-pub(super) fn node(home: &Home, verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
+pub(super) fn node(home: &Home, verb: &Serve, prompt: &mut impl Prompt) -> Result<Node, Failed> {
     match home.config()? {
-        Some(config) => known(home, &config, verb),
-        None => new(verb, asker),
+        Some(config) => from_config(home, &config, verb),
+        None => new(verb, prompt),
     }
 }
 
 /// Uses the existing configuration file, and rejects command-line options that contradict it.
-fn known(home: &Home, config: &Config, verb: &Serve) -> Result<Node, Failed> {
+fn from_config(home: &Home, config: &Config, verb: &Serve) -> Result<Node, Failed> {
     let file = home.places.config_file();
     let file = file.display();
     let other = |what: &str, is: String, given: String| {
@@ -109,7 +109,7 @@ const CLUSTER_PROMPT: &str = "Enter the address at which other nodes reach this 
 const HTTP_PROMPT: &str = "This node can also serve the key/value store over HTTP without authentication.\n\
     Anyone who can reach that port can read and write keys.\nEnter host:port to enable it, or nothing to leave it off> ";
 
-fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
+fn new(verb: &Serve, prompt: &mut impl Prompt) -> Result<Node, Failed> {
     let (mut http, mut raft, mut id) = (verb.http_addr.clone(), verb.raft_addr.clone(), verb.id.clone());
     match verb.like {
         Some(Like::Raftdb) => {
@@ -117,20 +117,20 @@ fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
             raft = raft.or_else(|| Some(RAFTDB_RAFT.to_owned()));
         }
         None if raft.is_none() && http.is_none() => {
-            let named = asker.ask(CLUSTER_PROMPT).filter(|answer| !answer.is_empty()).ok_or_else(unnamed)?;
+            let named = prompt.ask(CLUSTER_PROMPT).filter(|answer| !answer.is_empty()).ok_or_else(missing_address)?;
             if id.is_none() {
                 id = Some(name_of(&named)?);
             }
             raft = Some(named);
             if !verb.witness {
-                http = asker.ask(HTTP_PROMPT).filter(|answer| !answer.is_empty());
+                http = prompt.ask(HTTP_PROMPT).filter(|answer| !answer.is_empty());
             }
         }
         // raftd has only a client address, so the cluster port is derived from it.
         Some(Like::Raftd) if raft.is_none() => {
             let named = match http.take() {
                 Some(named) => named,
-                None => asker.ask(ADDRESS_PROMPT).ok_or_else(unnamed)?,
+                None => prompt.ask(ADDRESS_PROMPT).ok_or_else(missing_address)?,
             };
             raft = Some(cluster_port_of(&named)?);
             id = match id {
@@ -141,10 +141,10 @@ fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
         }
         None | Some(Like::Raftd) => {}
     }
-    let raft = raft.ok_or_else(unnamed)?;
-    let listen = own(&for_others(&raft, PORT_DEFAULT)?, &raft)?;
+    let raft = raft.ok_or_else(missing_address)?;
+    let listen = own(&reachable_addresses(&raft, PORT_DEFAULT)?, &raft)?;
     let http = match &http {
-        Some(given) => Some(own(&for_others(given, 0)?, given)?),
+        Some(given) => Some(own(&reachable_addresses(given, 0)?, given)?),
         None => None,
     };
     if http == Some(listen) {
@@ -157,7 +157,7 @@ fn new(verb: &Serve, asker: &mut impl Asker) -> Result<Node, Failed> {
     Ok(Node { name, listen, http, snapshot_period: None })
 }
 
-fn unnamed() -> Failed {
+fn missing_address() -> Failed {
     Failed::usage(
         "this node has no address yet: specify its cluster address with \
          --raft-addr HOST[:PORT]; nothing was started"
@@ -204,7 +204,7 @@ fn addresses(given: &str, port_default: u16) -> Result<Vec<SocketAddr>, Failed> 
 }
 
 /// Resolves `host[:port]` to the addresses at which other nodes could reach this one.
-fn for_others(given: &str, port_default: u16) -> Result<Vec<SocketAddr>, Failed> {
+fn reachable_addresses(given: &str, port_default: u16) -> Result<Vec<SocketAddr>, Failed> {
     let found = addresses(given, port_default)?;
     reachable(given, found).map_err(|e| Failed::usage(format!("{e}; nothing was started")))
 }
@@ -222,7 +222,7 @@ fn own(all: &[SocketAddr], given: &str) -> Result<SocketAddr, Failed> {
     })
 }
 
-fn bootstrap(verb: &Serve, asker: &mut impl Asker) -> Result<Bootstrap, Failed> {
+fn bootstrap(verb: &Serve, prompt: &mut impl Prompt) -> Result<Bootstrap, Failed> {
     match (verb.init, verb.wait, &verb.join[..]) {
         (true, ..) => return Ok(Bootstrap::Init),
         (_, true, _) => return Ok(Bootstrap::Wait),
@@ -230,7 +230,7 @@ fn bootstrap(verb: &Serve, asker: &mut impl Asker) -> Result<Bootstrap, Failed> 
         (false, false, []) if verb.like == Some(Like::Raftdb) => return Ok(Bootstrap::Init),
         (false, false, []) => {}
     }
-    let nobody = || {
+    let cannot_prompt = || {
         Failed::usage(
             "this node is not in a cluster, and pkgctl cannot prompt for what to do: use --init to create one, \
              --join HOST[:PORT] to join one, or --wait to wait to be added from a member; nothing was started"
@@ -238,10 +238,10 @@ fn bootstrap(verb: &Serve, asker: &mut impl Asker) -> Result<Bootstrap, Failed> 
         )
     };
     loop {
-        match asker.ask("Initialize or join? [ij] ").ok_or_else(nobody)?.as_str() {
+        match prompt.ask("Initialize or join? [ij] ").ok_or_else(cannot_prompt)?.as_str() {
             "i" => return Ok(Bootstrap::Init),
             "j" => {
-                let server = asker.ask("Server to join: ").ok_or_else(nobody)?;
+                let server = prompt.ask("Server to join: ").ok_or_else(cannot_prompt)?;
                 return Ok(Bootstrap::Join(vec![server]));
             }
             _ => {}
@@ -257,7 +257,7 @@ mod tests {
 
     struct Answers(Vec<&'static str>, Vec<String>);
 
-    impl Asker for Answers {
+    impl Prompt for Answers {
         fn ask(&mut self, question: &str) -> Option<String> {
             self.1.push(question.to_owned());
             (!self.0.is_empty()).then(|| self.0.remove(0).to_owned())
@@ -274,21 +274,21 @@ mod tests {
         Serve::parse_from(std::iter::once("serve").chain(words.split_whitespace()))
     }
 
-    fn settled(words: &str, answers: &[&'static str]) -> (Result<(Node, Bootstrap), Failed>, Vec<String>) {
+    fn resolve_with(words: &str, answers: &[&'static str]) -> (Result<(Node, Bootstrap), Failed>, Vec<String>) {
         let (_dir, home) = home();
         let mut answers = Answers(answers.to_vec(), Vec::new());
-        (settle(&home, &verb(words), &mut answers), answers.1)
+        (resolve(&home, &verb(words), &mut answers), answers.1)
     }
 
     #[test]
-    fn raftds_questions_are_asked_in_its_words_and_make_a_node() {
-        let (made, asked) = settled("--like raftd", &["localhost:4001", "x", "i"]);
+    fn raftd_prompts_configure_a_node() {
+        let (made, asked) = resolve_with("--like raftd", &["localhost:4001", "x", "i"]);
         let (node, bootstrap) = made.unwrap();
         assert_eq!(asked, [ADDRESS_PROMPT, "Initialize or join? [ij] ", "Initialize or join? [ij] "]);
         assert_eq!((node.name.as_str(), bootstrap), ("localhost-4001", Bootstrap::Init));
         assert_eq!(node.http, Some("127.0.0.1:4001".parse().unwrap()));
         assert_eq!(node.listen, "127.0.0.1:5001".parse().unwrap());
-        let (made, asked) = settled("--like raftd", &["localhost:4002", "j", "localhost:4001"]);
+        let (made, asked) = resolve_with("--like raftd", &["localhost:4002", "j", "localhost:4001"]);
         assert_eq!(made.unwrap().1, Bootstrap::Join(vec!["localhost:4001".to_owned()]));
         assert_eq!(asked.last().unwrap(), "Server to join: ");
     }
@@ -300,7 +300,7 @@ mod tests {
             ("--init", "localhost:4002", Some(4002), 2),
             ("--witness --join localhost:9", "localhost:4002", None, 1),
         ] {
-            let (made, asked) = settled(words, &["localhost:4001", answer]);
+            let (made, asked) = resolve_with(words, &["localhost:4001", answer]);
             let node = made.unwrap().0;
             assert_eq!(node.listen.port(), 4001);
             assert_eq!(node.http.map(|address| address.port()), http);
@@ -309,8 +309,8 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_can_be_asked_the_options_are_named() {
-        for (words, told) in [
+    fn missing_or_invalid_options_are_usage_errors_without_a_terminal() {
+        for (words, expected) in [
             ("", "--raft-addr"),
             ("--raft-addr localhost:5001", "--init to create one"),
             ("--raft-addr localhost:5001 --http-addr localhost", "expected HOST:PORT"),
@@ -318,37 +318,37 @@ mod tests {
             ("--raft-addr 192.0.2.1 --init", "not an address of this machine"),
             ("--raft-addr no.such.host.invalid:1 --init", "cannot resolve"),
         ] {
-            let refused = settled(words, &[]).0.unwrap_err();
-            assert!(refused.message.contains(told) && refused.number() == 2, "{words}: {}", refused.message);
+            let refused = resolve_with(words, &[]).0.unwrap_err();
+            assert!(refused.message.contains(expected) && refused.number() == 2, "{words}: {}", refused.message);
         }
     }
 
     #[test]
     fn raftdb_has_its_own_defaults_and_makes_a_cluster_unless_it_is_to_join() {
-        let (node, bootstrap) = settled("--like raftdb --id node01", &[]).0.unwrap();
+        let (node, bootstrap) = resolve_with("--like raftdb --id node01", &[]).0.unwrap();
         assert_eq!(
             (node.listen.port(), node.http.map(|http| http.port()), bootstrap),
             (8089, Some(8091), Bootstrap::Init)
         );
-        let joins = settled("--like raftdb --id node02 --join localhost:8091", &[]).0.unwrap().1;
+        let joins = resolve_with("--like raftdb --id node02 --join localhost:8091", &[]).0.unwrap().1;
         assert_eq!(joins, Bootstrap::Join(vec!["localhost:8091".to_owned()]));
-        assert_eq!(settled("--raft-addr 127.0.0.1 --wait", &[]).0.unwrap().0.listen.port(), PORT_DEFAULT);
+        assert_eq!(resolve_with("--raft-addr 127.0.0.1 --wait", &[]).0.unwrap().0.listen.port(), PORT_DEFAULT);
     }
 
     #[test]
-    fn a_directory_keeps_what_its_node_is_and_asks_nothing_again() {
+    fn existing_node_keeps_its_settings_without_prompting() {
         let (_dir, home) = home();
         let first = verb("--like raftdb --id node01");
-        let (node, _) = settle(&home, &first, &mut Answers(vec![], vec![])).unwrap();
+        let (node, _) = resolve(&home, &first, &mut Answers(vec![], vec![])).unwrap();
         home.write(&node).unwrap();
         std::fs::create_dir_all(home.places.state_dir()).unwrap();
         std::fs::write(home.places.state_dir().join("node.json"), "{}").unwrap();
         for words in ["", "--like raftdb --id node01 --join localhost:9", "--raft-addr localhost:8089 --init"] {
-            let (again, bootstrap) = settle(&home, &verb(words), &mut Answers(vec![], vec![])).unwrap();
-            assert_eq!((&again, bootstrap), (&node, Bootstrap::Settled));
+            let (again, bootstrap) = resolve(&home, &verb(words), &mut Answers(vec![], vec![])).unwrap();
+            assert_eq!((&again, bootstrap), (&node, Bootstrap::Done));
         }
         for words in ["--id node02", "--raft-addr localhost:8090", "--http-addr localhost:8092"] {
-            let refused = settle(&home, &verb(words), &mut Answers(vec![], vec![])).unwrap_err();
+            let refused = resolve(&home, &verb(words), &mut Answers(vec![], vec![])).unwrap_err();
             assert!(refused.message.contains("different directory"), "{}", refused.message);
         }
     }

@@ -23,20 +23,20 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// The members' versions, shared between the event loop and the `Agent` handles.
 #[derive(Clone, Default)]
-pub(super) struct Programs(Arc<Mutex<BTreeMap<NodeId, ProgramVersion>>>);
+pub(super) struct MemberVersions(Arc<Mutex<BTreeMap<NodeId, ProgramVersion>>>);
 
-impl Programs {
+impl MemberVersions {
     pub(super) fn known(&self) -> BTreeMap<NodeId, ProgramVersion> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Records the version that a member has reported.
-    pub(super) fn hear(&self, node: NodeId, program: ProgramVersion) {
+    pub(super) fn record(&self, node: NodeId, program: ProgramVersion) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, program);
     }
 
     /// Replaces all versions with the leader's, which is authoritative because it queries every member.
-    pub(super) fn hear_all(&self, known: BTreeMap<NodeId, ProgramVersion>) {
+    pub(super) fn replace_all(&self, known: BTreeMap<NodeId, ProgramVersion>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = known;
     }
 
@@ -49,8 +49,8 @@ impl Programs {
 
 impl<P: Platform> EventLoop<P> {
     /// Queries each member whose version is due for a refresh. Runs on the leader.
-    pub(super) fn ask_programs(&mut self, now: VoterTime) {
-        self.programs.hear(self.me, ProgramVersion::this());
+    pub(super) fn query_versions(&mut self, now: VoterTime) {
+        self.programs.record(self.me, ProgramVersion::this());
         let members: Vec<_> =
             self.consensus.read(|state| state.nodes.iter().map(|(id, node)| (*id, node.address)).collect());
         for (node, address) in members.into_iter().filter(|(node, _)| *node != self.me) {
@@ -60,10 +60,10 @@ impl<P: Platform> EventLoop<P> {
             let too_early = |(at, told): &(VoterTime, BTreeMap<NodeId, ProgramVersion>)| {
                 now.since(*at) < if current && *told == known { ASK_EVERY } else { ASK_SOON }
             };
-            if leading.programs_asked.get(&node).is_some_and(too_early) {
+            if leading.versions_queried.get(&node).is_some_and(too_early) {
                 continue;
             }
-            leading.programs_asked.insert(node, (now, known.clone()));
+            leading.versions_queried.insert(node, (now, known.clone()));
             let body = codec::encode(&AgentRequest::Program { known });
             let (peers, back) = (self.peers.clone(), self.to_self.clone());
             spawn::<P>(async move {
@@ -84,10 +84,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leaders_word_replaces_what_was_known_and_tells_who_is_too_old() {
-        let programs = Programs::default();
-        programs.hear(NodeId(2), ProgramVersion::this());
-        programs.hear_all([(NodeId(3), ProgramVersion::before_levels())].into());
+    fn leader_versions_replace_local_ones_and_identify_outdated_members() {
+        let programs = MemberVersions::default();
+        programs.record(NodeId(2), ProgramVersion::this());
+        programs.replace_all([(NodeId(3), ProgramVersion::before_levels())].into());
         assert_eq!(programs.known().len(), 1);
         assert_eq!(programs.too_old(NodeId(3), Level::SECOND), Some(ProgramVersion::before_levels()));
         assert_eq!(programs.too_old(NodeId(3), Level::FIRST), None);

@@ -12,12 +12,12 @@ const SETTLES_WITHIN: Duration = Duration::from_millis(500);
 
 /// The failed interfaces in the log, and when they last changed.
 #[derive(Debug, Default)]
-pub(super) struct Links {
+pub(super) struct LinkDebounce {
     stated: BTreeMap<NodeId, DeadInterfaces>,
     since: Option<VoterTime>,
 }
 
-impl Links {
+impl LinkDebounce {
     /// Records the current reports. Returns true while more reports may follow.
     pub(super) fn settle(&mut self, stated: &BTreeMap<NodeId, DeadInterfaces>, now: VoterTime) -> bool {
         if self.stated != *stated || self.since.is_none() {
@@ -38,13 +38,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_word_waits_for_those_of_the_others() {
+    fn each_new_report_restarts_the_debounce_period() {
         let dead = |nodes: &[u64]| {
             let dead = DeadInterfaces::new(&BTreeMap::from([("eth1".to_owned(), "has no carrier".to_owned())]));
             nodes.iter().map(|id| (NodeId(*id), dead.clone())).collect::<BTreeMap<_, _>>()
         };
         let at = |ms: u64| VoterTime::from_millis(100_000 + ms);
-        let mut links = Links::default();
+        let mut links = LinkDebounce::default();
         assert!(!links.settle(&dead(&[]), at(0)));
         assert!(links.settle(&dead(&[1]), at(1000)));
         assert!(links.settle(&dead(&[1, 2]), at(1400)));
